@@ -1,6 +1,7 @@
 //! Consumer groups over real processes: independence, failover of the coordinator, zombies.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use floe_client::{Client, Consumer, ErrorKind, Record};
@@ -8,12 +9,12 @@ use floe_client::{Client, Consumer, ErrorKind, Record};
 use crate::cluster::Cluster;
 use crate::ledger::connect;
 
-const TOPIC: &str = "work";
+pub(crate) const TOPIC: &str = "work";
 const PARTITIONS: u32 = 6;
 
-async fn fill(client: &Client, records: u32) {
+pub(crate) async fn fill(client: &Client, numbers: Range<u32>) {
     let producer = client.producer(TOPIC).build().await.unwrap();
-    for number in 0..records {
+    for number in numbers {
         let record = Record::new(number.to_string()).key(number.to_string());
         drop(producer.enqueue(record).await.unwrap());
     }
@@ -48,7 +49,7 @@ async fn groups_read_independently_and_survive_the_death_of_any_coordinator() {
         .send()
         .await
         .unwrap();
-    fill(&client, 600).await;
+    fill(&client, 0..600).await;
     let mut groups = Vec::new();
     for name in ["one", "two", "three"] {
         let mut consumer = client.consumer(name).topics([TOPIC]).build().await.unwrap();
@@ -59,12 +60,7 @@ async fn groups_read_independently_and_survive_the_death_of_any_coordinator() {
     for node in cluster.nodes() {
         cluster.kill(node);
         let before = 600 + (node - 1) * 60;
-        let producer = client.producer(TOPIC).build().await.unwrap();
-        for number in before..before + 60 {
-            let record = Record::new(number.to_string()).key(number.to_string());
-            drop(producer.enqueue(record).await.unwrap());
-        }
-        producer.close().await.unwrap();
+        fill(&client, before..before + 60).await;
         for consumer in &mut groups {
             let values = read(consumer, 60).await;
             assert!(
@@ -113,7 +109,7 @@ async fn members_share_partitions_and_take_over_those_of_one_that_leaves() {
 }
 
 /// Drives both members until they own this many partitions.
-async fn until_assigned(a: &mut Consumer, b: &mut Consumer, of_a: usize, of_b: usize) {
+pub(crate) async fn until_assigned(a: &mut Consumer, b: &mut Consumer, of_a: usize, of_b: usize) {
     let settled = async {
         loop {
             if (a.assignment().len(), b.assignment().len()) == (of_a, of_b) {
@@ -141,7 +137,7 @@ async fn an_offset_from_outside_is_refused_while_the_group_has_members() {
         .send()
         .await
         .unwrap();
-    fill(&client, 30).await;
+    fill(&client, 0..30).await;
     let mut consumer = client
         .consumer("busy")
         .topics([TOPIC])

@@ -28,7 +28,11 @@ pub(crate) struct Workload {
 impl Workload {
     /// Starts `producers` producers and one reader on `topic`, which exists.
     pub(crate) async fn start(servers: &str, topic: &str, producers: u32) -> Self {
-        let client = connect(servers).await;
+        Self::start_as(connect(servers).await, topic, producers).await
+    }
+
+    /// The same as whom the client logged in.
+    pub(crate) async fn start_as(client: Client, topic: &str, producers: u32) -> Self {
         let (stop, acked) = (
             Arc::new(AtomicBool::new(false)),
             Arc::new(AtomicU64::new(0)),

@@ -1,10 +1,15 @@
 //! The released binary and today's in one cluster, exchanged while people write.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::PathBuf;
+use std::time::Duration;
 
+use floe_client::Consumer;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, binary};
+use crate::groups::{self, fill, until_assigned};
 use crate::ledger::{Workload, connect};
 
 const TOPIC: &str = "ledger";
@@ -55,4 +60,52 @@ async fn nodes_are_updated_and_taken_back_one_by_one_until_the_level_rises() {
     cluster.start(3);
     workload.progress(500).await;
     workload.verify().await;
+}
+
+/// Reads until all of these numbers have arrived at one of two members.
+async fn read(a: &mut Consumer, b: &mut Consumer, numbers: Range<u32>) {
+    let mut missing: BTreeSet<String> = numbers.map(|number| number.to_string()).collect();
+    let reading = async {
+        while !missing.is_empty() {
+            let message = tokio::select! {
+                message = a.next() => message,
+                message = b.next() => message,
+            };
+            let value = message.unwrap().unwrap().value.unwrap();
+            missing.remove(std::str::from_utf8(&value).unwrap());
+        }
+    };
+    let in_time = tokio::time::timeout(Duration::from_secs(60), reading).await;
+    assert!(in_time.is_ok(), "{missing:?} did not arrive");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_keep_their_partitions_whichever_release_coordinates_their_group() {
+    let mut cluster = Cluster::up_of(&released(), 3);
+    let client = connect(&cluster.servers()).await;
+    let topic = client.admin().create_topic(groups::TOPIC).partitions(6);
+    topic.send().await.unwrap();
+    let member = || async {
+        let consumer = client.consumer("shared").topics([groups::TOPIC]);
+        consumer.build().await.unwrap()
+    };
+    let (mut first, mut second) = (member().await, member().await);
+    let mut sent = 0;
+    for build in [binary(), released(), binary()] {
+        cluster.start_builds_from(&build);
+        for node in cluster.nodes() {
+            // What one release began, the other one goes on with.
+            until_assigned(&mut first, &mut second, 3, 3).await;
+            let before = (first.assignment(), second.assignment());
+            cluster.stop(node);
+            fill(&client, sent..sent + 60).await;
+            read(&mut first, &mut second, sent..sent + 60).await;
+            cluster.start(node);
+            assert_eq!((first.assignment(), second.assignment()), before);
+            sent += 60;
+            second.close().await.unwrap();
+            second = member().await;
+        }
+    }
+    until_assigned(&mut first, &mut second, 3, 3).await;
 }

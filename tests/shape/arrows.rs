@@ -12,36 +12,60 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 /// Each crate with everything of ours it may depend on.
 const ARROWS: &[(&str, &[&str])] = &[
     ("model", &[]),
+    ("access", &["model"]),
     ("env", &["model"]),
     ("tls", &["env", "model"]),
     ("record", &["model"]),
     ("journal", &["env", "record", "model"]),
-    ("rpc", &["env", "record", "model"]),
+    ("rpc", &["env", "record", "access", "model"]),
     ("raft", &["rpc", "journal", "record", "model", "env"]),
-    ("metadata", &["model"]),
+    ("metadata", &["access", "model"]),
     ("group", &["model"]),
     (
         "broker",
         &[
-            "raft", "rpc", "journal", "record", "metadata", "group", "env", "model",
+            "raft", "rpc", "journal", "record", "metadata", "group", "access", "env", "model",
         ],
     ),
     ("kafka-codec", &["record", "model"]),
     (
         "kafka",
-        &["broker", "kafka-codec", "record", "env", "model"],
+        &["broker", "kafka-codec", "record", "access", "env", "model"],
     ),
-    ("client", &["rpc", "record", "env", "model", "tls"]),
+    (
+        "client",
+        &["rpc", "record", "access", "env", "model", "tls"],
+    ),
     ("web", &["env"]),
-    ("console", &["broker", "client", "web", "model", "env"]),
+    (
+        "console",
+        &["broker", "client", "web", "access", "model", "env"],
+    ),
     ("demo", &["client", "web", "record", "env", "model"]),
     ("jepsen", &["client", "kafka-codec", "env", "model"]),
     ("jepsen-real", &["jepsen", "client", "env", "model"]),
     (
+        "sim",
+        &[
+            "broker",
+            "kafka",
+            "kafka-codec",
+            "client",
+            "jepsen",
+            "raft",
+            "rpc",
+            "metadata",
+            "journal",
+            "record",
+            "env",
+            "model",
+        ],
+    ),
+    (
         "cli",
         &[
             "broker", "kafka", "console", "client", "demo", "jepsen", "raft", "metadata",
-            "journal", "record", "env", "model", "tls",
+            "journal", "record", "access", "env", "model", "tls",
         ],
     ),
     ("testkit", &["record", "env", "model"]),
@@ -111,19 +135,27 @@ fn crates_below_the_testkit_use_it_only_from_their_tests_folder() {
     }
 }
 
-/// Its workspace takes the product's crates for dependencies, which are built without.
+/// Else every part of the broker knows every other, by way of its core.
 #[test]
-fn the_simulator_runs_the_product_with_its_assertions() {
-    let simulator = root().join("jepsen-like/sim");
-    let read = |name: &str| std::fs::read_to_string(simulator.join(name)).unwrap();
-    let (lock, manifest) = (read("Cargo.lock"), read("Cargo.toml"));
-    let ours = lock
-        .lines()
-        .filter(|line| line.starts_with("name = \"floe-"));
-    for name in ours.filter_map(|line| line.split('"').nth(1)) {
-        let line = format!("{name} = {{ debug-assertions = true }}");
-        let has_them = name == "floe-sim" || manifest.lines().any(|one| one == line);
-        assert!(has_them, "{name} runs without its assertions");
+fn what_the_core_of_a_node_holds_does_not_know_it() {
+    let held = [
+        "core/",
+        "partition.rs",
+        "partition/",
+        "metadata.rs",
+        "metadata/",
+    ];
+    for file in crate::tidy::files() {
+        let Ok(inside) = file.strip_prefix("crates/broker/src") else {
+            continue;
+        };
+        let text = std::fs::read_to_string(root().join(&file)).unwrap();
+        let knows = ["crate::core", "crate::Broker"]
+            .iter()
+            .any(|path| text.contains(path));
+        let inside = inside.to_str().unwrap();
+        let is_held = held.iter().any(|start| inside.starts_with(start));
+        assert!(!is_held || !knows, "{inside} uses the core");
     }
 }
 
@@ -154,8 +186,8 @@ fn replaceable_libraries_have_one_home() {
         ("rustls", &["tls"]),
         ("tokio-rustls", &["tls"]),
         ("rcgen", &["tls"]),
-        ("clap", &["cli"]),
-        ("rand", &["env", "demo", "jepsen"]),
+        ("clap", &["cli", "sim"]),
+        ("rand", &["env", "raft", "demo", "jepsen"]),
     ];
     let metadata = MetadataCommand::new()
         .manifest_path(root().join("Cargo.toml"))

@@ -9,4 +9,5 @@
 mod arrows;
 mod assets;
 mod binaries;
+mod mutants;
 mod tidy;

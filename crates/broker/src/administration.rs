@@ -13,7 +13,7 @@ use floe_model::{ErrorCode, NodeId, RequestId, TopicId, TopicName};
 use floe_rpc::Failure;
 
 use crate::core::METADATA_TIMEOUT;
-use crate::metadata::Rejected;
+use crate::metadata::ProposalError;
 use crate::reserved_topics::refuse_reserved;
 use crate::{Broker, NodeConfig};
 
@@ -203,7 +203,7 @@ impl Broker {
             .await
         {
             // It was there: an earlier attempt, or somebody else at the same time, deleted it.
-            Ok(_) | Err(Rejected::Refused(Refusal::UnknownTopic { .. })) => Ok(name),
+            Ok(_) | Err(ProposalError::Refused(Refusal::UnknownTopic { .. })) => Ok(name),
             Err(rejected) => Err(rejected.into()),
         }
     }
@@ -220,6 +220,22 @@ impl Broker {
         Ok(topic.topic_id)
     }
 
+    /// The name of the topic with this id; that there is none is believed only when the controller confirms
+    /// it.
+    ///
+    /// # Errors
+    /// There is no such topic, or the controller did not answer.
+    pub async fn known_topic_name(&self, topic_id: &TopicId) -> Result<TopicName, Failure> {
+        let state = self.core.metadata.state();
+        if let Some(topic) = state.topic(topic_id) {
+            return Ok(topic.name.clone());
+        }
+        let state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let topic = state.topic(topic_id);
+        let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        Ok(topic.name.clone())
+    }
+
     /// The id of the topic that has the name now, for whoever is about to change it. A node that
     /// was away may know only a deleted one of the same name, and to change or delete that one
     /// is not what was asked for.
@@ -232,7 +248,11 @@ impl Broker {
     }
 
     /// The metadata after `command`: proposed, or applied to a copy.
-    async fn carry_out(&self, command: &Command, intent: Intent) -> Result<Arc<State>, Rejected> {
+    async fn carry_out(
+        &self,
+        command: &Command,
+        intent: Intent,
+    ) -> Result<Arc<State>, ProposalError> {
         match intent {
             Intent::Check => {
                 let confirmed = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;

@@ -1,25 +1,29 @@
 //! The messages of a [`Broker`](crate::Broker)'s methods, for callers in this process that have
 //! nothing to do with the native protocol.
 
-pub use floe_group::{classic, consumer};
+pub use floe_group::offsets::CommittedOffset;
+pub use floe_group::{
+    Assignor, Claim, Client, Departure, Description, GroupState, MemberDescription, Refusal,
+    classic, consumer,
+};
 pub use floe_metadata::{
     ConfigEdit, Effect, MoveRate, SETTINGS, Setting, SettingKind, StoredCompression, TopicConfig,
     setting, setting_at, settings_table,
 };
 pub use floe_rpc::{
-    AlterTopic, AssignedPartition, Assignor, ClusterInfo, CommitOffsets, CommittedOffset,
-    CreateTopic, ElectLeaders, Failure, FailureDetail, Fetch, FetchOffsets, FetchPart,
-    GroupDescription, GroupListing, GroupMember, GroupPhase, LeaderHint, ListOffsets,
-    ListOffsetsPart, ListedOffset, MetadataGroup, MetadataReplica, OffsetAt, OffsetToCommit,
-    PartitionInfo, PartitionKey, Payload, Produce, ProducePart, ProducePartReply, Produced,
-    ProducerIdentity, StopVerdict, TopicInfo, Topics, TopicsRequest, Trim,
+    AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, Failure, FailureDetail, Fetch, FetchPart,
+    LeaderHint, ListOffsets, ListOffsetsPart, ListedOffset, MetadataGroup, MetadataReplica,
+    OffsetAt, PartitionInfo, PartitionKey, Payload, Produce, ProducePart, ProducePartReply,
+    Produced, ProducerIdentity, StopVerdict, TopicInfo, Topics, TopicsRequest, Trim,
 };
 
 pub use crate::administration::{Intent, PlannedTopic, TopicPlan};
-pub use crate::classic_groups::{Claimant, GroupFailure, GroupSnapshot, JoinOutcome, StoredOffset};
-pub use crate::coordinator::{GroupState, ListedGroup, Readership};
+pub use crate::coordinator::{ListedGroup, Readership};
 pub use crate::fetch::PartitionRead;
+pub use crate::group_members::{GroupFailure, JoinOutcome};
+pub use crate::group_offsets::Claimant;
 pub use crate::lookup::{KnownNode, LogEnds};
 pub use crate::moves::PartitionMove;
 pub use crate::offset_search::{FoundOffset, OffsetSought};
-pub use crate::partition_facts::{ActiveProducer, EpochEnd, HostedReplica};
+pub use crate::partition::ActiveProducer;
+pub use crate::partition_facts::{EpochEnd, HostedReplica};

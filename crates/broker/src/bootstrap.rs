@@ -10,8 +10,8 @@ use floe_raft::OpenGroupError;
 use crate::NodeFailure;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::formation::{ask_for_replica, form_or_join, watch_for_seekers};
-use crate::metadata::{MetadataMachine, MetadataPublisher, Rejected};
-use crate::{layout, leader_places, leadership, membership, objections, removal, steward};
+use crate::metadata::{MetadataMachine, MetadataPublisher, ProposalError};
+use crate::{layout, leader_places, leadership, membership, removal, seeds, steward};
 
 /// Between two attempts to complete the founding.
 const RETRY: Duration = Duration::from_millis(10);
@@ -43,7 +43,7 @@ pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
 /// is followed, which leads to the peers of its own cluster.
 async fn foreign_disk(core: &Core) -> Option<NodeFailure> {
     core.identity.cluster_id?;
-    objections::check(core).await
+    seeds::check(core).await
 }
 
 async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailure> {
@@ -76,7 +76,7 @@ async fn complete_founding(core: Arc<Core>) {
                     core.founded_at.get_or_init(|| core.env.clock.now());
                     core.spawn_until_stop(watch_for_seekers(Arc::clone(&core)));
                 }
-                Err(Rejected::Refused(Refusal::AlreadyFormed)) => {}
+                Err(ProposalError::Refused(Refusal::AlreadyFormed)) => {}
                 Err(error) => tracing::warn!(%error, "founding not written"),
             }
             continue;
@@ -119,7 +119,7 @@ async fn founding_command(core: &Core) -> Option<Command> {
 }
 
 async fn ask_registration(core: &Core, peer: NodeId) -> Option<NodeRegistration> {
-    let state = objections::ask(core, peer).await?;
+    let state = seeds::ask(core, peer).await?;
     match floe_metadata::decode(&state.registration) {
         Ok((_, Command::RegisterNode { node, .. })) => Some(node),
         Ok(_) => None,
@@ -152,11 +152,11 @@ async fn register(core: &Core) -> Result<(), NodeFailure> {
                 core.objections.forget();
                 return Ok(());
             }
-            Err(Rejected::Refused(refusal)) => return Err(objections::rejected(core, refusal)),
-            Err(Rejected::NoOutcome(failure)) => failure,
+            Err(ProposalError::Refused(refusal)) => return Err(seeds::rejected(core, refusal)),
+            Err(ProposalError::NoOutcome(failure)) => failure,
         };
         tracing::warn!(%failure, "not registered yet");
-        if let Some(failure) = objections::check(core).await {
+        if let Some(failure) = seeds::check(core).await {
             return Err(failure);
         }
         // Metadata here ends where this disk was replaced, so it may know no controller.

@@ -8,8 +8,9 @@ use floe_raft::RaftGroup;
 use floe_rpc::{Failure, LeaderHint, PartitionKey, StoreHealth};
 
 use crate::core::{Core, METADATA_TIMEOUT};
-use crate::partition::{Partition, not_leader};
-use crate::{NodeStatus, NotReady, PartitionStatus, membership, objections};
+use crate::failure_facts::not_leader;
+use crate::partition::Partition;
+use crate::{NodeStatus, NotReady, PartitionStatus, membership, seeds};
 
 /// A node's services. Clones share the node. Calls after the node stopped answer `ShuttingDown`.
 #[derive(Clone)]
@@ -18,7 +19,7 @@ pub struct Broker {
 }
 
 /// A partition as this node finds it without asking anybody.
-pub(crate) enum Located {
+pub(crate) enum Location {
     /// A replica is here; it may lead or not.
     Here(Arc<Partition>),
     /// It exists and this node cannot serve it.
@@ -45,7 +46,7 @@ impl Broker {
         } else {
             reasons.extend(core.lacks_controller());
         }
-        reasons.extend(objections::reasons(core));
+        reasons.extend(seeds::reasons(core));
         match *core.unopened.borrow() {
             Some(0) => {}
             Some(remaining) => reasons.push(NotReady::OpeningReplicas { remaining }),
@@ -88,7 +89,7 @@ impl Broker {
     /// All metrics of the node, OpenMetrics text.
     #[must_use]
     pub fn metrics_text(&self) -> String {
-        self.core.metrics.render(&self.core)
+        crate::metrics::render(&self.core)
     }
 
     /// Whether the node's store works and the node has not failed. That the answer comes shows
@@ -124,19 +125,19 @@ impl Broker {
         Ok(())
     }
 
-    pub(crate) fn locate(&self, key: PartitionKey) -> Located {
+    pub(crate) fn locate(&self, key: PartitionKey) -> Location {
         let key = identity(key);
         if let Some(partition) = self.core.partitions.get(&key) {
-            return Located::Here(partition);
+            return Location::Here(partition);
         }
         match self.core.metadata.state().partition(&key) {
             Some(partition) => {
                 let leader = partition.replica_set.leader;
                 let hint = leader.filter(|leader| leader.node_id != self.core.config.node_id);
                 let epoch = hint.map_or(LeaderEpoch(0), |hint| hint.epoch);
-                Located::Elsewhere(not_leader(hint.map(|hint| hint.node_id), epoch))
+                Location::Elsewhere(not_leader(hint.map(|hint| hint.node_id), epoch))
             }
-            None => Located::Unknown,
+            None => Location::Unknown,
         }
     }
 
@@ -144,9 +145,9 @@ impl Broker {
     /// controller confirms how new the metadata here is.
     pub(crate) async fn resolve(&self, key: PartitionKey) -> Result<Arc<Partition>, Failure> {
         match self.locate(key) {
-            Located::Here(partition) => return Ok(partition),
-            Located::Elsewhere(failure) => return Err(failure),
-            Located::Unknown => {}
+            Location::Here(partition) => return Ok(partition),
+            Location::Elsewhere(failure) => return Err(failure),
+            Location::Unknown => {}
         }
         if self
             .core
@@ -158,9 +159,9 @@ impl Broker {
             return Err(ErrorCode::NotLeader.into());
         }
         match self.locate(key) {
-            Located::Here(partition) => Ok(partition),
-            Located::Elsewhere(failure) => Err(failure),
-            Located::Unknown => Err(ErrorCode::UnknownTopicOrPartition.into()),
+            Location::Here(partition) => Ok(partition),
+            Location::Elsewhere(failure) => Err(failure),
+            Location::Unknown => Err(ErrorCode::UnknownTopicOrPartition.into()),
         }
     }
 

@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use floe_env::{Listener, Port};
 use floe_rpc::{
-    ClientApi as _, ClientApiRequest, ClientApiResponse, Context, Failure, Serve as _, ServerError,
-    ServerLimits, serve_client,
+    ClientApi as _, ClientApiRequest, ClientApiResponse, ClientPort, Context, Failure, Serve as _,
+    ServerError, ServerLimits, serve_client,
 };
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tarpc::RequestName as _;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 use crate::Broker;
+use crate::client_rights::ClientService;
 use crate::core::Core;
 
 /// Accepts until the node drains.
@@ -26,9 +28,6 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
             Err(error) => {
                 tracing::warn!(%error, "connection not accepted");
                 core.metrics.connections_refused.inc();
-                if floe_model::mutant!("accept-loop-ends") {
-                    return;
-                }
                 // Out of descriptors: accepting at full speed would only burn the processor.
                 tokio::time::sleep(std::time::Duration::from_millis(10)).await;
                 continue;
@@ -44,15 +43,24 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
             let _place = place;
             let broker = Broker::new(Arc::clone(&served));
             let peer_addr = connection.peer_addr;
-            let me = served.identity_now();
-            let handler = move |context, request| answer(&broker, context, request);
             let stop = served.stop.child_token();
             served.metrics.connections.inc();
             let limits = ServerLimits::default();
             let room = &served.answer_room;
             let wanted = || room.is_wanted();
-            let tls = served.env.net.tls(Port::Client);
-            let ended = serve_client(connection, tls, &me, limits, handler, wanted, stop).await;
+            let (me, tls) = (served.identity_now(), served.env.net.tls(Port::Client));
+            let port = ClientPort {
+                me: &me,
+                tls: tls.as_ref(),
+                gate: Some(&broker),
+            };
+            let make_handler = |caller| {
+                let service = ClientService::new(broker.clone(), caller, peer_addr.ip());
+                let (core, hang_up) = (Arc::clone(&served), stop.clone());
+                move |context, request| answer(&core, &service, &hang_up, context, request)
+            };
+            let stop = stop.clone();
+            let ended = serve_client(connection, port, limits, make_handler, wanted, stop).await;
             served.metrics.connections.dec();
             if let Err(error) = ended {
                 tracing::debug!(%peer_addr, %error, "client connection ended");
@@ -61,23 +69,24 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
     }
 }
 
-/// Works on one request and takes its time.
+/// Works on one request and takes its time. Who is not admitted any more is cut off by `hang_up`, and learns
+/// why when he comes again.
 fn answer(
-    broker: &Broker,
+    core: &Arc<Core>,
+    service: &ClientService,
+    hang_up: &CancellationToken,
     context: Context,
     request: ClientApiRequest,
 ) -> BoxFuture<'static, Result<ClientApiResponse, ServerError>> {
-    let (core, begun) = (Arc::clone(&broker.core), broker.core.env.clock.now());
+    if !service.is_admitted() {
+        hang_up.cancel();
+        return std::future::pending().boxed();
+    }
+    let (core, begun) = (Arc::clone(core), core.env.clock.now());
     let api = request.name().trim_start_matches("ClientApi.").to_owned();
     let is_produce = matches!(request, ClientApiRequest::Produce { .. });
-    let answered = match request {
-        // Queued in the call itself, so in the order in which requests arrive.
-        ClientApiRequest::Produce { request } => {
-            let produced = Broker::produce(broker, request);
-            async move { Ok(ClientApiResponse::Produce(produced.await)) }.boxed()
-        }
-        request => broker.clone().serve().serve(context, request).boxed(),
-    };
+    // Polled at once, and so queues records in the order in which requests arrive.
+    let answered = service.clone().serve().serve(context, request);
     async move {
         let answer = answered.await;
         // Produce counts its failures itself, for callers of every protocol.
@@ -94,7 +103,7 @@ fn answer(
 }
 
 /// Why a whole request failed.
-fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
+pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
     use ClientApiResponse as R;
     match response {
         R::DescribeCluster(answer) => answer.as_ref().err(),
@@ -121,9 +130,11 @@ fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::OrderMoves(answer) => answer.as_ref().err(),
         R::GroupPositions(answer) => answer.as_ref().err(),
         R::RecordTimes(answer) => answer.as_ref().err(),
+        R::DescribeAccess(answer) => answer.as_ref().err(),
         R::Trim(answer)
         | R::LeaveGroup(answer)
         | R::CommitOffsets(answer)
-        | R::DeleteGroup(answer) => answer.as_ref().err(),
+        | R::DeleteGroup(answer)
+        | R::AlterAccess(answer) => answer.as_ref().err(),
     }
 }

@@ -1,66 +1,122 @@
-//! The native client protocol served by a [`Broker`]: one method of the service, one call.
+//! The native client protocol: one method of the service, one call of a [`Broker`], and what it needs.
 //!
-//! The inherent methods carry the work, so that callers in this process need no rpc context.
+//! The broker's own methods carry the work, so that callers in this process need no rpc context.
 
-use floe_model::{GroupName, NodeAddress, TopicId, TopicName};
+use floe_access::{Need, Operation, Resource};
+use floe_model::{GroupName, LeaderEpoch, NodeAddress, Offset, TopicId, TopicName};
 use floe_rpc::{
-    AlterTopic, ChaosRequest, ChaosState, ClientApi, ClusterInfo, ClusterLevel, CommitOffsets,
-    CommittedOffset, CreateTopic, ElectLeaders, Failure, Fetch, FetchOffsets, FetchPartReply,
-    GroupDescription, GroupHeartbeat, GroupHeartbeatReply, GroupListing, JoinGroup, JoinGroupReply,
-    LeaveGroup, ListOffsets, ListedOffset, MovePlan, NodeFindings, NodeState, NodeStats,
-    OrderMoves, PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity,
-    RecordTime, RecordTimes, SetReplication, TopicInfo, Topics, TopicsRequest, Trim,
-    UpgradeCluster, WireBatch,
+    AccessEdits, AccessQuestion, AccessReport, AlterTopic, ChaosRequest, ChaosState, ClientApi,
+    ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset, CreateTopic, ElectLeaders, Failure,
+    Fetch, FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat, GroupHeartbeatReply,
+    GroupListing, JoinGroup, JoinGroupReply, LeaveGroup, ListOffsets, ListedOffset, MovePlan,
+    NodeFindings, NodeState, NodeStats, OrderMoves, PositionsPage, PositionsRequest, Produce,
+    ProducePartReply, ProducerIdentity, RecordTime, RecordTimes, SetReplication, TopicInfo, Topics,
+    TopicsRequest, Trim, UpgradeCluster, WireBatch,
 };
 use tarpc::context::Context;
 
 use crate::Broker;
+use crate::client_rights::{ClientService, TO_PRODUCE, to_create};
 use crate::fetch::PartitionRead;
 
-impl ClientApi for Broker {
+const CLUSTER: Resource<'static> = Resource::Cluster;
+
+impl ClientApi for ClientService {
     async fn describe_cluster(self, _: Context) -> Result<ClusterInfo, Failure> {
-        Broker::describe_cluster(&self).await
+        self.for_all().describe_cluster().await
     }
 
     async fn topics(self, _: Context, request: TopicsRequest) -> Result<Topics, Failure> {
-        Broker::topics(&self, request).await
+        let broker = self.with_named_topics(&request).await?;
+        let mut found = broker.topics(request).await?;
+        found.topics.retain(|topic| self.sees_topic(&topic.name));
+        let topics = found.topics.into_iter().map(|topic| self.shown(topic));
+        Ok(Topics {
+            topics: topics.collect(),
+            ..found
+        })
     }
 
     async fn create_topic(self, _: Context, request: CreateTopic) -> Result<TopicInfo, Failure> {
-        Broker::create_topic(&self, request).await
+        let broker = self.with_one(&to_create(&request.name)).await?;
+        let made = broker.create_topic(request.clone()).await?;
+        Ok(self.shown(made))
     }
 
     async fn alter_topic(self, _: Context, request: AlterTopic) -> Result<TopicInfo, Failure> {
-        Broker::alter_topic(&self, request).await
+        let topic = Resource::Topic(request.name.as_str());
+        let configs = Need::With(Operation::AlterConfigs, topic);
+        let partitions = Need::With(Operation::Alter, topic);
+        let needs: &[_] = match (&request.configs.is_empty(), request.partitions) {
+            (false, Some(_)) => &[configs, partitions],
+            (false, None) => &[configs],
+            (true, _) => &[partitions],
+        };
+        let broker = self.with_all(needs).await?;
+        let altered = broker.alter_topic(request.clone()).await?;
+        Ok(self.shown(altered))
     }
 
     async fn current_topic(self, _: Context, name: TopicName) -> Result<TopicId, Failure> {
-        self.check_serving()?;
-        Broker::current_topic(&self, &name).await
+        let topic = Resource::Topic(name.as_str());
+        let broker = self.with(Operation::Describe, topic).await?;
+        broker.check_serving()?;
+        broker.current_topic(&name).await
     }
 
     async fn delete_topic(self, _: Context, topic_id: TopicId) -> Result<TopicName, Failure> {
-        self.delete_topic_with_id(topic_id).await
+        let broker = match self.with_topics(Operation::Delete, [topic_id]).await {
+            Ok(broker) => broker,
+            Err(denied) => {
+                let by_cluster = self.with(Operation::Delete, CLUSTER).await;
+                by_cluster.map_err(|_| denied)?
+            }
+        };
+        broker.delete_topic_with_id(topic_id).await
     }
 
     async fn elect_leaders(self, _: Context, request: ElectLeaders) -> Result<u32, Failure> {
-        Broker::elect_leaders(&self, request).await
+        let broker = self.with(Operation::Alter, CLUSTER).await?;
+        broker.elect_leaders(request).await
     }
 
     async fn set_replication(self, _: Context, request: SetReplication) -> Result<u32, Failure> {
-        Broker::set_replication(&self, request).await
+        let broker = self.with(Operation::Alter, CLUSTER).await?;
+        broker.set_replication(request).await
     }
 
     async fn init_producer(self, _: Context) -> Result<ProducerIdentity, Failure> {
-        Broker::init_producer(&self).await
+        self.with_one(&TO_PRODUCE).await?.init_producer().await
     }
 
     async fn produce(self, _: Context, request: Produce) -> Result<Vec<ProducePartReply>, Failure> {
-        Broker::produce(&self, request).await
+        let Produce {
+            acks,
+            timeout_ms,
+            parts,
+        } = request;
+        let produce = |broker: &Broker, parts| {
+            broker.produce(Produce {
+                acks,
+                timeout_ms,
+                parts,
+            })
+        };
+        let refuse = |key, failure| ProducePartReply {
+            key,
+            outcome: Err(failure),
+        };
+        self.by_part(Operation::Write, parts, |part| part.key, produce, refuse)
+            .await
     }
 
     async fn fetch(self, _: Context, request: Fetch) -> Result<Vec<FetchPartReply>, Failure> {
-        let reads = Broker::fetch(&self, request).await?;
+        let Fetch {
+            wait_ms_max,
+            min_bytes,
+            bytes_max,
+            parts,
+        } = request;
         let packed = |batches: Vec<_>| batches.iter().map(WireBatch::from_batch).collect();
         let reply = |read: PartitionRead| FetchPartReply {
             key: read.key,
@@ -69,7 +125,32 @@ impl ClientApi for Broker {
             leader_epoch: read.leader_epoch,
             outcome: read.outcome.map(packed),
         };
-        Ok(reads.into_iter().map(reply).collect())
+        let fetch = |broker: &Broker, parts| {
+            let request = Fetch {
+                wait_ms_max,
+                min_bytes,
+                bytes_max,
+                parts,
+            };
+            let broker = broker.clone();
+            async move {
+                Ok(broker
+                    .fetch(request)
+                    .await?
+                    .into_iter()
+                    .map(reply)
+                    .collect())
+            }
+        };
+        let refuse = |key, failure| FetchPartReply {
+            key,
+            log_start_offset: Offset(0),
+            high_watermark: Offset(0),
+            leader_epoch: LeaderEpoch(-1),
+            outcome: Err(failure),
+        };
+        self.by_part(Operation::Read, parts, |part| part.key, fetch, refuse)
+            .await
     }
 
     async fn list_offsets(
@@ -77,19 +158,41 @@ impl ClientApi for Broker {
         _: Context,
         request: ListOffsets,
     ) -> Result<Vec<ListedOffset>, Failure> {
-        Broker::list_offsets(&self, request).await
+        let list = |broker: &Broker, parts| {
+            let broker = broker.clone();
+            async move { broker.list_offsets(ListOffsets { parts }).await }
+        };
+        let refuse = |key, failure| ListedOffset {
+            key,
+            outcome: Err(failure),
+        };
+        let parts = request.parts;
+        self.by_part(Operation::Describe, parts, |part| part.key, list, refuse)
+            .await
     }
 
     async fn trim(self, _: Context, request: Trim) -> Result<(), Failure> {
-        Broker::trim(&self, request).await
+        let topics = request.parts.iter().map(|(key, _)| key.topic_id);
+        let broker = self.with_topics(Operation::Delete, topics).await?;
+        broker.trim(request).await
     }
 
     async fn find_coordinator(self, _: Context, group: GroupName) -> Result<NodeAddress, Failure> {
-        Broker::find_coordinator(&self, group).await
+        let named = Resource::Group(group.as_str());
+        let broker = self.with(Operation::Describe, named).await?;
+        broker.find_coordinator(group.clone()).await
     }
 
     async fn join_group(self, _: Context, request: JoinGroup) -> Result<JoinGroupReply, Failure> {
-        Broker::join_group(&self, request).await
+        let topics = request.topics.iter();
+        let topics = topics.map(|name| (Operation::Describe, Resource::Topic(name.as_str())));
+        let group = (Operation::Read, Resource::Group(request.group.as_str()));
+        let needs = std::iter::once(group).chain(topics);
+        let needs: Vec<_> = needs
+            .map(|(operation, on)| Need::With(operation, on))
+            .collect();
+        let broker = self.with_all(&needs).await?;
+        broker.join_group(request.clone()).await
     }
 
     async fn group_heartbeat(
@@ -97,15 +200,23 @@ impl ClientApi for Broker {
         _: Context,
         request: GroupHeartbeat,
     ) -> Result<GroupHeartbeatReply, Failure> {
-        Broker::group_heartbeat(&self, request).await
+        let group = Resource::Group(request.group.as_str());
+        let broker = self.with(Operation::Read, group).await?;
+        broker.group_heartbeat(request.clone()).await
     }
 
     async fn leave_group(self, _: Context, request: LeaveGroup) -> Result<(), Failure> {
-        Broker::leave_group(&self, request).await
+        let group = Resource::Group(request.group.as_str());
+        let broker = self.with(Operation::Read, group).await?;
+        broker.leave_group(request.clone()).await
     }
 
     async fn commit_offsets(self, _: Context, request: CommitOffsets) -> Result<(), Failure> {
-        Broker::commit_offsets(&self, request).await
+        let group = Resource::Group(request.group.as_str());
+        self.with(Operation::Read, group).await?;
+        let topics = request.offsets.iter().map(|offset| offset.0.key.topic_id);
+        let broker = self.with_topics(Operation::Read, topics).await?;
+        broker.commit_offsets(request).await
     }
 
     async fn fetch_offsets(
@@ -113,11 +224,16 @@ impl ClientApi for Broker {
         _: Context,
         request: FetchOffsets,
     ) -> Result<Vec<CommittedOffset>, Failure> {
-        Broker::fetch_offsets(&self, request).await
+        let group = Resource::Group(request.group.as_str());
+        let broker = self.with(Operation::Describe, group).await?;
+        let offsets = broker.fetch_offsets(request.clone()).await?;
+        Ok(self.shown_offsets(offsets))
     }
 
     async fn list_groups(self, _: Context) -> Result<Vec<GroupListing>, Failure> {
-        Broker::list_groups(&self).await
+        let mut groups = self.for_all().list_groups().await?;
+        groups.retain(|listing| self.sees_group(&listing.group));
+        Ok(groups)
     }
 
     async fn describe_group(
@@ -125,15 +241,21 @@ impl ClientApi for Broker {
         _: Context,
         group: GroupName,
     ) -> Result<GroupDescription, Failure> {
-        Broker::describe_group(&self, group).await
+        let named = Resource::Group(group.as_str());
+        let broker = self.with(Operation::Describe, named).await?;
+        let description = broker.describe_group(group.clone()).await?;
+        Ok(self.shown_group(description))
     }
 
     async fn delete_group(self, _: Context, group: GroupName) -> Result<(), Failure> {
-        Broker::delete_group(&self, group).await
+        let named = Resource::Group(group.as_str());
+        let broker = self.with(Operation::Delete, named).await?;
+        broker.delete_group(group.clone()).await
     }
 
     async fn node_stats(self, _: Context) -> Result<NodeStats, Failure> {
-        Broker::node_stats(&self).await
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        broker.node_stats().await
     }
 
     async fn upgrade_cluster(
@@ -141,19 +263,24 @@ impl ClientApi for Broker {
         _: Context,
         request: UpgradeCluster,
     ) -> Result<ClusterLevel, Failure> {
-        Broker::upgrade_cluster(&self, request).await
+        let operation = to_change_unless(request.is_question);
+        let broker = self.with(operation, CLUSTER).await?;
+        broker.upgrade_cluster(request).await
     }
 
     async fn node_states(self, _: Context) -> Result<Vec<NodeState>, Failure> {
-        Broker::node_states(&self).await
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        broker.node_states().await
     }
 
     async fn order_moves(self, _: Context, request: OrderMoves) -> Result<MovePlan, Failure> {
-        Broker::order_moves(&self, request).await
+        let operation = to_change_unless(request.is_question);
+        let broker = self.with(operation, CLUSTER).await?;
+        broker.order_moves(request).await
     }
 
     async fn chaos(self, _: Context, request: ChaosRequest) -> Result<ChaosState, Failure> {
-        Broker::chaos(&self, request)
+        self.as_superuser()?.chaos(request)
     }
 
     async fn group_positions(
@@ -161,7 +288,16 @@ impl ClientApi for Broker {
         _: Context,
         request: PositionsRequest,
     ) -> Result<PositionsPage, Failure> {
-        Broker::group_positions(&self, request).await
+        let mut page = self.for_all().group_positions(request).await?;
+        page.groups.retain(|group| self.sees_group(&group.group));
+        let groups = page
+            .groups
+            .into_iter()
+            .map(|group| self.shown_positions(group));
+        Ok(PositionsPage {
+            groups: groups.collect(),
+            ..page
+        })
     }
 
     async fn record_times(
@@ -169,10 +305,43 @@ impl ClientApi for Broker {
         _: Context,
         request: RecordTimes,
     ) -> Result<Vec<RecordTime>, Failure> {
-        Broker::record_times(&self, request).await
+        let look = |broker: &Broker, places| {
+            let broker = broker.clone();
+            async move { broker.record_times(RecordTimes { places }).await }
+        };
+        let refuse = |key, failure| RecordTime {
+            key,
+            outcome: Err(failure),
+        };
+        let places = request.places;
+        self.by_part(Operation::Describe, places, |(key, _)| *key, look, refuse)
+            .await
     }
 
     async fn findings(self, _: Context) -> Result<NodeFindings, Failure> {
-        Ok(Broker::findings(&self))
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        Ok(broker.findings())
+    }
+
+    async fn describe_access(
+        self,
+        _: Context,
+        question: AccessQuestion,
+    ) -> Result<AccessReport, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        broker.describe_access(question).await
+    }
+
+    async fn alter_access(self, _: Context, request: AccessEdits) -> Result<(), Failure> {
+        let (broker, asker) = self.for_edits();
+        broker.alter_or_close(asker, request.edits).await
+    }
+}
+
+/// What a question about the cluster takes, or the change itself.
+fn to_change_unless(is_question: bool) -> Operation {
+    match is_question {
+        true => Operation::Describe,
+        false => Operation::Alter,
     }
 }

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 
 use crate::core::Core;
 use crate::core::METADATA_TIMEOUT;
-use crate::{inventory, level, peer_facts};
+use crate::{inventory, level, node_facts};
 
 /// The handler that Raft calls. It refuses until the node is put together and when it is gone:
 /// the node owns Raft, so Raft must not own the node.
@@ -64,12 +64,12 @@ impl ClusterHandler for ClusterDesk {
                     Ok(ClusterReply::MetadataGroup(group))
                 }
                 ClusterRequest::ExchangeFacts { facts } => {
-                    peer_facts::note(&core, from.node_id, &facts);
-                    let facts = peer_facts::own(&core).encode();
+                    node_facts::note(&core, from.node_id, &facts);
+                    let facts = node_facts::own(&core).encode();
                     Ok(ClusterReply::Facts { facts })
                 }
                 ClusterRequest::KeepLeaders { groups } => {
-                    core.chosen_groups.add(groups);
+                    core.chosen_groups.lock().extend(groups);
                     Ok(ClusterReply::Done)
                 }
                 ClusterRequest::Seal { level } => match level::seal(&core, level).await {
@@ -145,8 +145,9 @@ fn seed_state(core: &Core, asked_seeds: &[(floe_model::NodeId, String)]) -> Seed
 /// The founding as this node was told it, or as its metadata or its replica know it, be that open yet
 /// or not: who founds must hear of a cluster that is about to come back.
 fn founding(core: &Core) -> Option<Founding> {
-    if let Some(founding) = core.founding.get() {
-        return Some(founding);
+    let told = core.founding.lock().clone();
+    if told.is_some() {
+        return told;
     }
     let cluster_id = core.journal.identity().cluster_id?;
     let state = core.metadata.state();

@@ -1,9 +1,7 @@
 //! What a node says of the cluster and of itself.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use floe_env::{OpenMode, Vfs};
 use floe_journal::StoreStatus;
 use floe_metadata::{LeaderReport, Replica, ReplicaSet, State};
 use floe_model::limits::OFFSETS_PARTITIONS;
@@ -15,12 +13,10 @@ use futures::stream;
 
 use crate::Broker;
 use crate::core::Core;
+use crate::process_usage::{cpu_us, rss_bytes};
 
 /// Leaders handed over at once.
 const TRANSFERS: usize = 64;
-/// Kernel ticks of process CPU time: `USER_HZ` is 100 on every Linux.
-const TICK_US: u64 = 10_000;
-const PAGE_BYTES: u64 = 4096;
 
 impl Broker {
     /// The cluster as this node sees it.
@@ -158,7 +154,7 @@ impl Core {
             let Some(raft) = self.raft.group(group) else {
                 return 0;
             };
-            self.chosen_groups.remove(group);
+            self.chosen_groups.lock().remove(&group);
             match raft.transfer_to(node).await {
                 Ok(()) => 1,
                 Err(error) => {
@@ -211,32 +207,6 @@ fn newest(
         .map_or((role.leader, role.epoch), |reported| {
             (Some(reported.node_id), reported.epoch)
         })
-}
-
-/// CPU time of this process; `None` where the system does not tell.
-pub(crate) fn cpu_us(vfs: &dyn Vfs) -> Option<u64> {
-    let text = read_text(vfs, "/proc/self/stat")?;
-    // The command's name may hold anything but ends at the last parenthesis; behind it utime
-    // and stime are fields 12 and 13.
-    let mut fields = text.rsplit_once(')')?.1.split_whitespace().skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some((user + system) * TICK_US)
-}
-
-/// Resident memory of this process; `None` where the system does not tell.
-pub(crate) fn rss_bytes(vfs: &dyn Vfs) -> Option<u64> {
-    let text = read_text(vfs, "/proc/self/statm")?;
-    let pages: u64 = text.split_whitespace().nth(1)?.parse().ok()?;
-    Some(pages * PAGE_BYTES)
-}
-
-fn read_text(vfs: &dyn Vfs, path: &str) -> Option<String> {
-    let file = vfs.open(Path::new(path), OpenMode::READ).ok()?;
-    let mut buffer = vec![0; 4096];
-    let length = file.read_at(&mut buffer, 0).ok()?;
-    buffer.truncate(length);
-    String::from_utf8(buffer).ok()
 }
 
 #[cfg(test)]

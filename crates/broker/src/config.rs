@@ -5,9 +5,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use floe_access::AccessEdit;
 use floe_env::Faults;
 use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
+use floe_rpc::PeerGuard;
 
 /// Configuration of one node.
 #[derive(Clone, Debug)]
@@ -59,12 +61,24 @@ pub struct NodeConfig {
     pub answer_bytes_max: usize,
     /// Open native client connections of this node; more are closed at once.
     pub client_connections_max: usize,
+    /// Open connections of Kafka clients of one address; absent where there may be any number.
+    pub connections_per_address: Option<usize>,
     /// When the controller acts on nodes that come and go.
     pub steward: StewardTimings,
     /// The newest level that the node takes part in; lower than what the build reads in tests only.
     pub level_newest: Level,
     /// Whether the cluster's level rises only when somebody orders it.
     pub is_upgrade_manual: bool,
+    /// What keeps others than nodes from `peer_listen`. A closed cluster takes no node without.
+    pub peer_guard: PeerGuard,
+    /// Whether a cluster that this node founds is closed from its first moment.
+    pub starts_closed: bool,
+    /// Whether other machines reach a console on this node that takes changes.
+    pub is_console_exposed: bool,
+    /// What makes the first superuser, if the cluster never had a user.
+    pub first_user: Vec<AccessEdit>,
+    /// How long the login of a client counts; for ever when absent.
+    pub session_lifetime: Option<Duration>,
     /// What breaks this node on request of any client; absent where that is not allowed.
     pub faults: Option<Faults>,
 }
@@ -163,9 +177,15 @@ impl NodeConfig {
             produce_bytes_max: 64 << 20,
             answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,
             client_connections_max: NodeConfig::CLIENT_CONNECTIONS_MAX,
+            connections_per_address: None,
             steward: StewardTimings::default(),
             level_newest: Level::NEWEST,
             is_upgrade_manual: false,
+            peer_guard: PeerGuard::Network,
+            starts_closed: false,
+            is_console_exposed: false,
+            first_user: Vec::new(),
+            session_lifetime: None,
             faults: None,
         }
     }

@@ -6,24 +6,24 @@
 
 mod ask;
 mod machine;
-mod membership;
 mod proposal;
 mod tenure;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use floe_group::Description;
 use floe_group::offsets::OffsetsState;
 use floe_metadata::{State, offsets_partition_of};
 use floe_model::{ErrorCode, GroupName, LeaderEpoch, TopicId};
-use floe_raft::{RaftGroup, RoleState};
+use floe_raft::{RaftGroup, ReadIndexError, RoleState};
 use floe_rpc::{Failure, LeaderHint};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use ask::{Ask, ClassicQuestion, Described, DescribedMember, DescribedNative};
-pub use ask::{GroupState, ListedGroup, Readership};
+pub(crate) use ask::Ask;
+pub use ask::{ListedGroup, Readership};
 pub(crate) use machine::OffsetsMachine;
 
 use crate::core::{Core, METADATA_TIMEOUT};
@@ -137,15 +137,50 @@ impl OffsetsReplica {
             .unwrap_or_else(timed_out)
     }
 
+    /// The group in full, with all that was decided before.
+    pub(crate) async fn describe(&self, group: GroupName) -> Result<Description, Failure> {
+        self.read_index().await?;
+        self.ask(|reply| Ask::Describe { group, reply }).await
+    }
+
+    /// The groups of this coordinator.
+    pub(crate) async fn list(&self) -> Result<Vec<ListedGroup>, Failure> {
+        self.ask(|reply| Ask::List { reply }).await
+    }
+
+    /// Which of `topics` members of a group read.
+    pub(crate) async fn readership(
+        &self,
+        group: GroupName,
+        topics: Vec<String>,
+    ) -> Result<Readership, Failure> {
+        let question = |reply| Ask::Readership {
+            group,
+            topics,
+            reply,
+        };
+        self.ask(question).await
+    }
+
+    /// Makes sure that `state` has all that was committed before.
+    pub(crate) async fn read_index(&self) -> Result<(), Failure> {
+        let read = tokio::time::timeout(METADATA_TIMEOUT, self.raft.read_index()).await;
+        match read {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(ReadIndexError::NotLeader { .. } | ReadIndexError::NoQuorum)) => {
+                Err(ErrorCode::NotCoordinator.into())
+            }
+            Ok(Err(ReadIndexError::ShuttingDown)) => Err(ErrorCode::ShuttingDown.into()),
+            Err(_) => Err(ErrorCode::Timeout.into()),
+        }
+    }
+
     /// Topics that offsets are stored of and that metadata does not have.
     fn topics_gone_from(&self, state: &State) -> BTreeSet<TopicId> {
         let stored = self.state.lock();
         let ids = stored.groups().flat_map(|group| stored.committed_by(group));
         let ids = ids.map(|(partition, _)| partition.topic_id);
-        ids.filter(|id| {
-            state.topic(id).is_none() || floe_model::mutant!("commits-lost-at-failover")
-        })
-        .collect()
+        ids.filter(|id| state.topic(id).is_none()).collect()
     }
 
     /// Tells the coordinator that a group was deleted.

@@ -1,37 +1,61 @@
 //! What all parts of a running node share. Immutable itself; each part owns its own state.
+//!
+//! Invariant: what stands here (the folder `core`, `partition`, `metadata`) knows nothing of the node. The
+//! parts that do the work know all of it, and of each other little.
 
-use std::collections::BTreeMap;
+mod access_log;
+mod answer_room;
+mod byte_budget;
+mod cluster_clock;
+mod counters;
+mod full_disk;
+mod gateway_metrics;
+mod inventory;
+mod logins;
+mod objections;
+mod partitions;
+mod peer_facts;
+mod quota_meters;
+mod relocations;
+mod stop_turn;
+mod warning_pace;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use floe_env::Env;
 use floe_journal::Journal;
 use floe_metadata::NodeRegistration;
-use floe_model::NodeId;
+use floe_model::{NodeId, RaftGroupId};
 use floe_raft::{PeerAddr, RaftNode};
-use floe_rpc::PeerIdentity;
+use floe_rpc::{Founding, PeerIdentity};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::answer_room::AnswerRoom;
-use crate::byte_budget::ByteBudget;
-use crate::cluster_clock::ClusterClock;
+use self::access_log::AccessLog;
+pub use self::access_log::LetThrough;
+pub(crate) use self::answer_room::{AnswerRoom, hold};
+use self::byte_budget::ByteBudget;
+pub(crate) use self::cluster_clock::{ClockDifference, ClusterClock, DeletionTime};
+pub(crate) use self::counters::Counters;
+use self::full_disk::FullDisk;
+pub use self::gateway_metrics::GatewayMetrics;
+pub(crate) use self::inventory::Inventory;
+use self::logins::Logins;
+pub(crate) use self::objections::{Objection, Objections};
+use self::partitions::Partitions;
+pub(crate) use self::peer_facts::PeerFacts;
+use self::quota_meters::QuotaMeters;
+use self::relocations::Relocations;
+pub(crate) use self::stop_turn::{StopTurn, Turn};
+pub use self::warning_pace::WarningPace;
 use crate::coordinator::Coordinators;
-use crate::fitness::FullDisk;
-use crate::formation::KnownFounding;
-use crate::inventory::LastInventory;
-use crate::leader_places::ChosenGroups;
 use crate::metadata::{Confirmer, Controller, MetadataWatch};
-use crate::metrics::Metrics;
-use crate::objections::Objections;
-use crate::partitions::Partitions;
-use crate::peer_facts::PeerFacts;
-use crate::producer_ids::ProducerIds;
-use crate::relocations::Relocations;
-use crate::retention::DueQueue;
-use crate::stop_turn::StopTurn;
+use crate::partition::DueQueue;
 use crate::{NodeConfig, NodeFailure};
 
 /// How long the node itself waits for a metadata change before it tries anew.
@@ -56,10 +80,12 @@ pub(crate) struct Core {
     pub(crate) seeds: Vec<(NodeId, String)>,
     /// Nodes that are no seeds and knew this one before it belonged to a cluster, with their addresses.
     pub(crate) callers: Mutex<BTreeMap<NodeId, String>>,
-    pub(crate) founding: KnownFounding,
+    /// What this node knows of the founding, for those who ask. Held for one look or change.
+    pub(crate) founding: Mutex<Option<Founding>>,
     pub(crate) objections: Objections,
     pub(crate) relocations: Relocations,
-    pub(crate) last_inventory: LastInventory,
+    /// What was on the nodes when they were last asked, and when that was. Held for one look or change.
+    pub(crate) last_inventory: Mutex<Option<(Duration, Arc<Inventory>)>>,
     pub(crate) metadata: MetadataWatch,
     pub(crate) controller: Controller,
     pub(crate) confirmer: Confirmer,
@@ -70,11 +96,18 @@ pub(crate) struct Core {
     /// batch, also when the client left meanwhile.
     pub(crate) produce_room: ByteBudget,
     pub(crate) answer_room: AnswerRoom,
-    pub(crate) producer_ids: ProducerIds,
-    pub(crate) metrics: Metrics,
+    /// Ids that this node may give to producers. Held to take one or to put a block in.
+    pub(crate) producer_ids: Mutex<Range<i64>>,
+    pub(crate) metrics: Counters,
+    pub(crate) access_log: AccessLog,
+    pub(crate) logins: Logins,
+    pub(crate) quota_meters: QuotaMeters,
     pub(crate) peer_facts: PeerFacts,
     pub(crate) full_disk: FullDisk,
-    pub(crate) chosen_groups: ChosenGroups,
+    /// Groups that this node leads because somebody chose it. Held for one look or change.
+    pub(crate) chosen_groups: Mutex<BTreeSet<RaftGroupId>>,
+    /// How long it took to open the store.
+    pub(crate) recovered_in: Duration,
     /// When this process began, and when it wrote the founding of the cluster down, if it did.
     pub(crate) started_at: Duration,
     pub(crate) founded_at: OnceLock<Duration>,
@@ -110,14 +143,15 @@ impl Core {
         identity: PeerIdentity,
         registration: NodeRegistration,
         metadata: MetadataWatch,
+        recovered_in: Duration,
     ) -> Self {
         Self {
             seeds: seeds(&config, &registration),
             callers: Mutex::default(),
-            founding: KnownFounding::default(),
+            founding: Mutex::default(),
             objections: Objections::default(),
             relocations: Relocations::default(),
-            last_inventory: LastInventory::default(),
+            last_inventory: Mutex::default(),
             controller: Controller::new(config.node_id, raft.clone(), metadata.clone()),
             confirmer: Confirmer::new(),
             metadata,
@@ -126,11 +160,15 @@ impl Core {
             due: DueQueue::default(),
             produce_room: ByteBudget::new(config.produce_bytes_max),
             answer_room: AnswerRoom::new(config.answer_bytes_max),
-            producer_ids: ProducerIds::default(),
-            metrics: Metrics::new(env.clock.now(), config.commit),
+            producer_ids: Mutex::default(),
+            metrics: Counters::default(),
+            access_log: AccessLog::default(),
+            logins: Logins::default(),
+            quota_meters: QuotaMeters::default(),
             peer_facts: PeerFacts::default(),
             full_disk: FullDisk::default(),
-            chosen_groups: ChosenGroups::default(),
+            chosen_groups: Mutex::default(),
+            recovered_in,
             started_at: env.clock.now(),
             founded_at: OnceLock::new(),
             stop_turn: StopTurn::default(),

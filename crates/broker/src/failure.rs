@@ -169,6 +169,11 @@ pub enum NodeFailure {
         /// Its disk.
         node_uuid: NodeUuid,
     },
+    /// The cluster is closed, and whoever reaches this node's port for nodes would pass for a node.
+    #[error(
+        "the cluster is closed, and anybody could pass for a node at this one's port for nodes"
+    )]
+    Unguarded,
     /// The replica of the metadata group ended by an error.
     #[error("the replica of the metadata group ended by an error; the log says which")]
     MetadataStopped,

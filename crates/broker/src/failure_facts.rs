@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use floe_group::offsets;
 use floe_metadata::{ConfigError, Refusal, SettingKind, setting};
-use floe_model::{ErrorCode, FencingToken, Offset};
+use floe_model::{ErrorCode, FencingToken, LeaderEpoch, NodeId, Offset};
+use floe_raft::ProposeError;
 use floe_record::BatchError;
-use floe_rpc::{Awaited, Excerpt, Failure, FailureDetail, RecordPlaces};
+use floe_rpc::{Awaited, Excerpt, Failure, FailureDetail, LeaderHint, RecordPlaces};
 
 /// A refused batch, the one at place `batch` among those for its partition.
 pub(crate) fn batch_failure(batch: usize, error: &BatchError) -> Failure {
@@ -164,6 +165,25 @@ pub(crate) fn fenced_token(given: FencingToken, owner: Option<FencingToken>) -> 
         ErrorCode::FencedToken,
         FailureDetail::Token { given, owner },
     )
+}
+
+/// A refused or failed proposal in the words of the client protocol.
+pub(crate) fn proposal_refusal(error: &ProposeError) -> Failure {
+    match error {
+        ProposeError::NotLeader { leader, epoch } => not_leader(*leader, *epoch),
+        ProposeError::Busy => ErrorCode::Busy.into(),
+        ProposeError::DiskFull => ErrorCode::DiskFull.into(),
+        ProposeError::StorageFailed => ErrorCode::StorageFailed.into(),
+        ProposeError::Unknown => ErrorCode::Timeout.into(),
+        ProposeError::ShuttingDown => ErrorCode::ShuttingDown.into(),
+        ProposeError::TooLarge { .. } => ErrorCode::BatchTooLarge.into(),
+    }
+}
+
+/// "Not here", with the leader when it is known.
+pub(crate) fn not_leader(leader: Option<NodeId>, epoch: LeaderEpoch) -> Failure {
+    let hint = leader.map(|node| LeaderHint { node, epoch });
+    Failure::elsewhere(ErrorCode::NotLeader, hint)
 }
 
 /// An offset outside the log.

@@ -7,37 +7,11 @@ use std::time::Duration;
 
 use floe_journal::StoreStatus;
 use floe_metadata::NodeWish;
-use parking_lot::Mutex;
 
 use crate::core::Core;
 
 /// A journal write that takes longer hangs.
 const WRITE_HANGS_AFTER: Duration = Duration::from_secs(5);
-/// For how long a disk that was full must have room.
-const ROOM_LASTS: Duration = Duration::from_secs(300);
-
-/// When the disk was last seen without enough room, since it was full.
-#[derive(Default)]
-pub(crate) struct FullDisk {
-    /// Held for one look or change.
-    seen_at: Mutex<Option<Duration>>,
-}
-
-impl FullDisk {
-    /// Whether the disk is full or was lately, given whether it is `full` now and has `ample` room.
-    fn is_recent(&self, full: bool, ample: bool, now: Duration) -> bool {
-        let mut seen_at = self.seen_at.lock();
-        if full || (seen_at.is_some() && !ample) {
-            *seen_at = Some(now);
-        }
-        let lasts = seen_at.is_some_and(|at| now.saturating_sub(at) < ROOM_LASTS);
-        if !lasts {
-            *seen_at = None;
-        }
-        lasts
-    }
-}
-
 /// What this node can do for the groups that it leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fitness {
@@ -74,24 +48,5 @@ pub(crate) fn fitness(core: &Core) -> Fitness {
     match core.metadata.state().wish(core.config.node_id) {
         NodeWish::Stay => Fitness::Fit,
         NodeWish::Drain | NodeWish::Remove => Fitness::Leaving,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const MINUTE: Duration = Duration::from_secs(60);
-
-    #[test]
-    fn a_disk_that_was_full_needs_ample_room_for_a_while() {
-        let disk = FullDisk::default();
-        // A disk that never was full may have little room.
-        assert!(!disk.is_recent(false, false, MINUTE));
-        assert!(disk.is_recent(true, false, 2 * MINUTE));
-        assert!(disk.is_recent(false, false, 4 * MINUTE));
-        assert!(disk.is_recent(false, true, 8 * MINUTE));
-        assert!(!disk.is_recent(false, true, 9 * MINUTE));
-        assert!(!disk.is_recent(false, false, 10 * MINUTE));
     }
 }

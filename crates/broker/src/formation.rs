@@ -13,10 +13,9 @@ use floe_model::{ClusterId, ErrorCode, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::{CallError, GroupSpec, Voter};
 use floe_rpc::{ClusterReply, ClusterRequest, Founder, Founding, Payload, SeedState};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use parking_lot::Mutex;
 
 use crate::core::Core;
-use crate::{NodeFailure, objections};
+use crate::{NodeFailure, seeds};
 
 /// Most metadata voters; with fewer seeds, the largest odd number that they can fill.
 const VOTERS_MAX: usize = 5;
@@ -28,23 +27,6 @@ const ANSWER: Duration = Duration::from_secs(1);
 const CALL_LIMIT: Duration = Duration::from_secs(2);
 /// How long the founder waits for the others to be ready to vote for it.
 const READY: Duration = Duration::from_secs(1);
-
-/// What this node knows of the founding, for those who ask.
-#[derive(Default)]
-pub(crate) struct KnownFounding {
-    /// Held for one look or change.
-    founding: Mutex<Option<Founding>>,
-}
-
-impl KnownFounding {
-    pub(crate) fn get(&self) -> Option<Founding> {
-        self.founding.lock().clone()
-    }
-
-    pub(crate) fn set(&self, founding: Founding) {
-        *self.founding.lock() = Some(founding);
-    }
-}
 
 /// Finds out which replica of the metadata group this node is.
 pub(crate) async fn form_or_join(core: &Core) -> Result<GroupSpec, NodeFailure> {
@@ -62,7 +44,7 @@ async fn round(core: &Core) -> Result<Option<GroupSpec>, NodeFailure> {
     }
     let others = core.other_seeds();
     let answers = probe(core, &others).await;
-    if let Some(failure) = objections::verdict(core) {
+    if let Some(failure) = seeds::verdict(core) {
         return Err(failure);
     }
     if core.objections.is_disk_unmarked() {
@@ -78,7 +60,7 @@ async fn round(core: &Core) -> Result<Option<GroupSpec>, NodeFailure> {
         }
     }
     if let Some(founding) = agreed_founding(&answers)? {
-        return match objections::is_id_taken(core) {
+        return match core.objections.is_id_taken(core.config.node_id) {
             // To join would take the place of the disk that runs as this node.
             true => Ok(None),
             false => join(core, founding).await,
@@ -170,7 +152,7 @@ fn agreed_founding(answers: &[(NodeId, SeedState)]) -> Result<Option<Founding>, 
 async fn probe(core: &Core, others: &[NodeId]) -> Vec<(NodeId, SeedState)> {
     let asked = others
         .iter()
-        .map(|&peer| async move { Some((peer, objections::ask(core, peer).await?)) });
+        .map(|&peer| async move { Some((peer, seeds::ask(core, peer).await?)) });
     let mut answers: Vec<_> = asked
         .collect::<FuturesUnordered<_>>()
         .filter_map(std::future::ready)
@@ -206,7 +188,7 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<GroupSpec
         cluster_id,
         founders,
     };
-    core.founding.set(founding.clone());
+    *core.founding.lock() = Some(founding.clone());
     // The others hear of it when they ask next. Standing before they can vote costs an election
     // timeout; waiting longer than that gains nothing.
     drop(tokio::time::timeout(READY, others_ready(core, &founding)).await);
@@ -283,7 +265,7 @@ pub(crate) async fn ask_for_replica(core: &Core) -> Result<Option<ReplicaId>, No
             }
             Ok(Err(floe_metadata::Refusal::NotFormed)) => {}
             Ok(Err(refusal)) => {
-                return Err(objections::rejected(core, refusal));
+                return Err(seeds::rejected(core, refusal));
             }
             Ok(Ok(applied)) => tracing::error!(?applied, "a registration had another outcome"),
             Err(error) => tracing::error!(%error, "unreadable outcome of a registration"),
@@ -317,7 +299,7 @@ fn spec(core: &Core, replica_id: ReplicaId, founding: &Founding) -> GroupSpec {
         node_id: founder.node_id,
         node_uuid: founder.node_uuid,
     };
-    core.founding.set(founding.clone());
+    *core.founding.lock() = Some(founding.clone());
     GroupSpec {
         group: RaftGroupId::METADATA,
         kind: GroupKind::State,

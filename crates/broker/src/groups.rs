@@ -1,32 +1,23 @@
-//! Consumer groups as native clients and tools use them. The work is the coordinator's.
+//! Consumer groups of every kind as clients and tools see them from outside: where they are, what
+//! they are, and their end.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
-use floe_group::native::{self, Answer, Event, Subscription};
-use floe_group::offsets::{self, Committer, OffsetCommit};
-use floe_group::{classic, consumer};
-use floe_metadata::{Command, State, offsets_partition_of};
+use floe_group::classic::assigned_partitions;
+use floe_group::{Description, GroupState, MemberDescription, offsets};
+use floe_metadata::{Command, offsets_partition_of};
 use floe_model::{
-    ErrorCode, FencingToken, Generation, GroupName, LeaderEpoch, MemberId, NodeAddress, Offset,
-    PartitionIndex, RaftGroupId, TopicIdPartition, TopicName,
+    ErrorCode, Generation, GroupName, LeaderEpoch, NodeAddress, NodeId, PartitionIndex,
+    RaftGroupId, TopicName,
 };
-use floe_raft::ReadIndexError;
 use floe_rpc::{
-    AssignedPartition, Assignor, CommitOffsets, CommittedOffset, Failure, FetchOffsets,
-    GroupDescription, GroupHeartbeat, GroupHeartbeatReply, GroupListing, GroupMember, GroupPhase,
-    JoinGroup, JoinGroupReply, LeaderHint, LeaveGroup, PartitionKey,
+    Assignor, Failure, GroupDescription, GroupListing, GroupMember, GroupPhase, LeaderHint,
+    PartitionKey,
 };
 
 use crate::Broker;
-use crate::broker::{identity, wire_key};
-use crate::coordinator::{
-    Ask, Described, DescribedMember, GroupState, ListedGroup, OffsetsReplica,
-};
+use crate::broker::wire_key;
+use crate::coordinator::{ListedGroup, OffsetsReplica};
 use crate::core::{Core, METADATA_TIMEOUT};
-
-/// Epoch on the wire that stands for none.
-const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
+use crate::group_offsets::committed;
 
 /// Deletes a group without members: from metadata, then by `command` from the offsets log. The
 /// command is given the generation that the deletion has.
@@ -52,6 +43,19 @@ pub(crate) async fn delete(
     Ok(())
 }
 
+/// Refuses a group that neither metadata nor the offsets log has.
+pub(crate) fn check_known(
+    core: &Core,
+    replica: &OffsetsReplica,
+    group: &GroupName,
+) -> Result<(), Failure> {
+    let is_recorded = core.metadata.state().group(group).is_some();
+    match is_recorded || replica.state.lock().fenced(group).is_some() {
+        true => Ok(()),
+        false => Err(ErrorCode::UnknownGroup.into()),
+    }
+}
+
 impl Broker {
     /// Which node coordinates a group.
     ///
@@ -73,137 +77,37 @@ impl Broker {
         })
     }
 
-    /// Joins or rejoins a group; answers at once, assignments come with heartbeats.
+    /// The node that coordinates a group, whatever the state of its address.
     ///
     /// # Errors
-    /// Another node coordinates, or the request makes no sense.
-    pub async fn join_group(&self, request: JoinGroup) -> Result<JoinGroupReply, Failure> {
-        let join = native::Join {
-            member_id: member_id(request.member_id)?,
-            instance_id: request.instance_id,
-            subscription: Subscription {
-                topics: request.topics.into_iter().collect(),
-                assignor: match request.assignor {
-                    Assignor::Range => native::Assignor::Range,
-                    Assignor::StickyCooperative => native::Assignor::StickyCooperative,
-                    Assignor::Members => return Err(ErrorCode::InvalidRequest.into()),
-                },
-            },
-            session_timeout_ms: request.session_timeout_ms,
-            rebalance_timeout_ms: request.rebalance_timeout_ms,
-        };
-        match self.member(request.group, Event::Join(join)).await? {
-            Answer::Joined {
-                generation,
-                heartbeat_interval_ms,
-            } => Ok(JoinGroupReply {
-                heartbeat_interval_ms,
-                generation,
-            }),
-            Answer::Refused(code) => Err(code.into()),
-            Answer::Assigned { .. } | Answer::Left => Err(ErrorCode::Internal.into()),
-        }
+    /// No coordinator is known at the moment.
+    pub async fn coordinator_of(&self, group: GroupName) -> Result<NodeId, Failure> {
+        Ok(self.find_coordinator(group).await?.node)
     }
 
-    /// Keeps a membership alive and learns what to own or give up.
+    /// The groups of every kind that this node coordinates.
     ///
     /// # Errors
-    /// Another node coordinates, or the group has no such member.
-    pub async fn group_heartbeat(
-        &self,
-        request: GroupHeartbeat,
-    ) -> Result<GroupHeartbeatReply, Failure> {
-        let event = Event::Heartbeat {
-            member_id: member_id(request.member_id)?,
-            generation: request.generation,
-            held: request.held.into_iter().map(identity).collect(),
-        };
-        match self.member(request.group, event).await? {
-            Answer::Assigned {
-                generation,
-                partitions,
-                rebalancing,
-            } => {
-                let assigned = self.name_partitions(partitions);
-                Ok(GroupHeartbeatReply {
-                    generation,
-                    assigned,
-                    rebalancing,
-                })
+    /// The node is stopping, or a coordinator here is not ready.
+    pub async fn listed_groups(&self) -> Result<Vec<ListedGroup>, Failure> {
+        self.check_serving()?;
+        let mut groups = Vec::new();
+        for replica in self.core.coordinators.all() {
+            if replica.is_taking_over() {
+                return Err(ErrorCode::CoordinatorLoading.into());
             }
-            Answer::Refused(code) => Err(code.into()),
-            Answer::Joined { .. } | Answer::Left => Err(ErrorCode::Internal.into()),
+            if replica.serving_epoch().is_ok() {
+                groups.extend(replica.list().await?);
+            }
         }
+        groups.sort_by(|a, b| a.group.cmp(&b.group));
+        Ok(groups)
     }
 
-    /// Leaves a group.
+    /// The same in the words of the native protocol.
     ///
     /// # Errors
-    /// Another node coordinates, or the group has no such member.
-    pub async fn leave_group(&self, request: LeaveGroup) -> Result<(), Failure> {
-        let event = Event::Leave {
-            member_id: member_id(request.member_id)?,
-        };
-        match self.member(request.group, event).await? {
-            Answer::Left => Ok(()),
-            Answer::Refused(code) => Err(code.into()),
-            Answer::Joined { .. } | Answer::Assigned { .. } => Err(ErrorCode::Internal.into()),
-        }
-    }
-
-    /// Stores offsets, all or none: one token that is not the owner's refuses the whole commit.
-    ///
-    /// # Errors
-    /// The committer is not who may commit, another node coordinates, or time is up.
-    pub async fn commit_offsets(&self, request: CommitOffsets) -> Result<(), Failure> {
-        self.check_serving()?;
-        let (replica, epoch) = self.core.coordinators.of(&request.group)?;
-        let committer = if request.member_id.is_empty() {
-            let group = request.group.clone();
-            replica.standalone(group).await?;
-            Committer::Standalone
-        } else {
-            let number = request.number;
-            Committer::Owner { number }
-        };
-        let commit = |one: floe_rpc::OffsetToCommit| OffsetCommit {
-            partition: identity(one.key),
-            offset: one.offset,
-            leader_epoch: Some(one.leader_epoch).filter(|epoch| epoch.0 >= 0),
-            metadata: String::new(),
-            token: one.token,
-        };
-        let command = offsets::Command::Commit {
-            group: request.group,
-            committer,
-            at_ms: self.core.clock.wall_ms(),
-            offsets: request.offsets.into_iter().map(commit).collect(),
-        };
-        let offsets::Applied::Done = replica.command(epoch, &command).await?;
-        Ok(())
-    }
-
-    /// Reads stored offsets, linearizably.
-    ///
-    /// # Errors
-    /// Another node coordinates.
-    pub async fn fetch_offsets(
-        &self,
-        request: FetchOffsets,
-    ) -> Result<Vec<CommittedOffset>, Failure> {
-        self.check_serving()?;
-        let (replica, _) = self.core.coordinators.of(&request.group)?;
-        read_index(&replica).await?;
-        let wanted: Option<BTreeSet<TopicIdPartition>> = request
-            .partitions
-            .map(|keys| keys.into_iter().map(identity).collect());
-        Ok(committed(&replica, &request.group, wanted.as_ref()))
-    }
-
-    /// The groups this node coordinates, of every kind.
-    ///
-    /// # Errors
-    /// The node is stopping.
+    /// The node is stopping, or a coordinator here is not ready.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Failure> {
         let listing = |one: ListedGroup| GroupListing {
             group: one.group,
@@ -218,55 +122,40 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such group, or another node coordinates.
-    pub async fn describe_group(&self, group: GroupName) -> Result<GroupDescription, Failure> {
+    pub async fn group_description(&self, group: GroupName) -> Result<Description, Failure> {
         self.check_serving()?;
         let (replica, _) = self.core.coordinators.of(&group)?;
-        read_index(&replica).await?;
-        let name = group.clone();
-        let described = replica
-            .ask(|reply| Ask::Describe { group: name, reply })
-            .await?;
-        let (phase, generation, assignor, members) = match described {
-            Described::Native(native) => (
-                native.phase.into(),
-                native.generation,
-                wire_assignor(native.assignor),
-                native.members.into_iter().map(native_member).collect(),
-            ),
-            Described::Classic(classic) => (
-                classic.phase.into(),
-                classic.generation,
-                Assignor::Members,
-                classic
-                    .members
-                    .into_iter()
-                    .map(|member| self.classic_group_member(member))
-                    .collect(),
-            ),
-            Described::Consumer(consumer) => (
-                consumer.phase.into(),
-                consumer.generation,
-                wire_assignor(consumer.assignor),
-                consumer.members.into_iter().map(consumer_member).collect(),
-            ),
-        };
+        replica.describe(group).await
+    }
+
+    /// The same in the words of the native protocol, with its offsets.
+    ///
+    /// # Errors
+    /// There is no such group, or another node coordinates.
+    pub async fn describe_group(&self, group: GroupName) -> Result<GroupDescription, Failure> {
+        let description = self.group_description(group.clone()).await?;
+        let (replica, _) = self.core.coordinators.of(&group)?;
+        let members = description.members.into_iter();
         Ok(GroupDescription {
-            phase: wire_phase(phase),
-            generation,
-            assignor,
+            phase: wire_phase(description.state),
+            generation: description.generation,
+            assignor: match description.assignor {
+                Some(floe_group::Assignor::Range) => Assignor::Range,
+                Some(floe_group::Assignor::StickyCooperative) => Assignor::StickyCooperative,
+                None => Assignor::Members,
+            },
             coordinator: self.core.config.node_id,
-            members,
-            offsets: committed(&replica, &group, None),
+            members: members.map(|member| self.group_member(member)).collect(),
+            offsets: committed(&replica, &group),
             group,
         })
     }
 
-    /// What a classic member reads and owns, as far as it says so in the words of consumers.
-    fn classic_group_member(&self, member: classic::DescribedMember) -> GroupMember {
+    fn group_member(&self, member: MemberDescription) -> GroupMember {
         let state = self.core.metadata.state();
-        let topics = classic::subscribed_topics(&member.metadata).unwrap_or_default();
-        let assigned = classic::assigned_partitions(&member.assignment).unwrap_or_default();
-        let keys = assigned.into_iter().filter_map(|(topic, partitions)| {
+        // Members of classic groups call topics by their names, if they are consumers at all.
+        let named = assigned_partitions(&member.assignment).unwrap_or_default();
+        let named = named.into_iter().filter_map(|(topic, partitions)| {
             let topic_id = state.topic_named(&TopicName::new(topic).ok()?)?.topic_id;
             let key = move |index: u32| PartitionKey {
                 topic_id,
@@ -274,14 +163,12 @@ impl Broker {
             };
             Some(partitions.into_iter().map(key))
         });
+        let assigned = member.assigned.iter().map(wire_key);
         GroupMember {
-            member_id: member.member_id.into(),
-            instance_id: member.instance_id,
-            topics: topics
-                .into_iter()
-                .filter_map(|topic| TopicName::new(topic).ok())
-                .collect(),
-            partitions: keys.flatten().collect(),
+            member_id: member.member_id,
+            instance_id: member.client.instance_id,
+            topics: member.topics.into_iter().collect(),
+            partitions: assigned.chain(named.flatten()).collect(),
         }
     }
 
@@ -292,74 +179,10 @@ impl Broker {
     pub async fn delete_group(&self, group: GroupName) -> Result<(), Failure> {
         self.check_serving()?;
         let (replica, epoch) = self.core.coordinators.of(&group)?;
-        let state = self.core.metadata.state();
-        let known = state.group(&group).is_some() || replica.state.lock().fenced(&group).is_some();
-        if !known {
-            return Err(ErrorCode::UnknownGroup.into());
-        }
+        check_known(&self.core, &replica, &group)?;
         let command = |group, generation| offsets::Command::DeleteGroup { group, generation };
         delete(&self.core, &replica, epoch, group, command).await
     }
-
-    async fn member(&self, group: GroupName, event: Event) -> Result<Answer, Failure> {
-        self.check_serving()?;
-        let (replica, _) = self.core.coordinators.of(&group)?;
-        replica
-            .ask(|reply| Ask::Native {
-                group,
-                event,
-                reply,
-            })
-            .await
-    }
-
-    fn name_partitions(
-        &self,
-        partitions: BTreeMap<TopicIdPartition, FencingToken>,
-    ) -> Vec<AssignedPartition> {
-        let state: Arc<State> = self.core.metadata.state();
-        let named = partitions.into_iter().filter_map(|(id, token)| {
-            // A topic that was deleted meanwhile is taken out of the group by its coordinator.
-            let topic = state.topic(&id.topic_id)?.name.clone();
-            Some(AssignedPartition {
-                key: wire_key(&id),
-                topic,
-                token,
-            })
-        });
-        named.collect()
-    }
-}
-
-pub(crate) async fn read_index(replica: &OffsetsReplica) -> Result<(), Failure> {
-    let read = tokio::time::timeout(METADATA_TIMEOUT, replica.raft.read_index()).await;
-    match read {
-        Ok(Ok(())) => Ok(()),
-        Ok(Err(ReadIndexError::NotLeader { .. } | ReadIndexError::NoQuorum)) => {
-            Err(ErrorCode::NotCoordinator.into())
-        }
-        Ok(Err(ReadIndexError::ShuttingDown)) => Err(ErrorCode::ShuttingDown.into()),
-        Err(_) => Err(ErrorCode::Timeout.into()),
-    }
-}
-
-pub(crate) fn committed(
-    replica: &OffsetsReplica,
-    group: &GroupName,
-    wanted: Option<&BTreeSet<TopicIdPartition>>,
-) -> Vec<CommittedOffset> {
-    let state = replica.state.lock();
-    let listed = state
-        .committed_by(group)
-        .filter(|(id, _)| wanted.is_none_or(|wanted| wanted.contains(id)))
-        // What Kafka clients store to begin anew is no place in a log.
-        .filter(|(_, stored)| stored.offset >= Offset::ZERO)
-        .map(|(id, stored)| CommittedOffset {
-            key: wire_key(id),
-            offset: stored.offset,
-            leader_epoch: stored.leader_epoch.unwrap_or(NO_EPOCH),
-        });
-    listed.collect()
 }
 
 pub(crate) fn wire_phase(state: GroupState) -> GroupPhase {
@@ -370,33 +193,4 @@ pub(crate) fn wire_phase(state: GroupState) -> GroupPhase {
         | GroupState::Reconciling => GroupPhase::Rebalancing,
         GroupState::Stable => GroupPhase::Stable,
     }
-}
-
-fn wire_assignor(assignor: native::Assignor) -> Assignor {
-    match assignor {
-        native::Assignor::Range => Assignor::Range,
-        native::Assignor::StickyCooperative => Assignor::StickyCooperative,
-    }
-}
-
-fn consumer_member(member: consumer::DescribedMember) -> GroupMember {
-    GroupMember {
-        member_id: member.member_id.into(),
-        instance_id: member.instance_id,
-        topics: member.topics.into_iter().collect(),
-        partitions: member.assigned.iter().map(wire_key).collect(),
-    }
-}
-
-fn native_member(member: DescribedMember) -> GroupMember {
-    GroupMember {
-        member_id: member.member_id.into(),
-        instance_id: member.instance_id,
-        topics: member.subscription.topics.into_iter().collect(),
-        partitions: member.partitions.iter().map(wire_key).collect(),
-    }
-}
-
-fn member_id(id: String) -> Result<MemberId, Failure> {
-    MemberId::new(id).map_err(|_| ErrorCode::InvalidRequest.into())
 }

@@ -54,7 +54,7 @@ impl Broker {
         };
         let partitions = self.core.partitions.all();
         let partitions = partitions.iter().filter_map(|partition| {
-            let bytes = snapshot::encode_whole(&partition.state().lock());
+            let bytes = snapshot::encode(&partition.state().lock());
             told(partition.raft(), bytes.into())
         });
         let offsets = self.core.coordinators.all();

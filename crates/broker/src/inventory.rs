@@ -3,7 +3,6 @@
 //! Each node is asked, since only it knows. Disk and replicas come in one answer: a replica that was
 //! deleted since is still counted in both, so that nothing is planned on half of a change.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +11,9 @@ use floe_metadata::plan::{Facts, NodeCondition, Sizes};
 use floe_model::{ErrorCode, NodeId, RaftGroupId};
 use floe_rpc::{ClusterReply, ClusterRequest, Failure, StoredReplicas};
 use futures::future::join_all;
-use parking_lot::Mutex;
 
-use crate::core::Core;
-use crate::peer_facts;
+use crate::core::{Core, Inventory};
+use crate::node_facts;
 
 /// An inventory that is younger serves whoever asks next.
 const FRESH: Duration = Duration::from_secs(2);
@@ -23,34 +21,6 @@ const FRESH: Duration = Duration::from_secs(2);
 const ANSWER: Duration = Duration::from_secs(2);
 /// Replicas in one answer: about half of what a message may have.
 const PART: usize = 32_768;
-
-/// What is on the nodes that answered.
-#[derive(Clone, Debug, Default)]
-struct Inventory {
-    /// Size and free bytes of each disk.
-    disks: BTreeMap<NodeId, (u64, u64)>,
-    sizes: Sizes,
-}
-
-/// The last inventory, and when it was taken.
-#[derive(Default)]
-pub(crate) struct LastInventory {
-    /// Held for one look or change.
-    taken: Mutex<Option<(Duration, Arc<Inventory>)>>,
-}
-
-impl Inventory {
-    /// What is known of the nodes, with their disks as they are here.
-    fn facts(&self, core: &Core, state: &State) -> Facts {
-        let mut facts = facts(core, state);
-        for (node, &(size_bytes, free_bytes)) in &self.disks {
-            if let Some(condition) = facts.nodes.get_mut(node) {
-                (condition.disk_size_bytes, condition.disk_free_bytes) = (size_bytes, free_bytes);
-            }
-        }
-        facts
-    }
-}
 
 /// Plans with what is on the nodes now. Apart from the node's tasks, which must not wait: a large cluster
 /// takes a while.
@@ -60,7 +30,12 @@ pub(crate) async fn plan<T: Send + 'static>(
     plan: fn(&State, &Facts, &Sizes) -> T,
 ) -> Result<T, Failure> {
     let inventory = take(core, state).await;
-    let facts = inventory.facts(core, state);
+    let mut facts = facts(core, state);
+    for (node, &(size_bytes, free_bytes)) in &inventory.disks {
+        if let Some(condition) = facts.nodes.get_mut(node) {
+            (condition.disk_size_bytes, condition.disk_free_bytes) = (size_bytes, free_bytes);
+        }
+    }
     let state = Arc::clone(state);
     let planned = move || plan(&state, &facts, &inventory.sizes);
     let planned = core.env.spawn.blocking(planned).await;
@@ -74,7 +49,7 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
         let node_id = node.registration.node_id;
         let is_here = node_id == core.config.node_id;
         let said = match is_here {
-            true => Some(peer_facts::own(core)),
+            true => Some(node_facts::own(core)),
             false => core.peer_facts.get(node_id).map(|heard| heard.facts),
         };
         let condition = NodeCondition {
@@ -98,7 +73,7 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
 /// Asks all nodes that are alive, unless that was done just now.
 async fn take(core: &Core, state: &State) -> Arc<Inventory> {
     let now = core.env.clock.now();
-    let last = core.last_inventory.taken.lock().clone();
+    let last = core.last_inventory.lock().clone();
     if let Some((at, inventory)) = last
         && now.saturating_sub(at) < FRESH
     {
@@ -121,7 +96,7 @@ async fn take(core: &Core, state: &State) -> Arc<Inventory> {
         }
     }
     let inventory = Arc::new(inventory);
-    *core.last_inventory.taken.lock() = Some((now, Arc::clone(&inventory)));
+    *core.last_inventory.lock() = Some((now, Arc::clone(&inventory)));
     inventory
 }
 
@@ -158,7 +133,7 @@ pub(crate) fn stored_here(core: &Core, from: RaftGroupId) -> StoredReplicas {
         let log = core.journal.group(group)?;
         Some((group, log.size_bytes()))
     };
-    let disk = peer_facts::own(core);
+    let disk = node_facts::own(core);
     StoredReplicas {
         disk_size_bytes: disk.disk_size_bytes,
         disk_free_bytes: disk.disk_free_bytes,

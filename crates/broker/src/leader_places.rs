@@ -7,49 +7,22 @@
 //! leadership goes only to a replica that has nearly all of the log, since the group takes no writes while
 //! it moves.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::{ReplicaSet, State};
 use floe_model::{NodeId, RaftGroupId};
 use floe_raft::RaftGroup;
-use parking_lot::Mutex;
 
 use crate::core::Core;
 use crate::fitness::{Fitness, fitness};
 use crate::membership::is_caught_up;
-use crate::peer_facts;
+use crate::node_facts;
 
 /// Between two looks.
 const LOOK: Duration = Duration::from_secs(1);
 /// Groups that move in one look while nobody waits for it. Each takes no writes for some milliseconds.
 const MOVED_CALMLY: usize = 20;
-
-/// Groups that this node leads because somebody chose it.
-#[derive(Default)]
-pub(crate) struct ChosenGroups {
-    /// Held for one look or change.
-    groups: Mutex<BTreeSet<RaftGroupId>>,
-}
-
-impl ChosenGroups {
-    pub(crate) fn add(&self, groups: impl IntoIterator<Item = RaftGroupId>) {
-        self.groups.lock().extend(groups);
-    }
-
-    pub(crate) fn remove(&self, group: RaftGroupId) {
-        self.groups.lock().remove(&group);
-    }
-
-    fn contains(&self, group: RaftGroupId) -> bool {
-        self.groups.lock().contains(&group)
-    }
-
-    fn clear(&self) {
-        self.groups.lock().clear();
-    }
-}
 
 /// Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -59,10 +32,10 @@ pub(crate) async fn run(core: Arc<Core>) {
         let now = fitness(&core);
         if std::mem::replace(&mut before, now) != now {
             // Before groups leave: who takes this node for fit would give them back.
-            peer_facts::tell(&core).await;
+            node_facts::tell(&core).await;
         }
         if now != Fitness::Fit {
-            core.chosen_groups.clear();
+            core.chosen_groups.lock().clear();
         }
         let moves = moves(&core, now);
         if moves.is_empty() {
@@ -130,7 +103,8 @@ fn first_fit(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> 
 /// for a while.
 fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
     let me = core.config.node_id;
-    if set.preferred_leader() == Some(me) || core.chosen_groups.contains(set.raft_group) {
+    let is_chosen = core.chosen_groups.lock().contains(&set.raft_group);
+    if set.preferred_leader() == Some(me) || is_chosen {
         return None;
     }
     let nodes = set.replicas.iter().map(|one| one.node_id);

@@ -75,7 +75,7 @@ fn unequal(core: &Core, state: &State) -> Vec<(RaftGroupId, LeaderEpoch)> {
     let open = |set: &ReplicaSet| {
         let group = core.raft.group(set.raft_group)?;
         let epoch = group.role().serving_epoch()?;
-        let wanted = Wanted::of(state, set);
+        let wanted = TargetMembership::of(state, set);
         let votes = group.voters().into_iter().map(|one| one.replica_id);
         let is_done = set.moving.is_none()
             && is_reported(&wanted, set)
@@ -110,12 +110,12 @@ async fn bring_all(core: &Core, open: Vec<(RaftGroupId, LeaderEpoch)>) -> bool {
 }
 
 /// What metadata wants of one group.
-struct Wanted {
+struct TargetMembership {
     voters: BTreeSet<ReplicaId>,
     all: Vec<Voter>,
 }
 
-impl Wanted {
+impl TargetMembership {
     /// Damaged replicas are wanted no more, as long as the others are a majority of the voters:
     /// metadata names a successor once the group goes on without them.
     fn of(state: &State, set: &ReplicaSet) -> Self {
@@ -146,7 +146,7 @@ impl Wanted {
     }
 }
 
-fn is_reported(wanted: &Wanted, set: &ReplicaSet) -> bool {
+fn is_reported(wanted: &TargetMembership, set: &ReplicaSet) -> bool {
     let (voters, learners): (BTreeSet<_>, BTreeSet<_>) = match &set.membership {
         Some(reported) => (
             reported.voters.iter().copied().collect(),
@@ -167,7 +167,7 @@ pub(crate) fn is_metadata_settled(core: &Core, state: &State) -> bool {
         return false;
     };
     let votes = raft.voters().into_iter().map(|one| one.replica_id);
-    !raft.is_joint() && votes.collect::<BTreeSet<_>>() == Wanted::of(state, set).voters
+    !raft.is_joint() && votes.collect::<BTreeSet<_>>() == TargetMembership::of(state, set).voters
 }
 
 /// Groups in which the replica on `node` is to vote and does not, as far as was reported.
@@ -184,7 +184,7 @@ pub(crate) fn not_voting_yet(state: &State, node: NodeId) -> usize {
             None => set.founding.iter().any(|one| one.replica_id == mine),
         };
         // A node that takes a replica over is as ready as before.
-        !votes && !set.is_adding(node) && Wanted::of(state, set).voters.contains(&mine)
+        !votes && !set.is_adding(node) && TargetMembership::of(state, set).voters.contains(&mine)
     };
     sets.filter(is_short).count()
 }
@@ -208,7 +208,7 @@ async fn step(core: &Core, state: &State, group: RaftGroupId, epoch: LeaderEpoch
     if raft.role().serving_epoch() != Some(epoch) {
         return true;
     }
-    let wanted = Wanted::of(state, set);
+    let wanted = TargetMembership::of(state, set);
     tracing::debug!(%group, %epoch, "membership is to change");
     let outcome = match change(core, &raft, epoch, &wanted).await {
         Ok(Progress::Reached) => {
@@ -236,7 +236,7 @@ async fn change(
     core: &Core,
     raft: &RaftGroup,
     epoch: LeaderEpoch,
-    wanted: &Wanted,
+    wanted: &TargetMembership,
 ) -> Result<Progress, ChangeError> {
     let members = raft.members();
     let is_member = |id: ReplicaId| members.iter().any(|one| one.replica.replica_id == id);
@@ -288,7 +288,7 @@ async fn change(
 async fn hand_over(
     core: &Core,
     raft: &RaftGroup,
-    wanted: &Wanted,
+    wanted: &TargetMembership,
 ) -> Result<Progress, ChangeError> {
     let is_heir =
         |one: &&Voter| wanted.voters.contains(&one.replica_id) && core.is_alive(one.node_id);

@@ -5,7 +5,7 @@ mod controller;
 mod machine;
 mod view;
 
-pub(crate) use confirmer::{Confirmer, run as confirm_rounds};
-pub(crate) use controller::{Controller, Rejected};
+pub(crate) use confirmer::Confirmer;
+pub(crate) use controller::{Controller, ProposalError};
 pub(crate) use machine::{MetadataMachine, skip_or_stop};
 pub(crate) use view::{MetadataPublisher, MetadataWatch, publisher};

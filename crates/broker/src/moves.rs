@@ -10,7 +10,7 @@ use floe_rpc::Failure;
 use crate::Broker;
 use crate::administration::{LIMIT_MAX, LIMIT_MIN};
 use crate::core::METADATA_TIMEOUT;
-use crate::metadata::Rejected;
+use crate::metadata::ProposalError;
 
 /// A partition whose replicas are on the move.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl Broker {
         let proposed = self.core.controller.propose_request(id, &command, limit);
         match proposed.await {
             Ok(_) => Ok(true),
-            Err(Rejected::Refused(Refusal::NotMoving { .. })) => Ok(false),
+            Err(ProposalError::Refused(Refusal::NotMoving { .. })) => Ok(false),
             Err(rejected) => Err(rejected.into()),
         }
     }

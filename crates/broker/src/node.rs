@@ -13,12 +13,11 @@ use floe_raft::{RaftConfig, RaftNode};
 use floe_rpc::{Levels, PeerIdentity};
 use futures::future::BoxFuture;
 
-use crate::cluster_clock::ClusterClock;
 use crate::cluster_handler::ClusterDesk;
-use crate::core::Core;
+use crate::core::{ClusterClock, Core};
 use crate::{
     Broker, NodeConfig, NodeFailure, ShutdownError, StartError, belonging, bootstrap,
-    client_listener, cluster_clock, level, metadata, peer_facts, retention,
+    client_listener, closing, level, metadata, node_facts, retention,
 };
 
 /// Groups get as much time to close however short the deadline is.
@@ -84,18 +83,21 @@ pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Nod
             identity,
             registration,
             view,
+            recovered_in,
         );
-        core.metrics.recovered(recovered_in);
         let core = Arc::new(core);
         core.raft.set_peers(core.seed_peers());
         desk.open(&core);
         core.spawn(client_listener::run(Arc::clone(&core), client_listener));
         core.spawn_until_stop(watch_store(Arc::clone(&core)));
-        core.spawn_until_stop(metadata::confirm_rounds(Arc::clone(&core)));
-        core.spawn_until_stop(cluster_clock::follow(Arc::clone(&core)));
+        let one = Arc::clone(&core);
+        core.spawn_until_stop(async move { one.confirmer.run(&one.controller).await });
+        let one = Arc::clone(&core);
+        core.spawn_until_stop(async move { one.clock.follow(&one.peer_facts).await });
         core.spawn_until_stop(retention::run(Arc::clone(&core)));
-        core.spawn_until_stop(peer_facts::run(Arc::clone(&core)));
+        core.spawn_until_stop(node_facts::run(Arc::clone(&core)));
         core.spawn_until_stop(level::follow(Arc::clone(&core)));
+        core.spawn_until_stop(closing::run(Arc::clone(&core)));
         core.spawn_until_stop(bootstrap::run(Arc::clone(&core), publisher));
         Ok(Node {
             core,

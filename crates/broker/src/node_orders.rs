@@ -18,7 +18,7 @@ use floe_rpc::{
 use crate::Broker;
 use crate::core::METADATA_TIMEOUT;
 use crate::failure_facts::metadata_refusal;
-use crate::{inventory, peer_facts};
+use crate::{inventory, node_facts};
 
 /// Moves that one answer names.
 const MOVES_NAMED: usize = 10_000;
@@ -37,7 +37,7 @@ impl Broker {
         let now = core.env.clock.now();
         let state_of = |info: floe_rpc::NodeInfo| {
             let node = info.node;
-            let own = (node == core.config.node_id).then(|| (peer_facts::own(core), 0));
+            let own = (node == core.config.node_id).then(|| (node_facts::own(core), 0));
             let said = own.or_else(|| {
                 let heard = core.peer_facts.get(node)?;
                 Some((heard.facts, heard.clock_offset_ms))

@@ -61,13 +61,7 @@ impl Broker {
         let found = match sought {
             OffsetSought::Start => Some(log_start(&partition)),
             OffsetSought::End => Some(FoundOffset {
-                offset: match partition.epochs().last() {
-                    Some(&(_, first)) if floe_model::mutant!("watermark-regresses") => first,
-                    _ if floe_model::mutant!("log-end-short") => {
-                        Offset((partition.log().high_watermark().0 - 1).max(0))
-                    }
-                    _ => partition.log().high_watermark(),
-                },
+                offset: partition.log().high_watermark(),
                 timestamp_ms: None,
                 leader_epoch: Some(epoch),
             }),
@@ -94,14 +88,10 @@ fn log_start(partition: &Partition) -> FoundOffset {
 async fn record_at(partition: &Partition, at_ms: i64) -> Result<Option<FoundOffset>, Failure> {
     let log = partition.log();
     let found = log.offset_for_timestamp(at_ms).await;
-    let Some((mut offset, timestamp_ms)) =
-        found.map_err(|error| read_failure(partition, &error))?
+    let Some((offset, timestamp_ms)) = found.map_err(|error| read_failure(partition, &error))?
     else {
         return Ok(None);
     };
-    if floe_model::mutant!("time-lookup-late") {
-        offset = offset + 1;
-    }
     if offset >= log.high_watermark() {
         return Ok(None);
     }

@@ -6,6 +6,7 @@
 //! takes only the state, so Raft never waits for a producer.
 
 mod control;
+mod due_queue;
 mod machine;
 mod missing;
 mod offering;
@@ -22,29 +23,43 @@ use floe_env::Env;
 use floe_journal::GroupLog;
 use floe_metadata::{State, TopicConfig};
 use floe_model::{
-    ErrorCode, LeaderEpoch, Offset, RaftGroupId, Sequence, TopicIdPartition, TopicName,
+    ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RaftGroupId, Sequence,
+    TopicIdPartition, TopicName,
 };
-use floe_raft::{Proposal, ProposeError, RaftGroup, Role, RoleState};
-use floe_rpc::{Failure, LeaderHint};
+use floe_raft::{Proposal, RaftGroup, Role, RoleState};
+use floe_rpc::Failure;
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-use crate::core::Core;
-use crate::partition_facts::ActiveProducer;
+use crate::failure_facts::{not_leader, proposal_refusal};
 use crate::topic_rules::TopicRules;
 
 pub(crate) use control::Control;
+pub(crate) use due_queue::DueQueue;
 pub(crate) use machine::PartitionMachine;
-pub(crate) use offering::{Judged, Offering};
+pub(crate) use offering::{Offering, RequestOutcome};
 pub(crate) use producer::BatchIdentity;
 use sequencer::Sequencer;
-pub(crate) use sequencer::{Offer, Offered, Placed};
+pub(crate) use sequencer::{BatchPlace, Offer, OfferOutcome};
 pub(crate) use state::PartitionState;
 
 /// How long a control entry is waited for.
 const CONTROL_LIMIT: Duration = Duration::from_secs(10);
+
+/// A producer of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ActiveProducer {
+    /// Who.
+    pub producer_id: ProducerId,
+    /// In which epoch.
+    pub producer_epoch: ProducerEpoch,
+    /// Of its last record.
+    pub last_sequence: Sequence,
+    /// Log time of its last batch.
+    pub last_seen_ms: i64,
+}
 
 /// A replica of a partition.
 pub(crate) struct Partition {
@@ -70,7 +85,9 @@ impl Partition {
         topic: TopicName,
         raft: RaftGroup,
         state: Arc<Mutex<PartitionState>>,
-        core: &Core,
+        env: Env,
+        tasks: TaskTracker,
+        append_seconds: Histogram,
     ) -> Arc<Self> {
         let sequencer = Mutex::default();
         Arc::new(Self {
@@ -81,9 +98,9 @@ impl Partition {
             sequencer,
             queued: Notify::new(),
             rules: Mutex::default(),
-            env: core.env.clone(),
-            tasks: core.tasks.clone(),
-            append_seconds: core.metrics.append_seconds.clone(),
+            env,
+            tasks,
+            append_seconds,
         })
     }
 
@@ -197,27 +214,8 @@ impl Partition {
         let applied = tokio::time::timeout(CONTROL_LIMIT, self.raft.propose(epoch, proposal));
         match applied.await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(refusal(&error)),
+            Ok(Err(error)) => Err(proposal_refusal(&error)),
             Err(_) => Err(ErrorCode::Timeout.into()),
         }
     }
-}
-
-/// A refused or failed proposal in the words of the client protocol.
-pub(crate) fn refusal(error: &ProposeError) -> Failure {
-    match error {
-        ProposeError::NotLeader { leader, epoch } => not_leader(*leader, *epoch),
-        ProposeError::Busy => ErrorCode::Busy.into(),
-        ProposeError::DiskFull => ErrorCode::DiskFull.into(),
-        ProposeError::StorageFailed => ErrorCode::StorageFailed.into(),
-        ProposeError::Unknown => ErrorCode::Timeout.into(),
-        ProposeError::ShuttingDown => ErrorCode::ShuttingDown.into(),
-        ProposeError::TooLarge { .. } => ErrorCode::BatchTooLarge.into(),
-    }
-}
-
-/// "Not here", with the leader when it is known.
-pub(crate) fn not_leader(leader: Option<floe_model::NodeId>, epoch: LeaderEpoch) -> Failure {
-    let hint = leader.map(|node| LeaderHint { node, epoch });
-    Failure::elsewhere(ErrorCode::NotLeader, hint)
 }

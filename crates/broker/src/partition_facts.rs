@@ -1,16 +1,13 @@
 //! What the leader of a partition knows beyond its records: where epochs ended, who writes; and
 //! what a node keeps of each partition.
 
-use floe_model::{
-    ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence,
-    TopicName,
-};
+use floe_model::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicName};
 use floe_rpc::{Failure, PartitionKey};
 
 use crate::Broker;
 use crate::broker::{identity, wire_key};
 use crate::failure_facts::out_of_range;
-use crate::partition::Control;
+use crate::partition::{ActiveProducer, Control};
 
 /// Where a leader epoch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,19 +16,6 @@ pub struct EpochEnd {
     pub epoch: LeaderEpoch,
     /// The first offset that is not of it or an older one.
     pub end_offset: Offset,
-}
-
-/// A producer of a partition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ActiveProducer {
-    /// Who.
-    pub producer_id: ProducerId,
-    /// In which epoch.
-    pub producer_epoch: ProducerEpoch,
-    /// Of its last record.
-    pub last_sequence: Sequence,
-    /// Log time of its last batch.
-    pub last_seen_ms: i64,
 }
 
 /// A replica on this node.

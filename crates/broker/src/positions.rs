@@ -7,7 +7,8 @@ use floe_model::GroupName;
 use floe_rpc::{Failure, GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
 
 use crate::Broker;
-use crate::groups::{committed, wire_phase};
+use crate::group_offsets::committed;
+use crate::groups::wire_phase;
 use crate::offset_search::time_of;
 
 /// Positions in one page, but for those of its last group: they must fit a frame.
@@ -38,12 +39,8 @@ impl Broker {
             && let Some(one) = wanted.next()
         {
             let (replica, _) = self.core.coordinators.of(&one.group)?;
-            let active_at_ms = {
-                let state = replica.state.lock();
-                let stored = state.committed_by(&one.group);
-                stored.map(|(_, stored)| stored.aging_since_ms).max()
-            };
-            let offsets = committed(&replica, &one.group, None);
+            let active_at_ms = replica.state.lock().aging_since_ms(&one.group);
+            let offsets = committed(&replica, &one.group);
             positions += 1 + offsets.len();
             page.groups.push(GroupPositions {
                 phase: wire_phase(one.state),

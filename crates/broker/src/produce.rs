@@ -14,10 +14,12 @@ use floe_rpc::{
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::Broker;
-use crate::broker::Located;
+use crate::broker::Location;
 use crate::failure_facts::{no_produce_room, timed_out};
 use crate::intake::Intake;
-use crate::partition::{BatchIdentity, Judged, Offer, Offered, Offering, Partition, Placed};
+use crate::partition::{
+    BatchIdentity, BatchPlace, Offer, OfferOutcome, Offering, Partition, RequestOutcome,
+};
 
 /// Longest wait that a request may ask for.
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
@@ -32,12 +34,12 @@ struct OfferedPart {
     batches: usize,
     offering: Offering,
     /// Why batches were not even offered.
-    refusal: Option<Refused>,
+    refusal: Option<PartRefusal>,
     /// The time that the batches got.
     append_time_ms: Option<i64>,
 }
 
-enum Refused {
+enum PartRefusal {
     Final(Failure),
     /// Not in this node's metadata, which may be behind.
     Unknown,
@@ -78,7 +80,7 @@ impl Broker {
         let room = &self.core.produce_room;
         let Some(admitted) = room.take(bytes) else {
             for part in &request.parts {
-                if let Located::Here(partition) = self.locate(part.key) {
+                if let Location::Here(partition) = self.locate(part.key) {
                     partition.remember_refused(identities(&part.batches));
                 }
             }
@@ -124,12 +126,12 @@ impl Broker {
             key,
             partition: None,
             batches,
-            offering: Offering::Judged(Judged::default()),
+            offering: Offering::Judged(RequestOutcome::default()),
             refusal: Some(refusal),
             append_time_ms: None,
         };
         match self.locate(key) {
-            Located::Here(partition) => {
+            Location::Here(partition) => {
                 let epoch = partition.role().epoch;
                 let intake = self.intake(&partition, request_bytes);
                 let append_time_ms = intake.append_time_ms();
@@ -144,8 +146,8 @@ impl Broker {
                     append_time_ms,
                 }
             }
-            Located::Elsewhere(failure) => nowhere(Refused::Final(failure)),
-            Located::Unknown => nowhere(Refused::Unknown),
+            Location::Elsewhere(failure) => nowhere(PartRefusal::Final(failure)),
+            Location::Unknown => nowhere(PartRefusal::Unknown),
         }
     }
 
@@ -156,11 +158,11 @@ impl Broker {
         batches: Vec<Payload>,
         acks: Acks,
         admitted: &Arc<OwnedSemaphorePermit>,
-    ) -> (Offering, Option<Refused>) {
+    ) -> (Offering, Option<PartRefusal>) {
         if let Err(failure) = partition.check_elected() {
             partition.remember_refused(identities(&batches));
-            let nothing = Offering::Judged(Judged::default());
-            return (nothing, Some(Refused::Final(failure)));
+            let nothing = Offering::Judged(RequestOutcome::default());
+            return (nothing, Some(PartRefusal::Final(failure)));
         }
         let (mut offers, mut records, mut bytes) = (Vec::with_capacity(batches.len()), 0, 0);
         let mut invalid = None;
@@ -178,7 +180,7 @@ impl Broker {
                     });
                 }
                 Err(failure) => {
-                    invalid = Some(Refused::Final(failure));
+                    invalid = Some(PartRefusal::Final(failure));
                     break;
                 }
             }
@@ -198,13 +200,15 @@ impl Broker {
         let nobody_waits = acks == Acks::None;
         let judged = match part.offering {
             Offering::Judged(judged) => judged,
-            Offering::Early(_) if nobody_waits && part.refusal.is_none() => Judged::default(),
-            Offering::Early(judged) => judged.await.unwrap_or_else(|_| Judged {
+            Offering::Early(_) if nobody_waits && part.refusal.is_none() => {
+                RequestOutcome::default()
+            }
+            Offering::Early(judged) => judged.await.unwrap_or_else(|_| RequestOutcome {
                 refusal: Some(ErrorCode::Timeout.into()),
-                ..Judged::default()
+                ..RequestOutcome::default()
             }),
         };
-        let refusal = judged.refusal.map(Refused::Final).or(part.refusal);
+        let refusal = judged.refusal.map(PartRefusal::Final).or(part.refusal);
         // Nobody waits for what was queued, but a refusal is known already.
         if nobody_waits && refusal.is_none() {
             let base_offsets = vec![NO_OFFSET; part.batches];
@@ -218,14 +222,14 @@ impl Broker {
         let mut leader_epoch = LeaderEpoch(-1);
         let mut append_time_ms = part.append_time_ms;
         for offered in judged.offered {
-            let Placed { base_offset, epoch } = match offered {
-                Offered::Placed(placed) => {
+            let BatchPlace { base_offset, epoch } = match offered {
+                OfferOutcome::Placed(placed) => {
                     // It keeps the time it got when it was first sent.
                     append_time_ms = None;
                     placed
                 }
                 // Dropped without an answer only when the node stops.
-                Offered::Waiting(answer) => answer
+                OfferOutcome::Waiting(answer) => answer
                     .await
                     .unwrap_or_else(|_| Err(ErrorCode::Timeout.into()))?,
             };
@@ -238,9 +242,9 @@ impl Broker {
                 leader_epoch,
                 append_time_ms,
             }),
-            Some(Refused::Final(failure)) => Err(confirm(part.partition, failure).await),
+            Some(PartRefusal::Final(failure)) => Err(confirm(part.partition, failure).await),
             // Found by now, it is one to ask again about: the batches were not kept.
-            Some(Refused::Unknown) => Err(match self.resolve(part.key).await {
+            Some(PartRefusal::Unknown) => Err(match self.resolve(part.key).await {
                 Ok(_) => ErrorCode::NotLeader.into(),
                 Err(failure) => failure,
             }),

@@ -1,12 +1,10 @@
 //! Identities for idempotent producers, taken from metadata in blocks.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use floe_metadata::{Applied, Command};
 use floe_model::{ErrorCode, ProducerEpoch, ProducerId};
 use floe_rpc::{Failure, ProducerIdentity};
-use parking_lot::Mutex;
 
 use crate::Broker;
 
@@ -17,13 +15,6 @@ const BLOCK: u32 = 1000;
 /// that it hears why there is no id.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Ids that this node may hand out.
-#[derive(Default)]
-pub(crate) struct ProducerIds {
-    /// Held to take one or to put a block in.
-    left: Mutex<Range<i64>>,
-}
-
 impl Broker {
     /// A fresh identity for an idempotent producer.
     ///
@@ -32,7 +23,7 @@ impl Broker {
     pub async fn init_producer(&self) -> Result<ProducerIdentity, Failure> {
         self.check_serving()?;
         let ids = &self.core.producer_ids;
-        let taken = ids.left.lock().next();
+        let taken = ids.lock().next();
         let id = match taken {
             Some(id) => id,
             None => {
@@ -43,7 +34,7 @@ impl Broker {
                     return Err(ErrorCode::Internal.into());
                 };
                 // Two may fetch a block at once; the one that is replaced is never used.
-                *ids.left.lock() = first.0 + 1..first.0 + i64::from(count);
+                *ids.lock() = first.0 + 1..first.0 + i64::from(count);
                 first.0
             }
         };

@@ -6,7 +6,6 @@
 
 mod age;
 mod contents;
-mod due_queue;
 mod limits;
 
 use std::sync::Arc;
@@ -22,7 +21,6 @@ use crate::group_expiry;
 use crate::partition::{Control, Partition};
 
 pub(crate) use self::age::Moment;
-pub(crate) use self::due_queue::DueQueue;
 
 /// A node waits so long for the clock of another one before it deletes anything by its own.
 const HEARING: Duration = Duration::from_secs(60);

@@ -26,6 +26,31 @@ pub(crate) struct ConnectArgs {
     /// Connect over TLS, to nodes whose certificates an authority in this PEM file has signed
     #[arg(long, env = "FLOE_CA", hide_env_values = true, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
+    /// Show this certificate, whose user you are then; its private key is the .key file beside it
+    #[arg(long, env = "FLOE_CERT", hide_env_values = true, value_name = "FILE")]
+    pub(crate) cert: Option<PathBuf>,
+    /// Log in as this user, with the password of --password-file or FLOE_PASSWORD
+    #[arg(long, env = "FLOE_USER", hide_env_values = true, value_name = "NAME")]
+    pub(crate) user: Option<String>,
+    /// File with the user's password
+    #[arg(
+        long,
+        env = "FLOE_PASSWORD_FILE",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
+    pub(crate) password_file: Option<PathBuf>,
+    /// Servers, authority and user of this section of ~/.config/floe/profiles.toml
+    #[arg(
+        long,
+        env = "FLOE_PROFILE",
+        hide_env_values = true,
+        value_name = "NAME"
+    )]
+    pub(crate) profile: Option<String>,
+    /// Log in as the owner of this machine, to the node that runs here with this data directory
+    #[arg(long, value_name = "DIR")]
+    pub(crate) local: Option<PathBuf>,
     /// Give up when the cluster does not answer or finish for this long [default: 10s; 30s where
     /// the cluster has work to do]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
@@ -39,24 +64,36 @@ impl ConnectArgs {
     }
 }
 
-/// What a suggested command needs at its end to mean the cluster at `server`.
+/// What a suggested command needs at its end to mean the cluster at `server`, and the same user.
 pub(crate) fn here(server: &str) -> String {
+    if let Some(flag) = ["--local", "--profile"].into_iter().find_map(repeated) {
+        return flag;
+    }
     // The variable may be set for this run only, and be another in the shell.
     let is_implied = server == DEFAULT_SERVER && std::env::var_os("FLOE_SERVER").is_none();
     let server = match is_implied {
         true => String::new(),
         false => format!(" --server {server}"),
     };
-    match typed_ca(std::env::args()) {
-        Some(file) => format!("{server} --ca {}", quoted(&file)),
-        None => server,
-    }
+    let flags = ["--ca", "--cert", "--user", "--password-file"].into_iter();
+    std::iter::once(server)
+        .chain(flags.filter_map(repeated))
+        .collect()
 }
 
-/// The file that was named on a command line. One from the environment is there for the next command, too.
-fn typed_ca(mut words: impl Iterator<Item = String>) -> Option<String> {
+/// A flag as it was typed, for the next command.
+fn repeated(flag: &str) -> Option<String> {
+    typed(flag).map(|value| format!(" {flag} {}", quoted(&value)))
+}
+
+/// What was typed behind a flag. What comes from the environment is there for the next command, too.
+pub(crate) fn typed(flag: &str) -> Option<String> {
+    typed_in(flag, std::env::args())
+}
+
+fn typed_in(flag: &str, mut words: impl Iterator<Item = String>) -> Option<String> {
     while let Some(word) = words.next() {
-        match word.strip_prefix("--ca") {
+        match word.strip_prefix(flag) {
             Some("") => return words.next(),
             Some(rest) if rest.starts_with('=') => return Some(rest[1..].to_owned()),
             Some(_) | None => {}
@@ -80,4 +117,20 @@ pub(crate) enum OutputForm {
     Table,
     /// For programs: one JSON document, or one a line for produce and consume
     Json,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_typed_flag_is_found_in_both_forms_and_no_other_is_taken_for_it() {
+        let typed = |words: &str| typed_in("--user", words.split(' ').map(str::to_owned));
+        assert_eq!(
+            typed("floe topic list --user alice").as_deref(),
+            Some("alice")
+        );
+        assert_eq!(typed("floe topic list --user=a=b").as_deref(), Some("a=b"));
+        assert_eq!(typed("floe topic list --users alice"), None);
+    }
 }

@@ -3,14 +3,13 @@
 //! All files are in one directory. A certificate is renewed by the command that made it; nodes take the new
 //! one up while they run.
 
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use floe_model::NodeId;
-use floe_tls::{Authority, IssueError, Issued, Validity};
+use floe_tls::{Authority, IssueError, IssuedCertificate, Validity};
 
 use crate::config::value::split_address;
 use crate::config::{SettingArgs, Settings, keys, load};
@@ -19,6 +18,7 @@ use crate::output::Stdout;
 use crate::program::quoted;
 use crate::serve::real_env;
 use crate::stderr::say;
+use crate::whole_file::replace;
 
 /// Names by which a node is reached from its own machine.
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -241,7 +241,7 @@ fn refused(error: &IssueError) -> CommandError {
     CommandError::usage(error.to_string()).next("see what is needed:  floe cert --help")
 }
 
-fn write_pair(dir: &Path, name: &str, issued: &Issued) -> Result<(), CommandError> {
+fn write_pair(dir: &Path, name: &str, issued: &IssuedCertificate) -> Result<(), CommandError> {
     fs::create_dir_all(dir).map_err(|error| cannot_write(dir, &error))?;
     // A node that looks between the two finds a pair that does not fit, and looks again.
     for (end, bytes, mode) in [
@@ -257,22 +257,6 @@ fn write_pair(dir: &Path, name: &str, issued: &Issued) -> Result<(), CommandErro
         "made {pair}.pem and {pair}.key, good until {ends_on}"
     ));
     Ok(())
-}
-
-/// Puts a whole file in the place of the one before.
-fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
-    let mut new = path.as_os_str().to_owned();
-    new.push(".new");
-    let new = PathBuf::from(new);
-    match fs::remove_file(&new) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
-    let mut options = OpenOptions::new();
-    let mut file = options.write(true).create_new(true).mode(mode).open(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&new, path)
 }
 
 fn cannot_write(path: &Path, error: &io::Error) -> CommandError {

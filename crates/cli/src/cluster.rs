@@ -5,8 +5,8 @@ mod elect;
 mod upgrade;
 
 use clap::{Args, Subcommand};
-use floe_client::{StoreHealth, TopicInfo};
-use floe_console::documents::{Diagnosis, NodeRow, PartitionRow, StatusDocument};
+use floe_client::{AccessQuestion, StoreHealth, TopicInfo};
+use floe_console::documents::{Diagnosis, NodeRow, PartitionRow, StatusDocument, access_word};
 
 use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connection::{Connection, topic_name};
@@ -82,11 +82,14 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
         .cloned()
         .collect();
     let here = connection.here();
-    let (nodes, diagnosis) = futures::join!(
+    let (nodes, diagnosis, access) = futures::join!(
         NodeRow::ask(&admin, &cluster.nodes),
-        Diagnosis::ask(&admin, &alive, &here)
+        Diagnosis::ask(&admin, &alive, &here),
+        admin.access(AccessQuestion::default()),
     );
-    let document = StatusDocument::new(&cluster, &topics, &nodes, &diagnosis);
+    let mut document = StatusDocument::new(&cluster, &topics, &nodes, &diagnosis);
+    // Nodes of older builds and those who may not know do not say.
+    document.access = access.ok().map(|report| access_word(report.phase));
     Stdout::new().document(args.output.output, &document, |document| {
         status_cells(document, &here)
     })
@@ -132,6 +135,14 @@ fn status_cells(document: &StatusDocument, here: &str) -> Vec<(&'static str, Str
         "disk failed",
         "see its log, mend the disk, restart the node",
     );
+    match document.access {
+        Some("open") => {
+            let open = format!("open to whoever reaches it:  floe access status{here}");
+            cells.push(("access", open));
+        }
+        Some(state) => cells.push(("access", state.to_owned())),
+        None => {}
+    }
     if document.errors + document.warnings > 0 {
         let (errors, warnings) = (document.errors, document.warnings);
         let findings = format!("errors {errors}, warnings {warnings}:  floe doctor{here}");

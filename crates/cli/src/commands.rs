@@ -8,8 +8,8 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use crate::failure::CommandError;
 use crate::stderr::say;
 use crate::{
-    bench, cert, chaos, cluster, completions, config, consume, demo, dev, doctor, group, log, node,
-    produce, reference, serve, topic, version,
+    access, acl, bench, cert, chaos, cluster, completions, config, consume, demo, dev, doctor,
+    group, log, node, produce, quota, reference, serve, topic, user, version,
 };
 
 /// Floe: an event-streaming broker whose partitions are Raft groups.
@@ -60,6 +60,21 @@ pub(crate) enum Command {
     /// Nodes that come and go
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// Who can log in
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Who may do what: rules for users, topics, groups and the cluster
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
+    /// Whether logins are needed and rules hold
+    ///
+    /// An open cluster serves everybody. It is prepared as soon as it has a superuser: nothing is refused
+    /// yet, and `floe access status` shows what would be. Closed, it serves only users, as far as rules allow.
+    #[command(subcommand)]
+    Access(access::AccessCommand),
+    /// How much clients may take of each node
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
     /// Measure
     #[command(subcommand)]
     Bench(bench::BenchCommand),

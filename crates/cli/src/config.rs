@@ -5,6 +5,7 @@
 
 mod combinations;
 mod file;
+pub(crate) mod first_user;
 pub(crate) mod keys;
 mod layers;
 mod misspelt;

@@ -3,12 +3,16 @@
 use std::time::Duration;
 
 use floe_client::{
-    Admin, CertificateFault, Client, Error, ErrorCode, ErrorKind, TlsError, TopicName,
+    AccessFault, Admin, CertificateFault, Client, Error, ErrorCode, ErrorKind, FailureDetail,
+    TlsError, TopicName,
 };
 
+use crate::acl;
 use crate::arguments::{ConnectArgs, DEFAULT_SERVER, here};
 use crate::failure::{CommandError, ExitStatus, advice};
 use crate::nearest::nearest;
+use crate::program::quoted;
+use crate::target::{self, Login, Target, Trust};
 
 /// For questions, and for finding a node at all.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,24 +42,44 @@ impl Connection {
         limit: Duration,
     ) -> Result<Self, CommandError> {
         let limit = limit.min(args.timeout.unwrap_or(ANSWER_TIMEOUT));
+        let Target {
+            server,
+            trust,
+            login,
+        } = target::find(args)?;
         let mut client = Client::builder();
-        if let Some(ca) = &args.ca {
-            client = client.ca_file(ca).map_err(|error| {
-                CommandError::usage(error.to_string()).next(
-                    "name the certificate of the authority that signed the nodes':  --ca FILE",
-                )
-            })?;
-        }
-        let client = match tokio::time::timeout(limit, client.connect(&args.server)).await {
-            Ok(connected) => connected.map_err(|error| not_connected(&error, &args.server))?,
+        client = match trust {
+            Some(Trust::Authority { ca, own }) => {
+                let trusting = match own {
+                    Some(own) => client.certificate_files(ca, &own, own.with_extension("key")),
+                    None => client.ca_file(ca),
+                };
+                trusting.map_err(|error| {
+                    CommandError::usage(error.to_string()).next(
+                        "name the certificate of the authority that signed the nodes':  --ca FILE",
+                    )
+                })?
+            }
+            Some(Trust::Certificate(certificate)) => client
+                .certificate(&certificate)
+                .map_err(|error| CommandError::failed(error.to_string()))?,
+            None => client,
+        };
+        client = match &login {
+            Some(Login::User(user, password)) => client.login(user.as_str(), password.expose()),
+            Some(Login::Local(password)) => client.local_login(password.expose()),
+            None => client,
+        };
+        let client = match tokio::time::timeout(limit, client.connect(&server)).await {
+            Ok(connected) => connected.map_err(|error| not_connected(&error, &server))?,
             Err(_) => {
                 let what = format!("no node answered within {} s", limit.as_secs_f32());
-                return Err(nobody_at(&args.server, what));
+                return Err(nobody_at(&server, what));
             }
         };
         Ok(Self {
             client,
-            server: args.server.clone(),
+            server,
             timeout: args.timeout,
         })
     }
@@ -208,7 +232,11 @@ pub(crate) fn status_of(kind: ErrorKind, other: ExitStatus) -> ExitStatus {
 }
 
 fn describe(error: &Error, server: &str, other: ExitStatus) -> CommandError {
-    let shown = CommandError::new(status_of(error.kind(), other), with_sources(error));
+    let status = match error.access() {
+        Some(_) => ExitStatus::Failed,
+        None => status_of(error.kind(), other),
+    };
+    let shown = CommandError::new(status, with_sources(error));
     let topic = error.topic().map(TopicName::as_str);
     if let Some(next) = error
         .detail()
@@ -221,6 +249,12 @@ fn describe(error: &Error, server: &str, other: ExitStatus) -> CommandError {
             "free some space, see where:  floe cluster status{}",
             here(server)
         );
+        return shown.at(format!("asked {server}")).next(next);
+    }
+    if let Some(next) = error
+        .access()
+        .and_then(|fault| access_advice(fault, error, server))
+    {
         return shown.at(format!("asked {server}")).next(next);
     }
     match error.kind() {
@@ -259,6 +293,33 @@ fn all_topics(server: &str) -> String {
     format!("all topics:  floe topic list{}", here(server))
 }
 
+/// What to do about a login or right that is missing.
+fn access_advice(fault: AccessFault, error: &Error, server: &str) -> Option<String> {
+    match fault {
+        AccessFault::LoginRequired => Some(format!(
+            "log in:  --user NAME --password-file FILE{}",
+            here(server)
+        )),
+        AccessFault::LoginFailed => Some(
+            "a superuser gives a new password:  floe user passwd NAME,  and so does the owner of a node:  --local DATA_DIR"
+                .to_owned(),
+        ),
+        AccessFault::Denied => match error.detail() {
+            Some(FailureDetail::Denied {
+                asker,
+                operation,
+                resource,
+            }) => Some(format!(
+                "a superuser can allow it:  floe acl add --allow {} --operation {operation} {}",
+                quoted(asker.as_str().trim_start_matches("User:")),
+                acl::flag_of(resource.as_str())
+            )),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
 /// What to do about a node that cannot be met over TLS.
 fn tls_advice(error: &TlsError) -> &'static str {
     match error {
@@ -294,6 +355,9 @@ fn not_connected(error: &Error, server: &str) -> CommandError {
     }
     if let Some(fault) = error.tls() {
         return describe(error, server, ExitStatus::Failed).next(tls_advice(fault));
+    }
+    if error.access().is_some() {
+        return describe(error, server, ExitStatus::Failed);
     }
     match error.kind() {
         _ if error.is_wrong_port() => describe(error, server, ExitStatus::Unavailable).next(

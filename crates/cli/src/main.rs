@@ -5,6 +5,8 @@
 //! [`failure::CommandError`], which decides the exit code. A reader that leaves ends the commands that
 //! only print, as a success; it changes nothing for the others.
 
+mod access;
+mod acl;
 mod arguments;
 mod bench;
 mod cert;
@@ -21,6 +23,7 @@ mod doctor;
 mod escape;
 mod failure;
 mod group;
+mod local_key;
 mod log;
 mod logging;
 mod moves;
@@ -30,11 +33,15 @@ mod output;
 mod produce;
 mod program;
 mod progress;
+mod quota;
 mod reference;
 mod serve;
 mod stderr;
+mod target;
 mod topic;
+mod user;
 mod version;
+mod whole_file;
 
 use std::process::ExitCode;
 
@@ -105,6 +112,10 @@ async fn run_async(command: Command) -> Result<(), CommandError> {
         Command::Cluster(command) => cluster::run(command).await,
         Command::Doctor(args) => doctor::run(args).await,
         Command::Node(command) => node::run(command).await,
+        Command::User(command) => user::run(command).await,
+        Command::Acl(command) => acl::run(command).await,
+        Command::Access(command) => access::run(command).await,
+        Command::Quota(command) => quota::run(command).await,
         Command::Bench(command) => bench::run(command).await,
         Command::Chaos(args) => chaos::run(args).await,
         Command::Log(command) => log::run(command).await,

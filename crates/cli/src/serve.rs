@@ -10,19 +10,23 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Args;
-use floe_broker::{Node, NodeConfig, start_node};
+use floe_access::{AccessEdit, Phase};
+use floe_broker::{Broker, Node, NodeConfig, start_node};
 use floe_console::{Console, ConsoleOptions};
 use floe_env::{
     Env, Faults, Listener, Supervisor, end_with_parent, is_hangup_ignored, lift_open_files_limit,
 };
 use floe_kafka::{Gateway, GatewayLimits};
+use floe_tls::NodeTls;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::refusal::Home;
+use crate::config::first_user::first_user;
 use crate::config::tls::{ConfiguredTls, node_tls};
 use crate::config::{SettingArgs, Settings, keys, load, node::node_config};
 use crate::failure::CommandError;
+use crate::local_key::LocalKey;
 use crate::stderr::say;
 use crate::{logging, version};
 
@@ -116,6 +120,7 @@ pub(crate) struct Edges {
     http: Option<String>,
     /// For all ports that have it.
     tls: Option<ConfiguredTls>,
+    first_user: Vec<AccessEdit>,
     console: ConsoleOptions,
 }
 
@@ -132,6 +137,7 @@ impl Edges {
                 hosts: console_hosts(settings),
             },
             tls: node_tls(settings, env)?,
+            first_user: first_user(settings, env)?,
         })
     }
 }
@@ -151,8 +157,26 @@ pub(crate) struct Serving {
     pub(crate) node: Node,
     gateway: Option<Gateway>,
     console: Option<Console>,
-    /// Held only so that it ends with the node.
-    _renewal: Option<AbortOnDropHandle<()>>,
+    /// Held only so that they end with the node.
+    _tasks: Vec<AbortOnDropHandle<()>>,
+}
+
+fn is_exposed(addr: SocketAddr) -> bool {
+    !addr.ip().is_loopback()
+}
+
+/// Says what is odd about the certificates, and takes up new ones from then on.
+fn follow_files(
+    ConfiguredTls { tls, warnings }: ConfiguredTls,
+    env: &Env,
+    tasks: &mut Vec<AbortOnDropHandle<()>>,
+) -> NodeTls {
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    let following = env.spawn.task(tls.clone().follow(env.clone()));
+    tasks.push(AbortOnDropHandle::new(following));
+    tls
 }
 
 impl Serving {
@@ -166,16 +190,12 @@ impl Serving {
         if let Err(error) = lift_open_files_limit() {
             tracing::warn!(%error, "few clients can connect at a time: the limit of open files stays");
         }
-        let (mut env, mut renewal) = (env.clone(), None);
-        if let Some(ConfiguredTls { tls, warnings }) = edges.tls {
-            warnings
-                .iter()
-                .for_each(|warning| tracing::warn!("{warning}"));
-            let following = env.spawn.task(tls.clone().follow(env.clone()));
-            renewal = Some(AbortOnDropHandle::new(following));
-            env = tls.around(&env);
-        }
-        let env = &env;
+        let mut tasks = Vec::new();
+        let tls = edges.tls.map(|tls| follow_files(tls, env, &mut tasks));
+        let env = &tls
+            .as_ref()
+            .map_or_else(|| env.clone(), |tls| tls.around(env));
+        config.first_user = edges.first_user;
         let http = match &edges.http {
             Some(addr) => Some(bound(env.net.listen(addr).await, addr, home)?),
             None => None,
@@ -186,24 +206,30 @@ impl Serving {
         };
         tell_chosen_port(&mut config.kafka_advertised, kafka.as_deref());
         tell_chosen_port(&mut config.http_advertised, http.as_deref());
+        let console_addr = http.as_ref().map(|listener| listener.local_addr());
+        config.is_console_exposed = edges.console.changes && console_addr.is_some_and(is_exposed);
         let node_id = config.node_id;
         let node = start_node(config, env.clone())
             .await
             .map_err(|error| refusal::explain(&error, home))?;
+        tasks.extend(admit_owner(&node, home, tls.as_ref(), env));
+        if let Some(tls) = tls {
+            let following = env.spawn.task(follow_closing(node.broker(), tls));
+            tasks.push(AbortOnDropHandle::new(following));
+        }
         let limits = GatewayLimits::default();
         let gateway = kafka.map(|listener| Gateway::start(listener, node.broker(), env, limits));
         let options = ConsoleOptions {
             client_addr: node.client_addr().to_string(),
             ..edges.console
         };
-        if let Some(listener) = &http
-            && options.changes
-            && !listener.local_addr().ip().is_loopback()
-        {
-            tracing::warn!(
-                http = %listener.local_addr(),
-                "whoever reaches the console can change topics, groups and records: turn http.changes off, or listen on 127.0.0.1"
-            );
+        let reachable = [
+            Some(node.client_addr()),
+            gateway.as_ref().map(Gateway::local_addr),
+        ];
+        if reachable.into_iter().flatten().any(is_exposed) {
+            let warning = env.spawn.task(warn_if_open(node.broker()));
+            tasks.push(AbortOnDropHandle::new(warning));
         }
         let console = http.map(|listener| Console::start(listener, node.broker(), options, env));
         let addr = |addr: Option<SocketAddr>| addr.map_or("off".to_owned(), |a| a.to_string());
@@ -222,7 +248,7 @@ impl Serving {
             node,
             gateway,
             console,
-            _renewal: renewal,
+            _tasks: tasks,
         })
     }
 
@@ -251,6 +277,42 @@ impl Serving {
             CommandError::failed(format!("this node did not stop cleanly: {error}"))
                 .at("what was acknowledged is on disk; the next start recovers it")
         })
+    }
+}
+
+/// Lets whoever owns the data directory do everything through this node.
+fn admit_owner(
+    node: &Node,
+    home: &Home,
+    tls: Option<&NodeTls>,
+    env: &Env,
+) -> Option<AbortOnDropHandle<()>> {
+    let shown = tls.and_then(NodeTls::shown_to_clients);
+    let key = LocalKey::new(env, node.client_addr(), shown);
+    node.broker().admit_local_administrator(&key.password);
+    if let Err(error) = key.write(&home.dir) {
+        tracing::warn!(%error, dir = %home.dir.display(), "local.key not written: --local does not work");
+        return None;
+    }
+    let following = env.spawn.task(key.follow(tls?.clone(), home.dir.clone()));
+    Some(AbortOnDropHandle::new(following))
+}
+
+/// Says at the start what everybody may do who reaches a port.
+async fn warn_if_open(broker: Broker) {
+    if broker.known_access_phase().await == Phase::Open {
+        tracing::warn!(
+            "whoever reaches this node can read and change everything: the cluster is open. See: floe access status"
+        );
+    }
+}
+
+/// Has the ports take nothing without TLS while the cluster is closed, where they are configured so. Runs
+/// until it is dropped.
+async fn follow_closing(broker: Broker, tls: NodeTls) {
+    for is_closed in [true, false].into_iter().cycle() {
+        broker.until_closed(is_closed).await;
+        tls.set_closed(is_closed);
     }
 }
 

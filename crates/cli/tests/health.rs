@@ -189,3 +189,23 @@ fn the_doctor_names_a_partition_without_a_leader_and_the_node_to_start() {
     assert_eq!(status["healthy"], false);
     assert!(status["errors"].as_u64() >= Some(1), "{status}");
 }
+
+#[test]
+fn the_doctor_names_a_console_where_everybody_can_change_things() {
+    // Where browsers would be sent, which none is here.
+    let wide = [
+        "listeners.http=0.0.0.0:0",
+        "listeners.http_advertised=127.0.0.1:1",
+    ];
+    let exposed = Node::start(4096, &[wide.as_slice(), &["http.changes=true"]].concat());
+    exposed.ready();
+    let names = |node: &Node| {
+        let diagnosis = node.json(&["doctor"]);
+        let findings = diagnosis["findings"].to_string();
+        findings.contains("console_exposed")
+    };
+    assert!(names(&exposed));
+    let shown_only = Node::start(4096, &wide);
+    shown_only.ready();
+    assert!(!names(&shown_only));
+}

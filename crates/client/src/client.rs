@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use floe_env::Env;
+use floe_rpc::ClientLogin;
 use parking_lot::Mutex;
 
 use crate::admin::Admin;
@@ -89,8 +90,16 @@ impl Client {
     /// # Errors
     /// Those of [`Client::connect`].
     pub async fn connect_in(env: Env, seeds: &str) -> Result<Self, Error> {
+        Self::connect_as(env, seeds, None).await
+    }
+
+    pub(crate) async fn connect_as(
+        env: Env,
+        seeds: &str,
+        login: Option<ClientLogin>,
+    ) -> Result<Self, Error> {
         let seeds = seeds::parse(seeds)?;
-        let dialler = Arc::new(Dialler::new(env.clone()));
+        let dialler = Arc::new(Dialler::new(env.clone(), login));
         let core = Core {
             control: Connections::new(Arc::clone(&dialler)),
             newer: NewerQuestions::new(Arc::clone(&dialler)),

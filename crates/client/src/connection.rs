@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use floe_env::Env;
 use floe_model::ClusterId;
-use floe_rpc::{ClientConnection, ConnectError, connect_client};
+use floe_rpc::{ClientConnection, ClientLogin, ConnectError, connect_client, connect_client_as};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
@@ -26,15 +26,18 @@ type Dial = Shared<BoxFuture<'static, Result<ClientConnection, Arc<ConnectError>
 /// What all connections of a client have in common.
 pub(crate) struct Dialler {
     env: Env,
+    /// Whom every connection logs in as, if anybody.
+    login: Option<ClientLogin>,
     /// The first cluster found; nodes of another are refused from then on.
     cluster_id: OnceLock<ClusterId>,
     connects: AtomicU64,
 }
 
 impl Dialler {
-    pub(crate) fn new(env: Env) -> Self {
+    pub(crate) fn new(env: Env, login: Option<ClientLogin>) -> Self {
         Self {
             env,
+            login,
             cluster_id: OnceLock::new(),
             connects: AtomicU64::new(0),
         }
@@ -47,7 +50,10 @@ impl Dialler {
 
     async fn dial(&self, addr: &str) -> Result<ClientConnection, Arc<ConnectError>> {
         let cluster_id = self.cluster_id.get().copied();
-        let connection = connect_client(&self.env, addr, cluster_id).await?;
+        let connection = match &self.login {
+            Some(login) => connect_client_as(&self.env, addr, cluster_id, login).await?,
+            None => connect_client(&self.env, addr, cluster_id).await?,
+        };
         if let Some(found) = connection.server().cluster_id {
             // Only the first counts; two first dials at once find the same seeds.
             self.cluster_id.get_or_init(|| found);
@@ -184,7 +190,7 @@ mod tests {
         let env = Env::real().unwrap();
         let silent = env.net.listen("127.0.0.1:0").await.unwrap();
         let addr = silent.local_addr().to_string();
-        let connections = Connections::new(Arc::new(Dialler::new(env)));
+        let connections = Connections::new(Arc::new(Dialler::new(env, None)));
         let ask = |call: crate::routing::Call| async move {
             call.api.describe_cluster(call.context).await
         };
@@ -201,7 +207,7 @@ mod tests {
         let env = Env::real().unwrap();
         // Nobody listens on it.
         let addr = "127.0.0.1:1";
-        let connections = Connections::new(Arc::new(Dialler::new(env.clone())));
+        let connections = Connections::new(Arc::new(Dialler::new(env.clone(), None)));
         assert_eq!(connections.down_until(addr), None, "never tried");
         // On a busy machine the first pauses may be over before they are seen; they grow.
         let until = loop {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use floe_access::InvalidUserName;
 use floe_env::TlsError;
 use floe_model::{ErrorCode, InvalidName, NodeId, Offset, PartitionIndex, TopicName};
 use floe_record::BatchError;
@@ -42,6 +43,18 @@ pub enum ErrorKind {
     Incompatible,
     /// A bug, or a node's store failed.
     Internal,
+}
+
+/// What somebody lacks whom a cluster with users turns away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum AccessFault {
+    /// The cluster serves only clients that log in, and this one did not.
+    LoginRequired,
+    /// There is no such user, or the password is another.
+    LoginFailed,
+    /// The user has no right to do this.
+    Denied,
 }
 
 /// A failed operation. Cheap to clone.
@@ -95,6 +108,8 @@ pub(crate) enum Cause {
         #[source]
         source: InvalidName,
     },
+    #[error(transparent)]
+    UserName(InvalidUserName),
     #[error("record of {size_bytes} bytes exceeds {limit_bytes}")]
     RecordTooLarge {
         size_bytes: usize,
@@ -155,6 +170,7 @@ impl Error {
             Cause::NoSeeds
             | Cause::Seed { .. }
             | Cause::Name { .. }
+            | Cause::UserName(_)
             | Cause::Option { .. }
             | Cause::NotAssigned
             | Cause::NoGroup => ErrorKind::InvalidInput,
@@ -273,6 +289,15 @@ impl Error {
         self.attempts().iter().find_map(Attempt::tls)
     }
 
+    /// What this client lacks to be let in or to do this, if that is what went wrong.
+    #[must_use]
+    pub fn access(&self) -> Option<AccessFault> {
+        if self.code() == Some(ErrorCode::AccessDenied) {
+            return Some(AccessFault::Denied);
+        }
+        self.attempts().iter().find_map(Attempt::access)
+    }
+
     /// The addresses that were tried, where none would do.
     fn attempts(&self) -> &[Attempt] {
         match &*self.cause {
@@ -378,6 +403,7 @@ impl Attempt {
             ConnectError::Refused(refusal) => *refusal != Refusal::NotReady,
             // A node that goes or comes breaks connections off.
             ConnectError::Tls(error) => !matches!(error, TlsError::Io(_) | TlsError::Timeout),
+            ConnectError::Login(_) => true,
             ConnectError::ConnectionRefused | ConnectError::Io(_) | ConnectError::Timeout => false,
         }
     }
@@ -389,6 +415,14 @@ impl Attempt {
     fn tls(&self) -> Option<&TlsError> {
         match &*self.error {
             ConnectError::Tls(error) => Some(error),
+            _ => None,
+        }
+    }
+
+    fn access(&self) -> Option<AccessFault> {
+        match &*self.error {
+            ConnectError::Refused(Refusal::LoginRequired) => Some(AccessFault::LoginRequired),
+            ConnectError::Refused(Refusal::LoginFailed) => Some(AccessFault::LoginFailed),
             _ => None,
         }
     }
@@ -460,6 +494,7 @@ fn kind_of(code: ErrorCode) -> ErrorKind {
         | ErrorCode::InvalidReplication
         | ErrorCode::InvalidConfig
         | ErrorCode::InvalidTimestamp
+        | ErrorCode::AccessDenied
         | ErrorCode::InvalidRequest => ErrorKind::InvalidInput,
         ErrorCode::BatchTooLarge => ErrorKind::TooLarge,
         ErrorCode::NotLeader

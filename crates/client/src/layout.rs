@@ -84,12 +84,12 @@ impl Layout {
 #[derive(Default)]
 pub(crate) struct Layouts {
     /// Held while one answer is merged or one topic looked up.
-    known: Mutex<Known>,
+    known: Mutex<KnownLayouts>,
     leader_moves: AtomicU64,
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownLayouts {
     nodes: BTreeMap<NodeId, String>,
     topics: BTreeMap<TopicName, Arc<Layout>>,
     names: BTreeMap<TopicId, TopicName>,
@@ -225,7 +225,7 @@ impl From<&PartitionInfo> for Leadership {
     }
 }
 
-impl Known {
+impl KnownLayouts {
     fn merge_nodes(&mut self, nodes: &[NodeInfo], metadata_version: u64) {
         if metadata_version < self.metadata_version {
             return;

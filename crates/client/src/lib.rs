@@ -36,6 +36,7 @@
 
 mod admin;
 mod backoff;
+mod builder;
 mod client;
 mod connection;
 mod consumer;
@@ -48,23 +49,24 @@ mod producer;
 mod record;
 mod routing;
 mod seeds;
-#[cfg(feature = "tls")]
-mod tls;
 
 pub use admin::{Admin, AlterTopicRequest, CreateTopicRequest, GroupList};
+pub use builder::ClientBuilder;
 pub use client::{Client, ClientStats};
 pub use consumer::{
     Consumer, ConsumerBuilder, OutOfRange, ReaderBuilder, RebalanceEvent, RebalanceEvents, Start,
 };
-pub use error::{Error, ErrorKind};
+pub use error::{AccessFault, Error, ErrorKind};
 pub use message::Message;
 pub use partitioner::{murmur2, partition_for_key};
 pub use piece::{Piece, PieceReader};
 pub use producer::{Ack, Delivery, Producer, ProducerBuilder, Undelivered, UndeliveredRecord};
 pub use record::Record;
-#[cfg(feature = "tls")]
-pub use tls::ClientBuilder;
 
+pub use floe_access::{
+    AccessEdit, Grant, Mechanism, NamePattern, Operation, Permission, Phase, QuotaEntity, QuotaKey,
+    QuotaName, QuotaRate, ResourceKind, Rule, ScramRecord, UserName,
+};
 pub use floe_env::{CertificateFault, TlsError};
 pub use floe_model::{
     Acks, ErrorCode, Generation, GroupName, InvalidName, LeaderEpoch, Level, NodeId, Offset,
@@ -72,12 +74,12 @@ pub use floe_model::{
 };
 pub use floe_record::{Compression, Header};
 pub use floe_rpc::{
-    Assignor, ChaosFault, ChaosHits, ChaosRequest, ChaosState, ClusterInfo, ClusterLevel,
-    CommittedOffset, CopyOf, ElectLeaders, FailureDetail, FindingReport, GroupDescription,
-    GroupListing, GroupMember, GroupPhase, GroupPositions, MoveOrder, MovePlan, NodeFindings,
-    NodeInfo, NodeLevel, NodeOrder, NodeState, NodeStats, PROTOCOL_VERSION, PartitionInfo,
-    PartitionKey, PlannedMove, PositionsPage, PositionsRequest, Severity, StoreHealth, StuckCopy,
-    TopicInfo, UpgradeCluster,
+    AccessQuestion, AccessReport, Assignor, ChaosFault, ChaosHits, ChaosRequest, ChaosState,
+    ClusterInfo, ClusterLevel, CommittedOffset, CopyOf, ElectLeaders, FailureDetail, FindingReport,
+    GroupDescription, GroupListing, GroupMember, GroupPhase, GroupPositions, LetThroughInfo,
+    MoveOrder, MovePlan, NodeFindings, NodeInfo, NodeLevel, NodeOrder, NodeState, NodeStats,
+    PROTOCOL_VERSION, PartitionInfo, PartitionKey, PlannedMove, PositionsPage, PositionsRequest,
+    QuotaInfo, Severity, StoreHealth, StuckCopy, TopicInfo, UpgradeCluster, UserInfo,
 };
 
 /// The example of the README compiles.

@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::buffers::Buffers;
 use self::flushing::Flushing;
-use self::lane::Sealed;
+use self::lane::SealedBatch;
 use self::sender::Sender;
 use crate::error::Cause;
 use crate::routing::topic_name;
@@ -262,7 +262,7 @@ impl Producer {
 
 impl Shared {
     /// A batch is through: frees its memory and tells everybody.
-    fn settle(&self, sealed: Sealed, outcome: Result<Offset, Error>) {
+    fn settle(&self, sealed: SealedBatch, outcome: Result<Offset, Error>) {
         sealed.slot.settle(outcome.clone());
         let charged_bytes = sealed.charged_bytes;
         {

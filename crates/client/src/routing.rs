@@ -384,7 +384,7 @@ impl Client {
     }
 
     /// Every known address once: `first`, the one that answered last, the nodes, then the seeds.
-    fn addrs_to_ask(&self, first: Option<String>) -> Vec<String> {
+    pub(crate) fn addrs_to_ask(&self, first: Option<String>) -> Vec<String> {
         let mut addrs = Vec::new();
         let preferred = self.core.preferred.lock().clone();
         let nodes = self.core.layouts.addrs();

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_access::Secret;
 use floe_broker::Broker;
 use floe_client::{
     Admin, GroupDescription, NodeId, NodeInfo, PartitionInfo, PartitionKey, PieceReader, TopicInfo,
@@ -73,15 +74,17 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    /// Begins to wait for somebody who looks.
+    /// Begins to wait for somebody who looks, and logs in as whom he proved to be.
     pub(crate) fn start(
         broker: &Broker,
         options: ConsoleOptions,
         env: &Env,
+        login: Option<(String, Secret)>,
         stop: &CancellationToken,
         tasks: &TaskTracker,
     ) -> Self {
-        let looker = Arc::new(Looker::new(options.client_addr.clone(), env.clone()));
+        let looker = Looker::new(options.client_addr.clone(), login, env.clone());
+        let looker = Arc::new(looker);
         let api = Self {
             options,
             pieces: OnceCell::new(),

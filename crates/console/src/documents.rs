@@ -10,7 +10,7 @@ mod record;
 mod summary;
 mod topic;
 
-pub use cluster::{NodeRow, StatusDocument};
+pub use cluster::{NodeRow, StatusDocument, access_word};
 pub use diagnosis::{Diagnosis, FindingRow, Reason, SilentNode};
 pub use group::{
     GroupDocument, GroupRow, MemberRow, PartitionLag, SeekRow, oldest_unread, phase_name,

@@ -7,13 +7,18 @@ use serde_json::json;
 /// Content type of the text that Prometheus scrapes.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The answer to one request.
-pub(crate) async fn answer(method: &Method, path: &str, broker: &Broker) -> Document {
+/// The answer to one request; without the reasons where somebody asks who may not know them.
+pub(crate) async fn answer(
+    method: &Method,
+    path: &str,
+    broker: &Broker,
+    tells_reasons: bool,
+) -> Document {
     let is_question = method == Method::GET || method == Method::HEAD;
     match path {
         "/livez" | "/readyz" | "/metrics" if !is_question => Document::not_allowed("GET, HEAD"),
         "/livez" => livez(broker),
-        "/readyz" => readyz(broker),
+        "/readyz" => readyz(broker, tells_reasons),
         "/metrics" => metrics(broker),
         "/stopz" if is_question => stopz(broker, false).await,
         "/stopz" if method == Method::POST => stopz(broker, true).await,
@@ -38,7 +43,7 @@ fn livez(broker: &Broker) -> Document {
 }
 
 /// 200 when the node should get traffic, else 503 and why not.
-fn readyz(broker: &Broker) -> Document {
+fn readyz(broker: &Broker, tells_reasons: bool) -> Document {
     let reasons = broker.readiness();
     let ready = reasons.is_empty();
     let status = if ready {
@@ -46,7 +51,13 @@ fn readyz(broker: &Broker) -> Document {
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
-    Document::json(status, &json!({ "ready": ready, "reasons": reasons }))
+    Document::json(
+        status,
+        &match tells_reasons {
+            true => json!({ "ready": ready, "reasons": reasons }),
+            false => json!({ "ready": ready }),
+        },
+    )
 }
 
 /// 200 when the node may stop now, else 503 and why not. With `takes_turn` no other node may meanwhile.

@@ -21,6 +21,7 @@ mod records;
 mod refusal;
 mod search;
 mod server;
+mod viewers;
 
 pub use offsets::find_offsets;
 pub use place::Place;

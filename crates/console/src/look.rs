@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_access::Secret;
 use floe_client::{
     Admin, Client, ClusterInfo, Error, ErrorKind, GroupListing, GroupName, GroupPhase,
     GroupPositions, NodeId, NodeInfo, NodeState, Offset, PartitionKey, PositionsRequest, TopicId,
@@ -95,6 +96,8 @@ struct Latest {
 pub(crate) struct Looker {
     pub(crate) env: Env,
     client_addr: String,
+    /// Whom to log in as.
+    login: Option<(String, Secret)>,
     client: OnceCell<Client>,
     latest: watch::Sender<Latest>,
     /// When somebody asked last, and since when a look must be newer. Held for one look at them.
@@ -104,9 +107,10 @@ pub(crate) struct Looker {
 }
 
 impl Looker {
-    pub(crate) fn new(client_addr: String, env: Env) -> Self {
+    pub(crate) fn new(client_addr: String, login: Option<(String, Secret)>, env: Env) -> Self {
         Self {
             client_addr,
+            login,
             client: OnceCell::new(),
             latest: watch::Sender::default(),
             wanted: Mutex::default(),
@@ -118,7 +122,12 @@ impl Looker {
 
     /// The client, connected when somebody first asks.
     pub(crate) async fn client(&self) -> Result<&Client, Error> {
-        let connect = || Client::connect_in(self.env.clone(), &self.client_addr);
+        let builder = Client::builder().from_env(self.env.clone());
+        let builder = match &self.login {
+            Some((user, password)) => builder.login(user.as_str(), password.expose()),
+            None => builder,
+        };
+        let connect = || builder.connect(&self.client_addr);
         self.client.get_or_try_init(connect).await
     }
 

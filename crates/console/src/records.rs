@@ -9,6 +9,7 @@ use floe_client::{
 };
 use floe_web::header::{CONTENT_DISPOSITION, HeaderValue};
 use floe_web::{Document, Request, StatusCode};
+use memchr::memmem::Finder;
 use serde::Serialize;
 use serde_json::json;
 
@@ -107,7 +108,7 @@ impl Api {
         let text = |name: &str| request.parameter(name).filter(|text| !text.is_empty());
         let filter = Filter {
             key: text("key").map(String::into_bytes),
-            contains: text("contains"),
+            contains: text("contains").map(|text| Finder::new(&text).into_owned()),
         };
         let chosen = match (text("partition"), &filter.key) {
             (Some(partition), _) => {

@@ -10,6 +10,7 @@ use floe_client::{
 };
 use floe_env::Env;
 use futures::StreamExt as _;
+use memchr::memmem::Finder;
 
 use crate::cursor::Cursor;
 
@@ -24,8 +25,11 @@ const STRIP_BYTES: usize = 1 << 20;
 const FIRST_STRIP: i64 = 16;
 const FIRST_STRIP_OF_SEARCH: i64 = 1000;
 const STRIP_MAX: i64 = 100_000;
-/// Partitions read side by side.
+/// Partitions read side by side, for a page of the newest records and for a search.
 const PARTITIONS_AT_ONCE: usize = 16;
+const PARTITIONS_AT_ONCE_OF_SEARCH: usize = 2;
+/// A search rests so many times as long as it reads, since producers and readers share its processors.
+const REST: u32 = 3;
 /// For one piece of one partition.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -35,7 +39,7 @@ pub(crate) struct Filter {
     /// Those with this key.
     pub(crate) key: Option<Vec<u8>>,
     /// Those with this text in key, value or a header.
-    pub(crate) contains: Option<String>,
+    pub(crate) contains: Option<Finder<'static>>,
 }
 
 impl Filter {
@@ -51,22 +55,13 @@ impl Filter {
         let Some(text) = &self.contains else {
             return true;
         };
-        let has = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| has_text(bytes, text));
+        let has = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| text.find(bytes).is_some());
         has(message.value.as_deref())
             || has(message.key.as_deref())
             || message
                 .headers
                 .iter()
-                .any(|header| has_text(&header.key, text) || has(header.value.as_deref()))
-    }
-}
-
-fn has_text(bytes: &[u8], text: &str) -> bool {
-    match std::str::from_utf8(bytes) {
-        Ok(whole) => whole.contains(text),
-        Err(_) => bytes
-            .windows(text.len().max(1))
-            .any(|part| part == text.as_bytes()),
+                .any(|header| has(Some(&header.key)) || has(header.value.as_deref()))
     }
 }
 
@@ -137,9 +132,13 @@ impl Search<'_> {
         &self,
         places: impl IntoIterator<Item = (PartitionIndex, Offset, Offset)>,
     ) -> Result<Found, Error> {
-        let length = match self.filter.is_empty() {
-            true => FIRST_STRIP.max(i64::try_from(self.limit).unwrap_or(FIRST_STRIP)),
-            false => FIRST_STRIP_OF_SEARCH,
+        let is_search = !self.filter.is_empty();
+        let (length, at_once) = match is_search {
+            false => {
+                let page = i64::try_from(self.limit).unwrap_or(FIRST_STRIP);
+                (FIRST_STRIP.max(page), PARTITIONS_AT_ONCE)
+            }
+            true => (FIRST_STRIP_OF_SEARCH, PARTITIONS_AT_ONCE_OF_SEARCH),
         };
         let strip = |(partition, next, stop)| Strip {
             partition,
@@ -172,14 +171,20 @@ impl Search<'_> {
                 break;
             }
             strips = rest;
+            let begun = self.env.clock.now();
             let reading = due.into_iter().map(|strip| self.read(strip));
-            let mut reading = futures::stream::iter(reading).buffer_unordered(PARTITIONS_AT_ONCE);
+            let mut reading = futures::stream::iter(reading).buffer_unordered(at_once);
             while let Some(gain) = reading.next().await {
                 let gain = gain?;
                 found.extend(gain.found);
                 records += gain.records;
                 bytes += gain.bytes;
                 strips.push(gain.strip);
+            }
+            if is_search {
+                let now = self.env.clock.now();
+                let rest = (now.saturating_sub(begun) * REST).min(deadline.saturating_sub(now));
+                tokio::time::sleep(rest).await;
             }
         }
         Ok(self.finish(strips, found, records))
@@ -341,7 +346,7 @@ mod tests {
         let takes = |contains: &str, message: &Message| {
             let filter = Filter {
                 key: None,
-                contains: Some(contains.to_owned()),
+                contains: Some(Finder::new(contains).into_owned()),
             };
             filter.takes(message)
         };

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use floe_access::{Operation, Phase};
 use floe_broker::Broker;
 use floe_env::{Env, Listener};
 use floe_web::{Answer, Assets, Document, Guards, Handler, Request, Server, StatusCode, assets};
@@ -9,8 +10,8 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::api::Api;
 use crate::health;
+use crate::viewers::Viewers;
 
 /// Paths that probes and Prometheus use, under whatever name.
 const HEALTH: [&str; 4] = ["/livez", "/readyz", "/stopz", "/metrics"];
@@ -65,7 +66,7 @@ impl Console {
         ];
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let pages = Pages {
-            api: Api::start(&broker, options, env, &stop, &tasks),
+            viewers: Viewers::new(broker.clone(), options, env, &stop, &tasks),
             broker,
         };
         let server = Server::start(listener, pages, Assets::new(files), guards, env);
@@ -93,29 +94,58 @@ impl Console {
 
 struct Pages {
     broker: Broker,
-    api: Api,
+    viewers: Viewers,
+}
+
+impl Pages {
+    /// Probes hear the status, whoever they are; the rest takes a right once the cluster is closed.
+    async fn health(&self, request: &Request) -> Result<Document, Document> {
+        let (method, path) = (request.method(), request.path());
+        let operation = match path {
+            "/stopz" if !request.is_question() => Operation::Alter,
+            _ => Operation::Describe,
+        };
+        let may = self.viewers.authorize(request, operation);
+        // A probe never waits until this node knows the cluster.
+        let tells_reasons = match path {
+            "/livez" => true,
+            "/readyz" => self.broker.access().phase() != Phase::Closed || may.await.is_ok(),
+            _ => {
+                may.await?;
+                true
+            }
+        };
+        Ok(health::answer(method, path, &self.broker, tells_reasons).await)
+    }
+
+    async fn page(&self, request: &Request) -> Result<Answer, Document> {
+        let parts = request.parts();
+        match parts.as_slice() {
+            ["api", "v1", path @ ..] => {
+                let api = self.viewers.api(request).await?;
+                let answer = Box::pin(api.answer(request, path)).await;
+                Ok(answer.unwrap_or_else(Answer::from))
+            }
+            // Each of these shows itself with what the API answers. Browsers ask for the login here.
+            [""] | ["topics" | "groups" | "group"] | ["nodes" | "topics", _]
+                if request.is_question() =>
+            {
+                self.viewers.api(request).await?;
+                Ok(Answer::Asset("index.html"))
+            }
+            _ => Ok(missing(request).into()),
+        }
+    }
 }
 
 impl Handler for Pages {
     async fn answer(&self, request: Request) -> Answer {
         if HEALTH.contains(&request.path()) {
-            let (method, path) = (request.method(), request.path());
-            return health::answer(method, path, &self.broker).await.into();
+            let answer = self.health(&request).await;
+            return answer.unwrap_or_else(|refusal| refusal).into();
         }
-        let parts = request.parts();
-        match parts.as_slice() {
-            ["api", "v1", path @ ..] => {
-                let answer = Box::pin(self.api.answer(&request, path)).await;
-                answer.unwrap_or_else(Answer::from)
-            }
-            // Each of these shows itself with what the API answers.
-            [""] | ["topics" | "groups" | "group"] | ["nodes" | "topics", _]
-                if request.is_question() =>
-            {
-                Answer::Asset("index.html")
-            }
-            _ => missing(&request).into(),
-        }
+        let answer = Box::pin(self.page(&request)).await;
+        answer.unwrap_or_else(Answer::from)
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) struct FleetProgress {
     pub(crate) unavailable_ms_max: u64,
 }
 
-struct Sent {
+struct SentRecord {
     courier: u32,
     seq: u64,
     at: Duration,
@@ -76,7 +76,7 @@ async fn send_positions(
     env: &Env,
     producer: &Producer,
     options: &DemoOptions,
-    sent: mpsc::Sender<Sent>,
+    sent: mpsc::Sender<SentRecord>,
     stop: CancellationToken,
 ) -> Result<(), Error> {
     let mut positions = Positions::new(options);
@@ -98,7 +98,7 @@ async fn send_positions(
             let delivery = producer.enqueue(record).await?;
             let (courier, seq) = (position.courier, position.seq);
             if sent
-                .send(Sent {
+                .send(SentRecord {
                     courier,
                     seq,
                     at,
@@ -126,7 +126,7 @@ fn positions_due(elapsed: Duration, options: &DemoOptions) -> u64 {
 
 async fn keep_account(
     env: Env,
-    mut arrivals: mpsc::Receiver<Sent>,
+    mut arrivals: mpsc::Receiver<SentRecord>,
     failed_at: watch::Receiver<Option<Duration>>,
     publish: watch::Sender<FleetProgress>,
     strip: watch::Sender<Strip>,

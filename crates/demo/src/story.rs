@@ -121,7 +121,7 @@ struct Story {
     nodes: Nodes,
     client: Client,
     started: Duration,
-    tasks: JoinSet<Ended>,
+    tasks: JoinSet<TaskOutcome>,
     fleet_stop: CancellationToken,
     fleet: watch::Receiver<FleetProgress>,
     groups: Vec<Group>,
@@ -151,7 +151,7 @@ struct SeenNode {
     is_alive: bool,
 }
 
-enum Ended {
+enum TaskOutcome {
     Fleet(Result<FleetAccount, Error>),
     Group(&'static str, Result<GroupAccount, Error>),
 }
@@ -182,7 +182,7 @@ impl Story {
             tasks.spawn(async move {
                 let topic = TOPIC.to_owned();
                 let group = (name, effects);
-                Ended::Group(
+                TaskOutcome::Group(
                     name,
                     reading::read(env, client, topic, group, progress, paused, target).await,
                 )
@@ -205,7 +205,7 @@ impl Story {
                     strip,
                     stop,
                 );
-                Ended::Fleet(ride.await)
+                TaskOutcome::Fleet(ride.await)
             });
         }
         let (started, env) = (env.clock.now(), env.clone());
@@ -415,13 +415,13 @@ impl Story {
         let mut groups = BTreeMap::new();
         while let Some(ended) = self.tasks.join_next().await {
             match ended.map_err(|_| DemoError::Interrupted)? {
-                Ended::Fleet(account) => {
+                TaskOutcome::Fleet(account) => {
                     let account = account?;
                     let (progress, acked) = (account.progress, Arc::new(account.acked));
                     self.target.send_replace(Some(acked.clone()));
                     fleet = Some((progress, acked));
                 }
-                Ended::Group(name, account) => {
+                TaskOutcome::Group(name, account) => {
                     groups.insert(name, account?);
                 }
             }

@@ -67,17 +67,17 @@ struct Shared {
 /// The faults of now.
 #[derive(Default)]
 struct Active {
-    cut: Option<Timed<BTreeSet<String>>>,
-    disk: Option<Timed<DiskFault>>,
-    wall_offset_ms: Option<Timed<i64>>,
+    cut: Option<TimedFault<BTreeSet<String>>>,
+    disk: Option<TimedFault<DiskFault>>,
+    wall_offset_ms: Option<TimedFault<i64>>,
 }
 
-struct Timed<T> {
+struct TimedFault<T> {
     fault: T,
     until: Duration,
 }
 
-impl<T> Timed<T> {
+impl<T> TimedFault<T> {
     fn at(this: Option<&Self>, now: Duration) -> Option<&T> {
         this.filter(|timed| now < timed.until)
             .map(|timed| &timed.fault)
@@ -148,9 +148,9 @@ impl Faults {
     pub fn is_broken(&self) -> bool {
         let now = self.shared.clock.now();
         let active = self.shared.active.lock();
-        Timed::at(active.cut.as_ref(), now).is_some()
-            || Timed::at(active.disk.as_ref(), now).is_some()
-            || Timed::at(active.wall_offset_ms.as_ref(), now).is_some()
+        TimedFault::at(active.cut.as_ref(), now).is_some()
+            || TimedFault::at(active.disk.as_ref(), now).is_some()
+            || TimedFault::at(active.wall_offset_ms.as_ref(), now).is_some()
     }
 
     /// What faults have done so far.
@@ -163,9 +163,9 @@ impl Faults {
         }
     }
 
-    fn timed<T>(&self, fault: T, length: Duration) -> Timed<T> {
+    fn timed<T>(&self, fault: T, length: Duration) -> TimedFault<T> {
         let until = self.shared.clock.now() + length.min(Self::LENGTH_MAX);
-        Timed { fault, until }
+        TimedFault { fault, until }
     }
 
     fn change(&self, edit: impl FnOnce(&mut Active)) {
@@ -199,7 +199,7 @@ impl Faults {
     /// The fault of the disk, for an operation that `concerns` says it applies to.
     fn disk_fault(&self, concerns: impl FnOnce(DiskFault) -> bool) -> Option<DiskFault> {
         let now = self.shared.clock.now();
-        let fault = *Timed::at(self.shared.active.lock().disk.as_ref(), now)?;
+        let fault = *TimedFault::at(self.shared.active.lock().disk.as_ref(), now)?;
         let hit = concerns(fault);
         if hit {
             self.shared.disk_hits.fetch_add(1, Ordering::Relaxed);
@@ -209,7 +209,7 @@ impl Faults {
 
     fn wall_offset_ms(&self) -> i64 {
         let now = self.shared.clock.now();
-        match Timed::at(self.shared.active.lock().wall_offset_ms.as_ref(), now) {
+        match TimedFault::at(self.shared.active.lock().wall_offset_ms.as_ref(), now) {
             Some(offset_ms) => {
                 self.shared.clock_hits.fetch_add(1, Ordering::Relaxed);
                 *offset_ms

@@ -31,7 +31,8 @@ pub use rng::Rng;
 pub use sim::{CrashPlan, Gate, SimVfs};
 pub use spawn::{IoThread, Spawn};
 pub use tls::{
-    Accepted, CertificateFault, CertificateState, Port, Secured, Tls, TlsError, node_uri,
+    AcceptedConnection, CertificateFault, CertificateState, Port, SecuredStream, Tls, TlsError,
+    node_uri,
 };
 pub use vfs::{DirEntry, DirLock, OpenMode, RealVfs, Vfs, VfsFile};
 

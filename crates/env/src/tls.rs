@@ -28,14 +28,14 @@ pub enum Port {
 pub trait Tls: Send + Sync {
     /// Takes over a stream that a listener accepted. Waits for the first byte as long as the caller does;
     /// runs in the connection's own task, since strangers decide how long it takes.
-    fn accept(&self, stream: Stream) -> BoxFuture<'_, Result<Accepted, TlsError>>;
+    fn accept(&self, stream: Stream) -> BoxFuture<'_, Result<AcceptedConnection, TlsError>>;
 
     /// Takes over a stream that was connected to `addr`, a `host:port`. The caller bounds the wait.
     fn connect<'a>(
         &'a self,
         addr: &'a str,
         stream: Stream,
-    ) -> BoxFuture<'a, Result<Secured, TlsError>>;
+    ) -> BoxFuture<'a, Result<SecuredStream, TlsError>>;
 
     /// Whether there must be no connection without TLS.
     fn is_required(&self) -> bool;
@@ -46,25 +46,31 @@ pub trait Tls: Send + Sync {
 }
 
 /// An accepted connection.
-pub enum Accepted {
+pub enum AcceptedConnection {
     /// It may be used.
-    Ready(Secured),
+    Ready(SecuredStream),
     /// It began without TLS, which is required. Nothing but a refusal may be written to it.
     Plain(Stream),
 }
 
 /// A stream that may be used.
-pub struct Secured {
+pub struct SecuredStream {
     /// The bytes.
     pub stream: Stream,
     /// URIs in the certificate of the other end, which was checked; absent without TLS.
     pub uris: Option<Vec<String>>,
+    /// The user whom that certificate stands for, at ports for clients.
+    pub user: Option<String>,
 }
 
-impl From<Stream> for Secured {
+impl From<Stream> for SecuredStream {
     /// A stream without TLS.
     fn from(stream: Stream) -> Self {
-        Self { stream, uris: None }
+        Self {
+            stream,
+            uris: None,
+            user: None,
+        }
     }
 }
 

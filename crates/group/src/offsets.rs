@@ -13,7 +13,7 @@ mod state;
 #[cfg(test)]
 mod tests;
 
-pub use command::{Command, Committer, OffsetCommit, decode, encode};
+pub use command::{Command, CommittedOffset, Committer, OffsetCommit, decode, encode};
 pub use fence::Fence;
 pub use outcome::{Applied, Outcome, Refusal, decode_outcome, encode_outcome};
-pub use state::{CommittedOffset, OffsetsState, apply};
+pub use state::{OffsetsState, apply};

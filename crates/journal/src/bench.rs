@@ -175,7 +175,7 @@ pub fn run_bench(config: BenchConfig, env: &Env) -> BoxFuture<'_, Result<BenchRe
             return Err(StoreError::Closed.into());
         }
         let ended = Duration::from_micros(tally.last_at_us.load(Ordering::Acquire));
-        let spent = Spent {
+        let spent = RunCost {
             seconds: ended.saturating_sub(began).as_secs_f64(),
             cpu_s,
             refused,
@@ -185,7 +185,7 @@ pub fn run_bench(config: BenchConfig, env: &Env) -> BoxFuture<'_, Result<BenchRe
 }
 
 /// What a run took.
-struct Spent {
+struct RunCost {
     seconds: f64,
     cpu_s: f64,
     refused: u64,
@@ -195,11 +195,11 @@ fn report(
     config: &BenchConfig,
     batch: &StampedBatch,
     tally: &Tally,
-    spent: &Spent,
+    spent: &RunCost,
     before: &JournalMetrics,
     after: &JournalMetrics,
 ) -> BenchReport {
-    let Spent {
+    let RunCost {
         seconds,
         cpu_s,
         refused,

@@ -193,11 +193,6 @@ impl GroupCore {
             appended_at_ms: self.lock().applied.appended_at_ms,
         };
         self.check_ahead(&self.lock(), log_start)?;
-        if floe_model::mutant!("snapshot-not-durable") {
-            let (done, _) = on_durable();
-            self.start_over(&node, position, done)?;
-            return Ok(Durable::synced_to(0));
-        }
         self.write_state(&node, position, bytes).await?;
         let (done, finished) = on_durable();
         self.start_over(&node, position, done)?;
@@ -327,19 +322,19 @@ fn kept_suffix(state: &LogState, position: &LogPosition) -> Option<LogPosition> 
 }
 
 /// What left memory.
-struct Dropped {
+struct DroppedBytes {
     uncommitted_bytes: u64,
     unwritten_bytes: u64,
     freed_bytes: u64,
 }
 
-fn drop_before(state: &mut LogState, from: LogIndex) -> Dropped {
+fn drop_before(state: &mut LogState, from: LogIndex) -> DroppedBytes {
     let bytes_after = |state: &LogState, index: LogIndex| {
         let slots = state.tail.from(index);
         let slots = slots.take_while(|slot| slot.entry.index < from);
         slots.map(|slot| slot.charge_bytes).sum::<u64>()
     };
-    let dropped = Dropped {
+    let dropped = DroppedBytes {
         uncommitted_bytes: bytes_after(state, state.applied.next_index()),
         unwritten_bytes: bytes_after(state, state.written.next_index()),
         freed_bytes: from
@@ -352,8 +347,8 @@ fn drop_before(state: &mut LogState, from: LogIndex) -> Dropped {
     dropped
 }
 
-fn drop_all(state: &mut LogState, position: LogPosition) -> Dropped {
-    let dropped = Dropped {
+fn drop_all(state: &mut LogState, position: LogPosition) -> DroppedBytes {
+    let dropped = DroppedBytes {
         uncommitted_bytes: std::mem::take(&mut state.uncommitted_bytes),
         unwritten_bytes: state.unwritten_bytes(),
         freed_bytes: state.tail.reset(position),

@@ -71,12 +71,6 @@ struct Inner {
     closed: bool,
 }
 
-/// What the writer found.
-pub(crate) struct Taken {
-    /// Nothing more will come.
-    pub(crate) closing: bool,
-}
-
 impl JournalQueue {
     pub(crate) fn new(wake: IoWake) -> Self {
         Self {
@@ -124,13 +118,13 @@ impl JournalQueue {
     }
 
     /// Moves frames to `into` until the next would exceed `max_bytes` or `max_frames`; one always
-    /// fits.
+    /// fits. `true` when nothing more will come.
     pub(crate) fn take(
         &self,
         into: &mut Vec<QueuedFrame>,
         max_bytes: u64,
         max_frames: usize,
-    ) -> Taken {
+    ) -> bool {
         let mut inner = self.inner.lock();
         let mut bytes = 0;
         while let Some(next) = inner.frames.front() {
@@ -142,9 +136,7 @@ impl JournalQueue {
             into.extend(inner.frames.pop_front());
         }
         inner.bytes -= bytes;
-        Taken {
-            closing: inner.closing && inner.frames.is_empty(),
-        }
+        inner.closing && inner.frames.is_empty()
     }
 
     /// Refuses new changes; the writer ends once the queue is empty.

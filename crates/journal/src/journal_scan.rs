@@ -256,8 +256,7 @@ impl Scan<'_> {
         let payload = |range: &Range<usize>| &self.bytes[at + range.start..at + range.end];
         let frames = view.frames.iter().enumerate();
         let bad = frames
-            .filter(|(_, (frame, range))| crc32c::crc32c(payload(range)) != frame.payload_crc)
-            .filter(|_| !floe_model::mutant!("checksum-unchecked"));
+            .filter(|(_, (frame, range))| crc32c::crc32c(payload(range)) != frame.payload_crc);
         bad.map(|(place, _)| place).collect()
     }
 

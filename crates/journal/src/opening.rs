@@ -25,7 +25,7 @@ use crate::metrics::Counters;
 use crate::node::{Node, Wakes, groups_dir, journal_dir};
 use crate::node_meta::{self, MetaFile, NodeMeta};
 use crate::prewriter::Prewriter;
-use crate::recovery::{Recovered, RecoveredGroup, recover};
+use crate::recovery::{RecoveredGroup, RecoveredStore, recover};
 use crate::segment_cache::SegmentCache;
 use crate::segment_header::JOURNAL_BLOCK_BYTES;
 use crate::segment_machine::SegmentMachine;
@@ -144,7 +144,7 @@ fn check(config: &JournalConfig) -> Result<(), OpenError> {
     Ok(())
 }
 
-type Prepared = (Box<dyn DirLock>, NodeMeta, Recovered);
+type PreparedStore = (Box<dyn DirLock>, NodeMeta, RecoveredStore);
 
 /// An incarnation is at most this much above the one before. By chance, so that two starts of copies
 /// of one directory differ: peers then tell the processes apart.
@@ -156,7 +156,7 @@ fn prepare(
     config: &JournalConfig,
     node_id: NodeId,
     mode: RecoveryMode,
-) -> Result<Prepared, OpenError> {
+) -> Result<PreparedStore, OpenError> {
     let (vfs, dir) = (&*env.vfs, &config.dir);
     let io = |source| OpenError::io(dir, source);
     vfs.create_dir_all(dir).map_err(io)?;

@@ -88,9 +88,7 @@ impl Prewriter {
                 false => Step::IdleFor(PAUSE),
             });
         }
-        if !floe_model::mutant!("journal-dir-not-synced") {
-            node.vfs.sync_dir(node.space.dir())?;
-        }
+        node.vfs.sync_dir(node.space.dir())?;
         let (file, direct) = open_for_writing(&*node.vfs, &node.space.path(making.slot))?;
         node.space.add_free(FreeSegment {
             slot: making.slot,

@@ -47,7 +47,7 @@ pub(crate) struct RecoveredGroup {
 }
 
 /// A store as recovered.
-pub(crate) struct Recovered {
+pub(crate) struct RecoveredStore {
     pub(crate) groups: Vec<RecoveredGroup>,
     pub(crate) deleted: Vec<RaftGroupId>,
     /// Deleted groups of which there still are files.
@@ -83,7 +83,7 @@ pub(crate) fn recover(
     meta: &NodeMeta,
     segment_bytes: u64,
     mode: RecoveryMode,
-) -> Result<Recovered, OpenError> {
+) -> Result<RecoveredStore, OpenError> {
     let mut journal = replay_journal(vfs, dir, meta, mode)?;
     // Votes may be gone with it, so no group here can take part in anything. A repair goes on from
     // the image; without one even the groups are forgotten.
@@ -124,7 +124,7 @@ pub(crate) fn recover(
         .unwrap_or(0);
     let (sealed, free) = sort_files(vfs, &mut journal, segment_bytes)?;
     let leftover = leftover(vfs, dir, &journal.replay);
-    Ok(Recovered {
+    Ok(RecoveredStore {
         groups,
         leftover: leftover.map_err(|source| OpenError::io(groups_dir(dir), source))?,
         deleted: journal.replay.deleted.into_iter().collect(),

@@ -45,7 +45,7 @@ pub enum RepairError {
 /// # Errors
 /// The directory is in use or unreadable as a whole, or writing failed.
 pub async fn repair(dir: &Path, env: &Env) -> Result<Vec<GivenUp>, RepairError> {
-    let Stopped {
+    let StoppedStore {
         config,
         node_id,
         damages,
@@ -99,13 +99,13 @@ pub async fn open_stopped(dir: &Path, env: &Env) -> Result<Journal, OpenError> {
 }
 
 /// The store of a stopped node as a start of it would find it.
-struct Stopped {
+struct StoppedStore {
     config: JournalConfig,
     node_id: NodeId,
     damages: Vec<(RaftGroupId, Damage)>,
 }
 
-async fn look(dir: &Path, env: &Env) -> Result<Stopped, OpenError> {
+async fn look(dir: &Path, env: &Env) -> Result<StoppedStore, OpenError> {
     let (vfs, looked_at) = (env.vfs.clone(), dir.to_owned());
     let look = move || {
         let offline = Offline::open(vfs, &looked_at)?;
@@ -123,7 +123,7 @@ async fn look(dir: &Path, env: &Env) -> Result<Stopped, OpenError> {
         Some(segment_bytes) => config.journal_segment_bytes = segment_bytes,
         None => check_room(env, &config)?,
     }
-    Ok(Stopped {
+    Ok(StoppedStore {
         config,
         node_id,
         damages,

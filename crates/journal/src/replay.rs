@@ -190,9 +190,7 @@ impl GroupReplay {
                 }
             }
             FrameKind::TruncateFrom => {
-                if !floe_model::mutant!("truncation-lost") {
-                    self.entries.split_off(&index);
-                }
+                self.entries.split_off(&index);
             }
             FrameKind::Vote => self.image.vote = Some(Bytes::copy_from_slice(payload)),
             FrameKind::LogStart => {

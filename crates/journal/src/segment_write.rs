@@ -296,12 +296,7 @@ fn carry_out_write(
     for entry in &write.entries {
         entry.encode_into(buffer);
     }
-    match segment.file.write_at(buffer, at) {
-        Err(error)
-            if error.kind() == io::ErrorKind::StorageFull
-                && floe_model::mutant!("disk-full-swallowed") => {}
-        written => written?,
-    }
+    segment.file.write_at(buffer, at)?;
     let bytes = buffer.len() as u64;
     Counters::add(&node.counters.segment_bytes_written, bytes);
     buffer.shrink_to(2 * PIECE_BYTES);

@@ -139,11 +139,7 @@ impl SparseIndex {
     }
 
     fn last_where(&self, holds: impl Fn(&IndexPoint) -> bool) -> Option<u64> {
-        let after = self.points.partition_point(holds);
-        let place = after.checked_sub(1)?;
-        if floe_model::mutant!("index-shifted") && after < self.points.len() {
-            return Some(self.points[after].position);
-        }
+        let place = self.points.partition_point(holds).checked_sub(1)?;
         Some(self.points.get(place)?.position)
     }
 }

@@ -145,11 +145,9 @@ impl JournalWriter {
                 return self.without_room(Step::IdleFor(SPACE_RETRY));
             }
             Err(IoFailure::Unopened { path, source } | IoFailure::Fatal { path, source }) => {
-                if !floe_model::mutant!("sync-failure-ignored") {
-                    let cause = self.node.health.poison(&path, source);
-                    self.fail_all(&StoreError::Poisoned(cause));
-                    return Step::Again;
-                }
+                let cause = self.node.health.poison(&path, source);
+                self.fail_all(&StoreError::Poisoned(cause));
+                return Step::Again;
             }
         }
         let counters = &self.node.counters;
@@ -250,9 +248,7 @@ impl JournalWriter {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             let (file, direct) = open_for_writing(&*node.vfs, &path)?;
-            if !floe_model::mutant!("journal-dir-not-synced") {
-                node.vfs.sync_dir(node.space.dir())?;
-            }
+            node.vfs.sync_dir(node.space.dir())?;
             Ok((file, direct))
         });
         match made {
@@ -307,9 +303,7 @@ impl IoMachine for JournalWriter {
         let mut closing = false;
         if self.taken.is_empty() {
             let queue = &self.node.queue;
-            closing = queue
-                .take(&mut self.taken, group_bytes, GROUP_FRAMES_MAX)
-                .closing;
+            closing = queue.take(&mut self.taken, group_bytes, GROUP_FRAMES_MAX);
         }
         if !self.taken.is_empty() {
             self.open_since = Some(self.node.clock.now());
@@ -336,7 +330,7 @@ fn write_synced(
 ) -> Result<(), IoFailure> {
     let written = segment.file.write_at(bytes, at);
     written.map_err(|source| IoFailure::write(path, source))?;
-    if segment.direct || floe_model::mutant!("sync-skipped") {
+    if segment.direct {
         return Ok(());
     }
     let synced = segment.file.sync_data();

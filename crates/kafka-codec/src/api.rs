@@ -5,31 +5,33 @@
 
 use crate::message::{Message, Request};
 use crate::messages::{
-    AlterConfigsRequest, AlterConfigsResponse, AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse, ApiVersionsRequest, ApiVersionsResponse,
-    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
-    ConsumerGroupHeartbeatResponse, CreateAclsRequest, CreateAclsResponse, CreatePartitionsRequest,
-    CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse, DeleteAclsRequest,
-    DeleteAclsResponse, DeleteGroupsRequest, DeleteGroupsResponse, DeleteRecordsRequest,
-    DeleteRecordsResponse, DeleteTopicsRequest, DeleteTopicsResponse, DescribeAclsRequest,
-    DescribeAclsResponse, DescribeClientQuotasRequest, DescribeClientQuotasResponse,
-    DescribeClusterRequest, DescribeClusterResponse, DescribeConfigsRequest,
-    DescribeConfigsResponse, DescribeGroupsRequest, DescribeGroupsResponse, DescribeLogDirsRequest,
-    DescribeLogDirsResponse, DescribeProducersRequest, DescribeProducersResponse,
-    DescribeQuorumRequest, DescribeQuorumResponse, DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse, ElectLeadersRequest, ElectLeadersResponse, FetchRequest,
-    FetchResponse, FindCoordinatorRequest, FindCoordinatorResponse, HeartbeatRequest,
-    HeartbeatResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    InitProducerIdRequest, InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse,
-    LeaveGroupRequest, LeaveGroupResponse, ListConfigResourcesRequest, ListConfigResourcesResponse,
-    ListGroupsRequest, ListGroupsResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, ListTransactionsRequest,
-    ListTransactionsResponse, MetadataRequest, MetadataResponse, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
-    OffsetFetchResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProduceRequest,
-    ProduceResponse, SyncGroupRequest, SyncGroupResponse, UnregisterBrokerRequest,
-    UnregisterBrokerResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ApiVersionsRequest,
+    ApiVersionsResponse, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, CreateAclsRequest,
+    CreateAclsResponse, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
+    CreateTopicsResponse, DeleteAclsRequest, DeleteAclsResponse, DeleteGroupsRequest,
+    DeleteGroupsResponse, DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest,
+    DeleteTopicsResponse, DescribeAclsRequest, DescribeAclsResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeConfigsRequest, DescribeConfigsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeProducersRequest,
+    DescribeProducersResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ElectLeadersRequest,
+    ElectLeadersResponse, FetchRequest, FetchResponse, FindCoordinatorRequest,
+    FindCoordinatorResponse, HeartbeatRequest, HeartbeatResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, InitProducerIdRequest, InitProducerIdResponse,
+    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
+    ListConfigResourcesRequest, ListConfigResourcesResponse, ListGroupsRequest, ListGroupsResponse,
+    ListOffsetsRequest, ListOffsetsResponse, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse, ListTransactionsRequest, ListTransactionsResponse,
+    MetadataRequest, MetadataResponse, OffsetCommitRequest, OffsetCommitResponse,
+    OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, ProduceRequest, ProduceResponse,
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    SyncGroupRequest, SyncGroupResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 
 /// What is served of one API.
@@ -80,6 +82,7 @@ macro_rules! for_each_api {
             14 SyncGroup SyncGroupRequest SyncGroupResponse 0..=5 flexible 4;
             15 DescribeGroups DescribeGroupsRequest DescribeGroupsResponse 0..=6 flexible 5;
             16 ListGroups ListGroupsRequest ListGroupsResponse 0..=5 flexible 3;
+            17 SaslHandshake SaslHandshakeRequest SaslHandshakeResponse 0..=1;
             18 ApiVersions ApiVersionsRequest ApiVersionsResponse 0..=4 flexible 3;
             19 CreateTopics CreateTopicsRequest CreateTopicsResponse 0..=7 flexible 5;
             20 DeleteTopics DeleteTopicsRequest DeleteTopicsResponse 0..=6 flexible 4;
@@ -93,6 +96,7 @@ macro_rules! for_each_api {
             32 DescribeConfigs DescribeConfigsRequest DescribeConfigsResponse 0..=4 flexible 4;
             33 AlterConfigs AlterConfigsRequest AlterConfigsResponse 0..=2 flexible 2;
             35 DescribeLogDirs DescribeLogDirsRequest DescribeLogDirsResponse 0..=4 flexible 2;
+            36 SaslAuthenticate SaslAuthenticateRequest SaslAuthenticateResponse 0..=2 flexible 2;
             37 CreatePartitions CreatePartitionsRequest CreatePartitionsResponse 0..=3 flexible 2;
             42 DeleteGroups DeleteGroupsRequest DeleteGroupsResponse 0..=2 flexible 2;
             43 ElectLeaders ElectLeadersRequest ElectLeadersResponse 0..=2 flexible 2;
@@ -105,8 +109,12 @@ macro_rules! for_each_api {
             47 OffsetDelete OffsetDeleteRequest OffsetDeleteResponse 0..=0;
             48 DescribeClientQuotas DescribeClientQuotasRequest DescribeClientQuotasResponse
                 0..=1 flexible 1;
+            49 AlterClientQuotas AlterClientQuotasRequest AlterClientQuotasResponse
+                0..=1 flexible 1;
             50 DescribeUserScramCredentials DescribeUserScramCredentialsRequest
                 DescribeUserScramCredentialsResponse 0..=0 flexible 0;
+            51 AlterUserScramCredentials AlterUserScramCredentialsRequest
+                AlterUserScramCredentialsResponse 0..=0 flexible 0;
             55 DescribeQuorum DescribeQuorumRequest DescribeQuorumResponse 0..=2 flexible 0;
             60 DescribeCluster DescribeClusterRequest DescribeClusterResponse 0..=2 flexible 0;
             61 DescribeProducers DescribeProducersRequest DescribeProducersResponse

@@ -76,6 +76,10 @@ macro_rules! messages {
                 );
             }
 
+            fn throttle_ms(&mut self) -> Option<&mut i32> {
+                None$(.or($crate::describe::throttle_ms!(self, $field)))*
+            }
+
             #[cfg(test)]
             fn sample(s: &mut $crate::tests::sampler::Sampler) -> Self {
                 let mut message = Self::default();
@@ -170,6 +174,15 @@ macro_rules! write_field {
     };
 }
 
+macro_rules! throttle_ms {
+    ($message:expr, throttle_time_ms) => {
+        Some(&mut $message.throttle_time_ms)
+    };
+    ($message:expr, $other:ident) => {
+        None
+    };
+}
+
 macro_rules! read_tagged {
     ($r:ident, $message:ident,) => {
         $r.tagged_fields(|_, _| Ok(false))?
@@ -228,5 +241,6 @@ macro_rules! sample_field {
 #[cfg(test)]
 pub(crate) use sample_field;
 pub(crate) use {
-    carried, default_of, has, messages, read_field, read_tagged, write_field, write_tagged,
+    carried, default_of, has, messages, read_field, read_tagged, throttle_ms, write_field,
+    write_tagged,
 };

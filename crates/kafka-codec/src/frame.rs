@@ -27,6 +27,16 @@ impl Frame {
         Self { slices }
     }
 
+    /// Bytes behind their size, without a header: what a login was made of before it had requests.
+    #[must_use]
+    pub fn of_token(token: &[u8]) -> Self {
+        let size = u32::try_from(token.len()).unwrap_or(u32::MAX);
+        let bytes = [&size.to_be_bytes()[..], token].concat();
+        Self {
+            slices: vec![bytes.into()],
+        }
+    }
+
     /// The bytes, in order.
     #[must_use]
     pub fn slices(&self) -> &[Bytes] {

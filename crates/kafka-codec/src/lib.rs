@@ -20,6 +20,7 @@ mod message;
 pub mod messages;
 mod reader;
 mod records;
+mod secret_bytes;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -37,3 +38,4 @@ pub use kafka_error::KafkaError;
 pub use message::{Message, Request};
 pub use reader::decoded_bytes_max;
 pub use records::RecordSlices;
+pub use secret_bytes::SecretBytes;

@@ -12,6 +12,13 @@ pub trait Message: Wire {
     /// The API it belongs to.
     const API: ApiKey;
 
+    /// Tells the client to wait, unless it is told to wait longer. A message without room for it stays as it is.
+    fn throttle(&mut self, throttle_ms: i32) {
+        if let Some(told) = self.throttle_ms() {
+            *told = throttle_ms.max(*told);
+        }
+    }
+
     /// Reads a body of a served version. Fields that the version lacks get their defaults; bytes
     /// behind the last field are ignored, as Kafka does.
     ///

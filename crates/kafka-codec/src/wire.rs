@@ -10,7 +10,7 @@ use floe_model::{NodeUuid, TopicId};
 use crate::messages::Float64;
 use crate::reader::Reader;
 use crate::writer::Writer;
-use crate::{DecodeError, KafkaError, RecordSlices};
+use crate::{DecodeError, KafkaError, RecordSlices, SecretBytes};
 
 /// A value with a place on the wire. Every value takes at least one byte there, which is what
 /// bounds the count of an array.
@@ -19,6 +19,10 @@ pub trait Wire: Sized {
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError>;
     /// Appends the value.
     fn write(&self, w: &mut Writer);
+    /// Where the client is told how long to wait, if the message has room for it.
+    fn throttle_ms(&mut self) -> Option<&mut i32> {
+        None
+    }
     /// Some value, within what the sampler's version can carry.
     #[cfg(test)]
     fn sample(s: &mut crate::tests::sampler::Sampler) -> Self;
@@ -132,6 +136,9 @@ nullable! {
         |r| r.nullable_string(), |w, v| w.nullable_string(v.map(String::as_str));
     Bytes, |s| s.bytes(),
         |r| r.nullable_bytes(), |w, v| w.nullable_bytes(v.map(std::slice::from_ref));
+    SecretBytes, |s| SecretBytes(s.bytes()),
+        |r| Ok(r.nullable_bytes()?.map(SecretBytes)),
+        |w, v| w.nullable_bytes(v.map(|v| std::slice::from_ref(&v.0)));
     RecordSlices, |s| s.bytes().into(),
         |r| Ok(r.nullable_bytes()?.map(Self::from)),
         |w, v| w.nullable_bytes(v.map(RecordSlices::slices));

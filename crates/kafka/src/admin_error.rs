@@ -7,7 +7,7 @@ use floe_broker::api::{Failure, Intent};
 use floe_kafka_codec::KafkaError;
 use floe_model::{ErrorCode, PartitionIndex, TopicName};
 
-use crate::errors::{Asked, kafka_error};
+use crate::errors::{RequestFamily, kafka_error};
 
 /// A failed item.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,10 @@ impl AdminError {
 
 impl From<Failure> for AdminError {
     fn from(failure: Failure) -> Self {
-        Self::new(kafka_error(failure.code, Asked::Admin), failure.to_string())
+        Self::new(
+            kafka_error(failure.code, RequestFamily::Admin),
+            failure.to_string(),
+        )
     }
 }
 
@@ -88,7 +91,10 @@ pub(crate) fn intent(validate_only: bool, timeout_ms: i32) -> Intent {
 
 /// The failure of a partition request, in Kafka's codes for readers and with words.
 pub(crate) fn partition_error(failure: &Failure) -> AdminError {
-    AdminError::new(kafka_error(failure.code, Asked::Read), failure.to_string())
+    AdminError::new(
+        kafka_error(failure.code, RequestFamily::Read),
+        failure.to_string(),
+    )
 }
 
 /// Whether the failure says that there is no such topic or partition.

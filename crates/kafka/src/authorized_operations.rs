@@ -1,44 +1,71 @@
-//! What a client may do, in the bit sets that Kafka's describe responses carry. There is no access
-//! control: everything that exists is allowed.
+//! What a client may do, in the bit sets that Kafka's describe responses carry.
 
-/// Kafka's operation codes, each a bit of the set.
-const READ: i32 = 1 << 3;
-const WRITE: i32 = 1 << 4;
-const CREATE: i32 = 1 << 5;
-const DELETE: i32 = 1 << 6;
-const ALTER: i32 = 1 << 7;
-const DESCRIBE: i32 = 1 << 8;
-const CLUSTER_ACTION: i32 = 1 << 9;
-const DESCRIBE_CONFIGS: i32 = 1 << 10;
-const ALTER_CONFIGS: i32 = 1 << 11;
-const IDEMPOTENT_WRITE: i32 = 1 << 12;
+use floe_access::{Operation, Resource};
+
+use crate::acl::operation_bit;
+use crate::context::RequestContext;
 
 /// Stands for "not asked for".
 const UNKNOWN: i32 = i32::MIN;
 
 /// On a topic.
-pub(crate) fn on_topic(asked: bool) -> i32 {
-    let all = READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
-    if asked { all } else { UNKNOWN }
-}
-
-/// On the cluster.
-pub(crate) fn on_cluster(asked: bool) -> i32 {
-    let all = CREATE
-        | ALTER
-        | DESCRIBE
-        | CLUSTER_ACTION
-        | DESCRIBE_CONFIGS
-        | ALTER_CONFIGS
-        | IDEMPOTENT_WRITE;
-    if asked { all } else { UNKNOWN }
-}
-
-/// On a group.
-pub(crate) fn on_group(asked: bool) -> i32 {
+pub(crate) fn on_topic(cx: &RequestContext, name: &str, asked: bool) -> i32 {
+    const ALL: [Operation; 8] = [
+        Operation::Read,
+        Operation::Write,
+        Operation::Create,
+        Operation::Delete,
+        Operation::Alter,
+        Operation::Describe,
+        Operation::DescribeConfigs,
+        Operation::AlterConfigs,
+    ];
     if asked {
-        READ | DELETE | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS
+        allowed(cx, &ALL, Resource::Topic(name))
     } else {
         UNKNOWN
     }
+}
+
+/// On the cluster: nothing, for whoever may not describe it.
+pub(crate) fn on_cluster(cx: &RequestContext, asked: bool) -> i32 {
+    const ALL: [Operation; 7] = [
+        Operation::Create,
+        Operation::Alter,
+        Operation::Describe,
+        Operation::ClusterAction,
+        Operation::DescribeConfigs,
+        Operation::AlterConfigs,
+        Operation::IdempotentWrite,
+    ];
+    if !asked {
+        return UNKNOWN;
+    }
+    let allowed = allowed(cx, &ALL, Resource::Cluster);
+    match allowed & operation_bit(Operation::Describe) {
+        0 => 0,
+        _ => allowed,
+    }
+}
+
+/// On a group.
+pub(crate) fn on_group(cx: &RequestContext, name: &str, asked: bool) -> i32 {
+    const ALL: [Operation; 5] = [
+        Operation::Read,
+        Operation::Delete,
+        Operation::Describe,
+        Operation::DescribeConfigs,
+        Operation::AlterConfigs,
+    ];
+    if asked {
+        allowed(cx, &ALL, Resource::Group(name))
+    } else {
+        UNKNOWN
+    }
+}
+
+fn allowed(cx: &RequestContext, operations: &[Operation], resource: Resource<'_>) -> i32 {
+    let sees = |&&one: &&Operation| cx.broker().sees(&cx.asker, one, resource);
+    let allowed = operations.iter().filter(sees);
+    allowed.map(|&one| operation_bit(one)).sum()
 }

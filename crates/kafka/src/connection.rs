@@ -7,9 +7,11 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use floe_env::{Accepted, Connection, Port, Stream, TlsError};
-use floe_kafka_codec::{ApiKey, RequestHeader};
+use floe_access::{Asker, Phase, UserName};
+use floe_env::{AcceptedConnection, Connection, Port, SecuredStream, TlsError};
+use floe_kafka_codec::ApiKey;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, split};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -17,10 +19,12 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::GatewayLimits;
+use crate::addresses::AddressPlace;
 use crate::context::{RequestContext, Shared};
-use crate::dispatch::{self, Answer, Received};
-use crate::frame_reader::{FrameReader, ReadEnd};
+use crate::dispatch::{self, Answer};
+use crate::frame_reader::{FrameReader, ReadEnd, RequestFrame};
 use crate::frame_writer::write_frame;
+use crate::login::{Admission, Login};
 use crate::request_room::RequestRoom;
 
 /// What a connection needs of its gateway.
@@ -45,17 +49,31 @@ struct Pending {
 /// Serves a connection until it ends or the gateway drains.
 pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     let peer_addr = connection.peer_addr;
-    let (limits, draining) = (setting.limits, setting.draining.clone());
+    let limits = setting.limits;
     let shared = Arc::clone(&setting.shared);
-    let _counted = Counted::new(&shared);
-    let securing = secure(&shared, connection, limits);
-    let Some(Some(stream)) = draining.run_until_cancelled(securing).await else {
+    let Some(_places) = Places::take(&shared, peer_addr) else {
         return;
     };
-    let (from, to) = split(stream);
+    // Also when another stranger takes the place of this one.
+    let end = setting.draining.child_token();
+    let now = shared.env.clock.now();
+    let is_closed = shared.broker.access_phase() == Some(Phase::Closed);
+    let place = is_closed.then(|| shared.strangers.enter(now, end.clone()));
+    let securing = secure(&shared, connection, limits);
+    let Some(Some(secured)) = end.run_until_cancelled(securing).await else {
+        return;
+    };
+    let mut cx = RequestContext::new(Arc::clone(&shared), peer_addr);
+    // The user of its certificate, until it logs in.
+    let user = secured.user.and_then(|name| UserName::new(name).ok());
+    let place = place.filter(|_| user.is_none());
+    if let Some(user) = user {
+        cx.asker = Arc::new(Asker::user(user, peer_addr.ip()));
+    }
+    let login = Login::new(secured.uris.is_some(), place, now + limits.login_limit);
+    let (from, to) = split(secured.stream);
     let (queue, pending) = mpsc::channel(limits.pipeline_max);
-    let reading =
-        draining.run_until_cancelled_owned(read_requests(from, queue, peer_addr, setting));
+    let reading = end.run_until_cancelled_owned(read_requests(from, queue, cx, login, setting));
     let writing = write_answers(to, pending, limits, &shared);
     tokio::pin!(reading, writing);
     tokio::select! {
@@ -73,16 +91,24 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
 
 /// Takes a connection through TLS, where the port has it. Nothing is left of one that fails, and the log says
 /// why: most clients only tell that they were cut off.
-async fn secure(shared: &Shared, connection: Connection, limits: GatewayLimits) -> Option<Stream> {
+async fn secure(
+    shared: &Shared,
+    connection: Connection,
+    limits: GatewayLimits,
+) -> Option<SecuredStream> {
     let Connection { stream, peer_addr } = connection;
+    if shared.broker.has_quotas() {
+        let wait = shared.broker.charge_connection(peer_addr.ip());
+        tokio::time::sleep(wait).await;
+    }
     let Some(tls) = shared.env.net.tls(Port::Kafka) else {
-        return Some(stream);
+        return Some(stream.into());
     };
     let accepted = timeout(limits.first_request_limit, tls.accept(stream)).await;
     let error = match accepted.unwrap_or(Err(TlsError::Timeout)) {
-        Ok(Accepted::Ready(secured)) => return Some(secured.stream),
+        Ok(AcceptedConnection::Ready(secured)) => return Some(secured),
         // Not a byte: a client would take it for the length of an answer.
-        Ok(Accepted::Plain(_)) => {
+        Ok(AcceptedConnection::Plain(_)) => {
             if let Some(left_out) = shared.may_warn() {
                 tracing::warn!(%peer_addr, left_out, "a Kafka client without TLS was turned away: set its security.protocol to SSL");
             }
@@ -104,19 +130,37 @@ async fn secure(shared: &Shared, connection: Connection, limits: GatewayLimits) 
     None
 }
 
-/// One open connection in the node's metrics.
-struct Counted<'a>(&'a Shared);
+/// One open connection in the node's metrics, and among those of its address.
+struct Places<'a> {
+    shared: &'a Shared,
+    _address: Option<AddressPlace>,
+}
 
-impl<'a> Counted<'a> {
-    fn new(shared: &'a Shared) -> Self {
+impl<'a> Places<'a> {
+    fn take(shared: &'a Shared, peer_addr: SocketAddr) -> Option<Self> {
+        let address = match shared.broker.config().connections_per_address {
+            None => None,
+            Some(max) => match shared.addresses.enter(peer_addr.ip(), max) {
+                Some(place) => Some(place),
+                None => {
+                    if let Some(left_out) = shared.may_warn() {
+                        tracing::warn!(%peer_addr, max, left_out, "too many Kafka connections of one address");
+                    }
+                    return None;
+                }
+            },
+        };
         shared.broker.gateway_metrics().opened();
-        Self(shared)
+        Some(Self {
+            shared,
+            _address: address,
+        })
     }
 }
 
-impl Drop for Counted<'_> {
+impl Drop for Places<'_> {
     fn drop(&mut self) {
-        self.0.broker.gateway_metrics().closed();
+        self.shared.broker.gateway_metrics().closed();
     }
 }
 
@@ -135,49 +179,55 @@ fn log_end(shared: &Shared, peer_addr: SocketAddr, end: Option<ReadEnd>) {
 async fn read_requests<R: AsyncRead + Unpin>(
     stream: R,
     queue: mpsc::Sender<Pending>,
-    peer_addr: SocketAddr,
+    mut cx: RequestContext,
+    mut login: Login,
     setting: ConnectionSetting,
 ) -> ReadEnd {
     let limits = setting.limits;
     let places = Arc::new(Semaphore::new(limits.pipeline_max));
     let mut reader = FrameReader::new(stream, setting.room, limits);
-    let mut cx = RequestContext {
-        shared: setting.shared,
-        client_id: None,
-        peer_addr,
-    };
     let (mut wait, mut size_max) = (limits.first_request_limit, limits.first_frame_bytes_max);
     loop {
         let place = Arc::clone(&places).acquire_owned().await;
         let place = place.expect("nobody closes the pipeline");
-        let size = match reader.size(wait, size_max).await {
+        let stranger_has = login.time_left(cx.env().clock.now());
+        let read = match stranger_has {
+            None => next_frame(&mut reader, wait, size_max).await,
+            Some(left) => {
+                let size_max = size_max.min(limits.login_frame_bytes_max);
+                let reading = next_frame(&mut reader, wait, size_max);
+                let late = |_| Err(ReadEnd::Idle(limits.login_limit));
+                timeout(left, reading).await.unwrap_or_else(late)
+            }
+        };
+        let frame = match read {
             // Silent while it waits for an answer: that is no idling.
-            Err(ReadEnd::Idle(_)) if places.available_permits() + 1 < limits.pipeline_max => {
+            Err(ReadEnd::Idle(_))
+                if stranger_has.is_none()
+                    && places.available_permits() + 1 < limits.pipeline_max =>
+            {
                 continue;
             }
             Err(end) => return end,
-            Ok(size) => size,
-        };
-        let frame = match reader.body(size).await {
-            Err(end) => return end,
             Ok(frame) => frame,
         };
-        let answer = match RequestHeader::decode(&frame.bytes) {
-            Ok((header, body)) => {
-                if header.api() == Some(ApiKey::Produce) {
+        // Whoever took more than his quota is not heard for a while.
+        let pause = cx.connection.pause.left(cx.env().clock.now());
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+        let answer = match login.admit(&mut cx, &frame.bytes).await {
+            Admission::Request(received) => {
+                if received.header.api() == Some(ApiKey::Produce) {
                     // A full node lets its producers wait here: what they send stays in their
                     // sockets, and nothing is refused that would have to come again in order.
                     let broker = &cx.shared.broker;
+                    let size = frame.bytes.len();
                     broker.produce_room(size, limits.produce_room_limit).await;
                 }
-                begin(&mut cx, header, body)
+                dispatch::begin(cx.clone(), received)
             }
-            Err(error) => {
-                if let Some(left_out) = cx.shared.may_warn() {
-                    tracing::warn!(%peer_addr, %error, left_out, "not a Kafka request");
-                }
-                Box::pin(std::future::ready(Answer::Close))
-            }
+            Admission::Answered(answer) => Box::pin(std::future::ready(answer)),
         };
         let pending = Pending {
             answer,
@@ -191,15 +241,13 @@ async fn read_requests<R: AsyncRead + Unpin>(
     }
 }
 
-fn begin(
-    cx: &mut RequestContext,
-    header: RequestHeader,
-    body: bytes::Bytes,
-) -> BoxFuture<'static, Answer> {
-    if cx.client_id.as_deref() != header.client_id.as_deref() {
-        cx.client_id = header.client_id.as_deref().map(Arc::from);
-    }
-    dispatch::begin(cx.clone(), Received { header, body })
+async fn next_frame<R: AsyncRead + Unpin>(
+    reader: &mut FrameReader<R>,
+    wait: Duration,
+    size_max: usize,
+) -> Result<RequestFrame, ReadEnd> {
+    let size = reader.size(wait, size_max).await?;
+    reader.body(size).await
 }
 
 async fn write_answers<W: AsyncWrite + Unpin>(
@@ -209,8 +257,13 @@ async fn write_answers<W: AsyncWrite + Unpin>(
     shared: &Shared,
 ) {
     while let Some(mut next) = pending.recv().await {
+        let mut is_last = false;
         let frame = match (&mut next.answer).await {
             Answer::Frame(frame) => frame,
+            Answer::Last(frame) => {
+                is_last = true;
+                frame
+            }
             Answer::Nothing => continue,
             Answer::Close => {
                 shared.broker.gateway_metrics().refused();
@@ -234,6 +287,9 @@ async fn write_answers<W: AsyncWrite + Unpin>(
                 tracing::debug!("answer not taken in time, and others wait for its memory");
                 return;
             }
+        }
+        if is_last {
+            break;
         }
     }
     // The peer may be gone already.

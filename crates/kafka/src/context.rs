@@ -3,13 +3,17 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use floe_broker::Broker;
+use floe_access::Asker;
+use floe_broker::{Broker, WarningPace};
 use floe_env::Env;
 
+use crate::addresses::Addresses;
 use crate::endpoints::Endpoints;
 use crate::fetch_sessions::FetchSessions;
 use crate::missing_topics::MissingTopics;
-use crate::warning_pace::WarningPace;
+use crate::pattern_subscription::PatternSubscription;
+use crate::strangers::Strangers;
+use crate::throttle::Pause;
 
 /// What all connections of a gateway share.
 pub(crate) struct Shared {
@@ -18,6 +22,8 @@ pub(crate) struct Shared {
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) missing_topics: MissingTopics,
     pub(crate) warnings: WarningPace,
+    pub(crate) strangers: Arc<Strangers>,
+    pub(crate) addresses: Addresses,
 }
 
 impl Shared {
@@ -28,7 +34,8 @@ impl Shared {
     }
 }
 
-/// One request's surroundings. Handlers keep no state between requests but in [`Shared`].
+/// One request's surroundings. Handlers keep no state between requests but in [`Shared`] and
+/// [`ConnectionMemory`].
 #[derive(Clone)]
 pub(crate) struct RequestContext {
     pub(crate) shared: Arc<Shared>,
@@ -36,9 +43,38 @@ pub(crate) struct RequestContext {
     pub(crate) client_id: Option<Arc<str>>,
     /// Where it connects from.
     pub(crate) peer_addr: SocketAddr,
+    /// Who it is.
+    pub(crate) asker: Arc<Asker>,
+    pub(crate) connection: Arc<ConnectionMemory>,
+}
+
+/// What is remembered from one request of a connection to the next.
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionMemory {
+    /// When it is read again.
+    pub(crate) pause: Pause,
+    pub(crate) pattern: PatternSubscription,
 }
 
 impl RequestContext {
+    /// A connection of a stranger.
+    pub(crate) fn new(shared: Arc<Shared>, peer_addr: SocketAddr) -> Self {
+        Self {
+            shared,
+            client_id: None,
+            peer_addr,
+            asker: Arc::new(Asker::stranger(peer_addr.ip())),
+            connection: Arc::default(),
+        }
+    }
+
+    /// Notes how the client calls itself in a request.
+    pub(crate) fn note_client_id(&mut self, client_id: Option<&str>) {
+        if self.client_id.as_deref() != client_id {
+            self.client_id = client_id.map(Arc::from);
+        }
+    }
+
     /// The node that serves the request.
     pub(crate) fn broker(&self) -> &Broker {
         &self.shared.broker

@@ -5,18 +5,20 @@
 
 use bytes::Bytes;
 use floe_kafka_codec::messages::{
-    AlterConfigsRequest, AlterPartitionReassignmentsRequest, ApiVersionsRequest,
-    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, CreateAclsRequest,
-    CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteGroupsRequest,
-    DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
-    DescribeClusterRequest, DescribeConfigsRequest, DescribeGroupsRequest, DescribeLogDirsRequest,
+    AlterClientQuotasRequest, AlterConfigsRequest, AlterPartitionReassignmentsRequest,
+    AlterUserScramCredentialsRequest, ApiVersionsRequest, ConsumerGroupDescribeRequest,
+    ConsumerGroupHeartbeatRequest, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteAclsRequest, DeleteGroupsRequest, DeleteRecordsRequest, DeleteTopicsRequest,
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeClusterRequest,
+    DescribeConfigsRequest, DescribeGroupsRequest, DescribeLogDirsRequest,
     DescribeProducersRequest, DescribeQuorumRequest, DescribeTopicPartitionsRequest,
     DescribeUserScramCredentialsRequest, ElectLeadersRequest, FetchRequest, FindCoordinatorRequest,
     HeartbeatRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest, JoinGroupRequest,
     LeaveGroupRequest, ListConfigResourcesRequest, ListGroupsRequest, ListOffsetsRequest,
     ListPartitionReassignmentsRequest, ListTransactionsRequest, MetadataRequest,
     OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest,
-    ProduceRequest, SyncGroupRequest, UnregisterBrokerRequest,
+    ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest, SyncGroupRequest,
+    UnregisterBrokerRequest,
 };
 use floe_kafka_codec::{ApiKey, Frame, Request, RequestHeader};
 use futures::FutureExt as _;
@@ -27,7 +29,7 @@ use crate::api::produce::Outcome;
 use crate::context::RequestContext;
 
 /// A request before its body is decoded.
-pub(crate) struct Received {
+pub(crate) struct RawRequest {
     pub(crate) header: RequestHeader,
     pub(crate) body: Bytes,
 }
@@ -36,6 +38,8 @@ pub(crate) struct Received {
 pub(crate) enum Answer {
     /// A response.
     Frame(Frame),
+    /// A response, behind which the connection ends.
+    Last(Frame),
     /// No response, as to a produce that wants none.
     Nothing,
     /// The connection ends: there is no answer that the peer could understand.
@@ -55,7 +59,7 @@ macro_rules! served {
             }
         }
 
-        async fn answer(api: ApiKey, cx: RequestContext, received: Received) -> Answer {
+        async fn answer(api: ApiKey, cx: RequestContext, received: RawRequest) -> Answer {
             match api {
                 $(ApiKey::$key => {
                     let request = match decode::<$request>(&cx, &received) {
@@ -64,7 +68,8 @@ macro_rules! served {
                     };
                     let version = received.header.api_version;
                     // Boxed: one request's state must not make every answer as large as it.
-                    let response = Box::pin(api::$module::handle(&cx, version, request)).await;
+                    let handling = Box::pin(api::$module::handle(&cx, version, request));
+                    let response = cx.timed(handling).await;
                     encode::<$request>(&response, &received.header)
                 })*
                 _ => Answer::Close,
@@ -86,6 +91,7 @@ served! {
     SyncGroup SyncGroupRequest sync_group;
     DescribeGroups DescribeGroupsRequest describe_groups;
     ListGroups ListGroupsRequest list_groups;
+    SaslHandshake SaslHandshakeRequest sasl_handshake;
     ApiVersions ApiVersionsRequest api_versions;
     CreateTopics CreateTopicsRequest create_topics;
     DeleteTopics DeleteTopicsRequest delete_topics;
@@ -98,6 +104,7 @@ served! {
     DescribeConfigs DescribeConfigsRequest describe_configs;
     AlterConfigs AlterConfigsRequest alter_configs;
     DescribeLogDirs DescribeLogDirsRequest describe_log_dirs;
+    SaslAuthenticate SaslAuthenticateRequest sasl_authenticate;
     CreatePartitions CreatePartitionsRequest create_partitions;
     DeleteGroups DeleteGroupsRequest delete_groups;
     ElectLeaders ElectLeadersRequest elect_leaders;
@@ -106,8 +113,10 @@ served! {
     ListPartitionReassignments ListPartitionReassignmentsRequest list_partition_reassignments;
     OffsetDelete OffsetDeleteRequest offset_delete;
     DescribeClientQuotas DescribeClientQuotasRequest describe_client_quotas;
+    AlterClientQuotas AlterClientQuotasRequest alter_client_quotas;
     DescribeUserScramCredentials DescribeUserScramCredentialsRequest
         describe_user_scram_credentials;
+    AlterUserScramCredentials AlterUserScramCredentialsRequest alter_user_scram_credentials;
     DescribeQuorum DescribeQuorumRequest describe_quorum;
     DescribeCluster DescribeClusterRequest describe_cluster;
     DescribeProducers DescribeProducersRequest describe_producers;
@@ -119,17 +128,22 @@ served! {
     DescribeTopicPartitions DescribeTopicPartitionsRequest describe_topic_partitions;
 }
 
+/// Counts a request that is answered without [`begin`].
+pub(crate) fn count(cx: &RequestContext, api: ApiKey, received: &RawRequest) {
+    let metrics = cx.broker().gateway_metrics();
+    metrics.request(name_of(api), received.body.len());
+}
+
 /// Begins with a request. What must happen in the order of arrival happens in this call; the rest
 /// when the future is polled.
-pub(crate) fn begin(cx: RequestContext, received: Received) -> BoxFuture<'static, Answer> {
+pub(crate) fn begin(cx: RequestContext, received: RawRequest) -> BoxFuture<'static, Answer> {
     let (number, version) = (received.header.api_key, received.header.api_version);
     let served = received.header.api().filter(|api| SERVED.contains(api));
     let Some(api) = served else {
         refuse(&cx, number, version);
         return std::future::ready(Answer::Close).boxed();
     };
-    let metrics = cx.broker().gateway_metrics();
-    metrics.request(name_of(api), received.body.len());
+    count(&cx, api, &received);
     if !api.versions().serves(version) {
         let answer = if api == ApiKey::ApiVersions {
             downgrade(&received.header)
@@ -140,17 +154,22 @@ pub(crate) fn begin(cx: RequestContext, received: Received) -> BoxFuture<'static
         return std::future::ready(answer).boxed();
     }
     if api == ApiKey::Produce {
-        return begin_produce(cx, received);
+        return begin_produce(&cx, received);
     }
     answer(api, cx, received).boxed()
 }
 
 /// Offers the batches in this call, so that they are appended in the order of their requests.
-fn begin_produce(cx: RequestContext, received: Received) -> BoxFuture<'static, Answer> {
-    let Some(request) = decode::<ProduceRequest>(&cx, &received) else {
+fn begin_produce(cx: &RequestContext, received: RawRequest) -> BoxFuture<'static, Answer> {
+    let Some(request) = decode::<ProduceRequest>(cx, &received) else {
         return std::future::ready(Answer::Close).boxed();
     };
-    let produced = api::produce::begin(cx, received.header.api_version, request);
+    let clock = &cx.env().clock;
+    let began = cx.broker().has_quotas().then(|| clock.now());
+    let produced = api::produce::begin(cx.clone(), received.header.api_version, request);
+    if let Some(began) = began {
+        cx.charge_time(clock.now().saturating_sub(began));
+    }
     let header = received.header;
     async move {
         match produced.await {
@@ -179,7 +198,7 @@ fn downgrade(header: &RequestHeader) -> Answer {
     frame::<ApiVersionsRequest>(&response, 0, header.correlation_id)
 }
 
-fn decode<R: Request>(cx: &RequestContext, received: &Received) -> Option<R> {
+pub(crate) fn decode<R: Request>(cx: &RequestContext, received: &RawRequest) -> Option<R> {
     let version = received.header.api_version;
     match R::decode(&received.body, version) {
         Ok(request) => Some(request),
@@ -196,7 +215,7 @@ fn decode<R: Request>(cx: &RequestContext, received: &Received) -> Option<R> {
     }
 }
 
-fn encode<R: Request>(response: &R::Response, header: &RequestHeader) -> Answer {
+pub(crate) fn encode<R: Request>(response: &R::Response, header: &RequestHeader) -> Answer {
     frame::<R>(response, header.api_version, header.correlation_id)
 }
 

@@ -3,14 +3,14 @@
 //! Exhaustive on purpose: a new code does not compile until somebody decides what clients make of
 //! it. Ordinary conditions never become `UNKNOWN_SERVER_ERROR`, which several clients treat as
 //! fatal. What is the same fact to the node may need different codes for different clients, so
-//! the map knows who asks: see [`Asked`].
+//! the map knows who asks: see [`RequestFamily`].
 
 use floe_kafka_codec::KafkaError;
 use floe_model::ErrorCode;
 
 /// Which family of requests failed. Clients know what to do with a code only within its family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum RequestFamily {
     /// Writing records.
     Produce,
     /// Reading records or offsets of a partition.
@@ -22,7 +22,7 @@ pub(crate) enum Asked {
 }
 
 /// Kafka's code for `code` as the answer to `asked`.
-pub(crate) fn kafka_error(code: ErrorCode, asked: Asked) -> KafkaError {
+pub(crate) fn kafka_error(code: ErrorCode, asked: RequestFamily) -> KafkaError {
     match code {
         ErrorCode::NotLeader => KafkaError::NOT_LEADER_OR_FOLLOWER,
         ErrorCode::UnknownTopicOrPartition => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
@@ -34,15 +34,19 @@ pub(crate) fn kafka_error(code: ErrorCode, asked: Asked) -> KafkaError {
         ErrorCode::DiskFull | ErrorCode::StorageFailed => storage(asked),
         ErrorCode::TopicExists => KafkaError::TOPIC_ALREADY_EXISTS,
         ErrorCode::InvalidName => match asked {
-            Asked::Group => KafkaError::INVALID_GROUP_ID,
-            Asked::Produce | Asked::Read | Asked::Admin => KafkaError::INVALID_TOPIC_EXCEPTION,
+            RequestFamily::Group => KafkaError::INVALID_GROUP_ID,
+            RequestFamily::Produce | RequestFamily::Read | RequestFamily::Admin => {
+                KafkaError::INVALID_TOPIC_EXCEPTION
+            }
         },
         ErrorCode::InvalidPartitions => KafkaError::INVALID_PARTITIONS,
         ErrorCode::InvalidReplication => KafkaError::INVALID_REPLICATION_FACTOR,
         ErrorCode::InvalidConfig => KafkaError::INVALID_CONFIG,
         ErrorCode::InvalidRequest => match asked {
-            Asked::Produce => KafkaError::INVALID_RECORD,
-            Asked::Read | Asked::Group | Asked::Admin => KafkaError::INVALID_REQUEST,
+            RequestFamily::Produce => KafkaError::INVALID_RECORD,
+            RequestFamily::Read | RequestFamily::Group | RequestFamily::Admin => {
+                KafkaError::INVALID_REQUEST
+            }
         },
         ErrorCode::NotController => no_controller(asked),
         ErrorCode::OutOfOrderSequence => KafkaError::OUT_OF_ORDER_SEQUENCE_NUMBER,
@@ -65,53 +69,57 @@ pub(crate) fn kafka_error(code: ErrorCode, asked: Asked) -> KafkaError {
         ErrorCode::Internal => KafkaError::UNKNOWN_SERVER_ERROR,
         ErrorCode::InvalidRecord => KafkaError::INVALID_RECORD,
         ErrorCode::InvalidTimestamp => KafkaError::INVALID_TIMESTAMP,
+        // What is refused to a Kafka client is refused before the node is asked, in words of what it is about.
+        ErrorCode::AccessDenied => KafkaError::CLUSTER_AUTHORIZATION_FAILED,
     }
 }
 
 /// The outcome is unknown; the client may try again.
-fn timed_out(asked: Asked) -> KafkaError {
+fn timed_out(asked: RequestFamily) -> KafkaError {
     match asked {
-        Asked::Produce | Asked::Admin => KafkaError::REQUEST_TIMED_OUT,
+        RequestFamily::Produce | RequestFamily::Admin => KafkaError::REQUEST_TIMED_OUT,
         // Fetchers know no time-out of a broker, but do try again and look for the leader.
-        Asked::Read => KafkaError::NOT_LEADER_OR_FOLLOWER,
+        RequestFamily::Read => KafkaError::NOT_LEADER_OR_FOLLOWER,
         // The one code that all group clients retry.
-        Asked::Group => KafkaError::COORDINATOR_NOT_AVAILABLE,
+        RequestFamily::Group => KafkaError::COORDINATOR_NOT_AVAILABLE,
     }
 }
 
 /// Nothing was written for lack of room; the client may try again.
-fn busy(asked: Asked) -> KafkaError {
+fn busy(asked: RequestFamily) -> KafkaError {
     match asked {
         // Kafka's word for "not written, try again"; a time-out would leave doubt.
-        Asked::Produce => KafkaError::NOT_ENOUGH_REPLICAS,
-        Asked::Read => KafkaError::NOT_LEADER_OR_FOLLOWER,
-        Asked::Group => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
-        Asked::Admin => KafkaError::REQUEST_TIMED_OUT,
+        RequestFamily::Produce => KafkaError::NOT_ENOUGH_REPLICAS,
+        RequestFamily::Read => KafkaError::NOT_LEADER_OR_FOLLOWER,
+        RequestFamily::Group => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
+        RequestFamily::Admin => KafkaError::REQUEST_TIMED_OUT,
     }
 }
 
-fn storage(asked: Asked) -> KafkaError {
+fn storage(asked: RequestFamily) -> KafkaError {
     match asked {
-        Asked::Produce | Asked::Read | Asked::Admin => KafkaError::KAFKA_STORAGE_ERROR,
-        Asked::Group => KafkaError::COORDINATOR_NOT_AVAILABLE,
+        RequestFamily::Produce | RequestFamily::Read | RequestFamily::Admin => {
+            KafkaError::KAFKA_STORAGE_ERROR
+        }
+        RequestFamily::Group => KafkaError::COORDINATOR_NOT_AVAILABLE,
     }
 }
 
-fn no_controller(asked: Asked) -> KafkaError {
+fn no_controller(asked: RequestFamily) -> KafkaError {
     match asked {
-        Asked::Produce | Asked::Read => KafkaError::LEADER_NOT_AVAILABLE,
-        Asked::Group => KafkaError::COORDINATOR_NOT_AVAILABLE,
+        RequestFamily::Produce | RequestFamily::Read => KafkaError::LEADER_NOT_AVAILABLE,
+        RequestFamily::Group => KafkaError::COORDINATOR_NOT_AVAILABLE,
         // Clients that are told NOT_CONTROLLER look for another one, which takes them long.
-        Asked::Admin => KafkaError::REQUEST_TIMED_OUT,
+        RequestFamily::Admin => KafkaError::REQUEST_TIMED_OUT,
     }
 }
 
 /// Others lead and coordinate what this node did.
-fn shutting_down(asked: Asked) -> KafkaError {
+fn shutting_down(asked: RequestFamily) -> KafkaError {
     match asked {
-        Asked::Produce | Asked::Read => KafkaError::NOT_LEADER_OR_FOLLOWER,
-        Asked::Group => KafkaError::NOT_COORDINATOR,
-        Asked::Admin => KafkaError::NOT_CONTROLLER,
+        RequestFamily::Produce | RequestFamily::Read => KafkaError::NOT_LEADER_OR_FOLLOWER,
+        RequestFamily::Group => KafkaError::NOT_COORDINATOR,
+        RequestFamily::Admin => KafkaError::NOT_CONTROLLER,
     }
 }
 
@@ -137,7 +145,12 @@ mod tests {
     #[test]
     fn only_a_bug_is_an_unknown_server_error_and_nothing_is_none() {
         for &code in ErrorCode::ALL {
-            for asked in [Asked::Produce, Asked::Read, Asked::Group, Asked::Admin] {
+            for asked in [
+                RequestFamily::Produce,
+                RequestFamily::Read,
+                RequestFamily::Group,
+                RequestFamily::Admin,
+            ] {
                 let error = kafka_error(code, asked);
                 assert_ne!(error, KafkaError::NONE);
                 let unknown = error == KafkaError::UNKNOWN_SERVER_ERROR;
@@ -166,7 +179,12 @@ mod tests {
         ];
         let codes = ErrorCode::ALL.iter().filter(|code| code.is_retriable());
         for &code in codes {
-            for asked in [Asked::Produce, Asked::Read, Asked::Group, Asked::Admin] {
+            for asked in [
+                RequestFamily::Produce,
+                RequestFamily::Read,
+                RequestFamily::Group,
+                RequestFamily::Admin,
+            ] {
                 let error = kafka_error(code, asked);
                 assert!(retriable.contains(&error), "{code:?} -> {error}");
             }

@@ -46,7 +46,7 @@ pub(crate) struct Position {
 
 /// What a client was last told of one partition besides records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct KnownBounds {
     pub(crate) high_watermark: i64,
     pub(crate) log_start_offset: i64,
 }
@@ -54,33 +54,33 @@ pub(crate) struct Told {
 /// One partition to read, and what its client knows already; `None` makes it a part of the
 /// answer whatever there is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct PartitionFetch {
     pub(crate) partition: FetchedPartition,
     pub(crate) position: Position,
-    pub(crate) told: Option<Told>,
+    pub(crate) told: Option<KnownBounds>,
 }
 
 /// What a request asks for once its session is found.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Opened {
+pub(crate) struct SessionFetch {
     /// 0 without a session.
     pub(crate) session_id: i32,
     /// In the order in which to fill the answer.
-    pub(crate) wanted: Vec<Wanted>,
+    pub(crate) wanted: Vec<PartitionFetch>,
 }
 
 /// What came of one partition of a session.
 pub(crate) struct Outcome {
     pub(crate) partition: FetchedPartition,
     /// `None` after an error: the next answer tells again.
-    pub(crate) told: Option<Told>,
+    pub(crate) told: Option<KnownBounds>,
     pub(crate) had_records: bool,
 }
 
 #[derive(Clone, Copy)]
 struct Entry {
     position: Position,
-    told: Option<Told>,
+    told: Option<KnownBounds>,
     /// Grows each time the partition gave records, so that the others are read first then.
     turn: u64,
 }
@@ -115,7 +115,7 @@ impl FetchSessions {
         has_ids: bool,
         now: Duration,
         rng: &Rng,
-    ) -> Result<Opened, KafkaError> {
+    ) -> Result<SessionFetch, KafkaError> {
         let mut cache = self.cache.lock();
         if matches!(request.session_epoch, FINAL_EPOCH | INITIAL_EPOCH) {
             if request.session_id != 0 {
@@ -127,7 +127,7 @@ impl FetchSessions {
             } else {
                 0
             };
-            return Ok(Opened { session_id, wanted });
+            return Ok(SessionFetch { session_id, wanted });
         }
         cache.next(request, has_ids, now)
     }
@@ -180,7 +180,13 @@ impl Cache {
         Some(())
     }
 
-    fn make(&mut self, wanted: &[Wanted], has_ids: bool, now: Duration, rng: &Rng) -> Option<i32> {
+    fn make(
+        &mut self,
+        wanted: &[PartitionFetch],
+        has_ids: bool,
+        now: Duration,
+        rng: &Rng,
+    ) -> Option<i32> {
         if wanted.is_empty() {
             return None;
         }
@@ -212,7 +218,7 @@ impl Cache {
         request: &FetchRequest,
         has_ids: bool,
         now: Duration,
-    ) -> Result<Opened, KafkaError> {
+    ) -> Result<SessionFetch, KafkaError> {
         let session_id = request.session_id;
         let known = self.sessions.get(&session_id);
         let known = known.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
@@ -227,7 +233,7 @@ impl Cache {
         session.change(request, has_ids);
         if session.partitions.is_empty() {
             let (session_id, wanted) = (0, Vec::new());
-            return Ok(Opened { session_id, wanted });
+            return Ok(SessionFetch { session_id, wanted });
         }
         // Without room the client begins anew, and says all that it wants each time.
         let room = self.make_room(session.partitions.len(), now);
@@ -236,7 +242,7 @@ impl Cache {
         session.used_at = now;
         let wanted = session.wanted();
         self.insert(session_id, session);
-        Ok(Opened { session_id, wanted })
+        Ok(SessionFetch { session_id, wanted })
     }
 }
 
@@ -259,14 +265,16 @@ impl Session {
         }
     }
 
-    fn wanted(&self) -> Vec<Wanted> {
+    fn wanted(&self) -> Vec<PartitionFetch> {
         let mut in_turn: Vec<_> = self.partitions.iter().collect();
         in_turn.sort_by_key(|(_, entry)| entry.turn);
-        let wanted = in_turn.into_iter().map(|(partition, entry)| Wanted {
-            partition: partition.clone(),
-            position: entry.position,
-            told: entry.told,
-        });
+        let wanted = in_turn
+            .into_iter()
+            .map(|(partition, entry)| PartitionFetch {
+                partition: partition.clone(),
+                position: entry.position,
+                told: entry.told,
+            });
         wanted.collect()
     }
 }
@@ -289,11 +297,11 @@ fn fetched_topic(name: &str, topic_id: TopicId, has_ids: bool) -> FetchedTopic {
     }
 }
 
-fn all_of(request: &FetchRequest, has_ids: bool) -> Vec<Wanted> {
+fn all_of(request: &FetchRequest, has_ids: bool) -> Vec<PartitionFetch> {
     let mut wanted = Vec::new();
     for topic in &request.topics {
         let name = fetched_topic(&topic.topic, topic.topic_id, has_ids);
-        wanted.extend(topic.partitions.iter().map(|partition| Wanted {
+        wanted.extend(topic.partitions.iter().map(|partition| PartitionFetch {
             partition: (name.clone(), partition.partition),
             position: position(partition),
             told: None,

@@ -3,18 +3,18 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use floe_broker::Broker;
+use floe_broker::{Broker, WarningPace};
 use floe_env::{Env, Listener};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::GatewayLimits;
+use crate::addresses::Addresses;
 use crate::connection::{ConnectionSetting, serve};
 use crate::context::Shared;
 use crate::fetch_sessions::FetchSessions;
 use crate::missing_topics::MissingTopics;
 use crate::request_room::RequestRoom;
-use crate::warning_pace::WarningPace;
 
 /// Pause after a failed accept, so that running out of descriptors does not spin.
 const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
@@ -43,6 +43,8 @@ impl Gateway {
             fetch_sessions: FetchSessions::default(),
             missing_topics: MissingTopics::default(),
             warnings: WarningPace::default(),
+            strangers: Arc::default(),
+            addresses: Addresses::default(),
         });
         let setting = ConnectionSetting {
             shared,

@@ -1,35 +1,37 @@
 //! What goes wrong in groups, in Kafka's codes, and the names that requests of groups carry.
 
-use floe_broker::api::GroupFailure;
-use floe_broker::api::classic::Refused;
-use floe_broker::api::consumer;
+use floe_broker::api::{GroupFailure, Refusal};
 use floe_kafka_codec::KafkaError;
 use floe_model::{GroupName, MemberId};
 
-use crate::errors::{Asked, kafka_error};
+use crate::errors::{RequestFamily, kafka_error};
 
 /// Kafka's code for a failure of a group.
 pub(crate) fn group_error(failure: &GroupFailure) -> KafkaError {
     match failure {
-        GroupFailure::Refused(why) => refused(*why),
-        GroupFailure::Consumer(why) => refused_by_consumers(*why),
-        GroupFailure::Failed(failure) => kafka_error(failure.code, Asked::Group),
+        GroupFailure::Refused(refusal) => refusal_error(*refusal),
+        GroupFailure::Failed(failure) => kafka_error(failure.code, RequestFamily::Group),
     }
 }
 
 /// Kafka's code for what a group refuses.
-pub(crate) fn refused(why: Refused) -> KafkaError {
-    match why {
-        Refused::UnknownMember => KafkaError::UNKNOWN_MEMBER_ID,
-        Refused::FencedInstance => KafkaError::FENCED_INSTANCE_ID,
-        Refused::IllegalGeneration => KafkaError::ILLEGAL_GENERATION,
-        Refused::RebalanceInProgress => KafkaError::REBALANCE_IN_PROGRESS,
-        Refused::InconsistentProtocol => KafkaError::INCONSISTENT_GROUP_PROTOCOL,
-        Refused::GroupFull => KafkaError::GROUP_MAX_SIZE_REACHED,
-        Refused::InvalidSessionTimeout => KafkaError::INVALID_SESSION_TIMEOUT,
-        Refused::Invalid => KafkaError::INVALID_REQUEST,
-        Refused::Loading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
-        Refused::NotCoordinator => KafkaError::NOT_COORDINATOR,
+pub(crate) fn refusal_error(refusal: Refusal) -> KafkaError {
+    match refusal {
+        Refusal::UnknownGroup => KafkaError::GROUP_ID_NOT_FOUND,
+        Refusal::UnknownMember => KafkaError::UNKNOWN_MEMBER_ID,
+        Refusal::FencedInstance => KafkaError::FENCED_INSTANCE_ID,
+        Refusal::UnreleasedInstance => KafkaError::UNRELEASED_INSTANCE_ID,
+        Refusal::IllegalGeneration => KafkaError::ILLEGAL_GENERATION,
+        Refusal::FencedMemberEpoch => KafkaError::FENCED_MEMBER_EPOCH,
+        Refusal::StaleMemberEpoch => KafkaError::STALE_MEMBER_EPOCH,
+        Refusal::RebalanceInProgress => KafkaError::REBALANCE_IN_PROGRESS,
+        Refusal::InconsistentProtocol => KafkaError::INCONSISTENT_GROUP_PROTOCOL,
+        Refusal::InvalidPattern => KafkaError::INVALID_REGULAR_EXPRESSION,
+        Refusal::GroupFull => KafkaError::GROUP_MAX_SIZE_REACHED,
+        Refusal::InvalidSessionTimeout => KafkaError::INVALID_SESSION_TIMEOUT,
+        Refusal::Invalid => KafkaError::INVALID_REQUEST,
+        Refusal::Loading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
+        Refusal::NotCoordinator => KafkaError::NOT_COORDINATOR,
     }
 }
 
@@ -49,24 +51,6 @@ pub(crate) fn sync_error(failure: &GroupFailure) -> KafkaError {
     match group_error(failure) {
         KafkaError::COORDINATOR_LOAD_IN_PROGRESS => KafkaError::REBALANCE_IN_PROGRESS,
         error => error,
-    }
-}
-
-/// Kafka's code for what a consumer group refuses.
-fn refused_by_consumers(why: consumer::Refused) -> KafkaError {
-    use consumer::Refused;
-    match why {
-        Refused::UnknownGroup => KafkaError::GROUP_ID_NOT_FOUND,
-        Refused::UnknownMember => KafkaError::UNKNOWN_MEMBER_ID,
-        Refused::FencedMemberEpoch => KafkaError::FENCED_MEMBER_EPOCH,
-        Refused::StaleMemberEpoch => KafkaError::STALE_MEMBER_EPOCH,
-        Refused::FencedInstance => KafkaError::FENCED_INSTANCE_ID,
-        Refused::UnreleasedInstance => KafkaError::UNRELEASED_INSTANCE_ID,
-        Refused::InvalidPattern => KafkaError::INVALID_REGULAR_EXPRESSION,
-        Refused::GroupFull => KafkaError::GROUP_MAX_SIZE_REACHED,
-        Refused::Invalid => KafkaError::INVALID_REQUEST,
-        Refused::Loading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
-        Refused::NotCoordinator => KafkaError::NOT_COORDINATOR,
     }
 }
 
@@ -99,7 +83,7 @@ mod tests {
     #[test]
     fn members_live_on_while_their_coordinator_loads() {
         let loading = [
-            GroupFailure::Refused(Refused::Loading),
+            GroupFailure::Refused(Refusal::Loading),
             GroupFailure::Failed(Failure::from(ErrorCode::CoordinatorLoading)),
             GroupFailure::Failed(Failure::from(ErrorCode::Busy)),
         ];
@@ -107,7 +91,7 @@ mod tests {
             assert_eq!(heartbeat_error(&failure), KafkaError::NONE);
             assert_eq!(sync_error(&failure), KafkaError::REBALANCE_IN_PROGRESS);
         }
-        let unknown = GroupFailure::Refused(Refused::UnknownMember);
+        let unknown = GroupFailure::Refused(Refusal::UnknownMember);
         assert_eq!(heartbeat_error(&unknown), KafkaError::UNKNOWN_MEMBER_ID);
         assert_eq!(sync_error(&unknown), KafkaError::UNKNOWN_MEMBER_ID);
     }

@@ -7,6 +7,8 @@
 //! One file per API in [`api`], one table of what is served in [`dispatch`], one error map in
 //! [`errors`]. Versions stand in the codec's table, the only other place that knows them.
 
+mod acl;
+mod addresses;
 mod admin_error;
 mod api;
 mod authorized_operations;
@@ -27,13 +29,19 @@ mod gateway;
 mod group_error;
 mod leader_hints;
 mod limits;
+mod login;
 mod missing_topics;
+mod needs;
 mod node_settings;
+mod pattern_subscription;
 mod produced_batch;
+mod quota_entity;
 mod request_room;
+mod strangers;
+mod throttle;
 mod topic_lookup;
-mod warning_pace;
 
 pub use compatibility::api_table;
 pub use gateway::Gateway;
 pub use limits::GatewayLimits;
+pub use needs::needs_table;

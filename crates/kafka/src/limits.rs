@@ -8,6 +8,10 @@ use std::time::Duration;
 pub struct GatewayLimits {
     /// Open connections; more are closed at once.
     pub connections_max: usize,
+    /// How long a client may take to log in where nothing is served without.
+    pub login_limit: Duration,
+    /// Largest frame of such a client until it has logged in, bytes.
+    pub login_frame_bytes_max: usize,
     /// Largest request frame, bytes. Kafka's own default.
     pub frame_bytes_max: usize,
     /// Largest frame until a connection has sent one good request, bytes. Producers that never
@@ -41,6 +45,8 @@ impl Default for GatewayLimits {
     fn default() -> Self {
         Self {
             connections_max: 4096,
+            login_limit: Duration::from_secs(10),
+            login_frame_bytes_max: 64 << 10,
             frame_bytes_max: 100 << 20,
             first_frame_bytes_max: 2 << 20,
             pipeline_max: 64,

@@ -25,12 +25,6 @@ pub(crate) struct NodeSetting {
 /// What cannot be configured: name, type, value, meaning.
 const FIXED: &[(&str, ConfigType, &str, &str)] = &[
     (
-        "authorizer.class.name",
-        ConfigType::String,
-        "",
-        "There is no access control.",
-    ),
-    (
         "controlled.shutdown.enable",
         ConfigType::Boolean,
         "true",
@@ -75,6 +69,7 @@ pub(crate) fn node_settings(cx: &RequestContext) -> Vec<NodeSetting> {
     settings.extend(place(cx, config));
     settings.extend(of_groups(config));
     settings.extend(copy_rates::settings(cx, Some(config.node_id)));
+    settings.push(authorizer(cx));
     settings.extend(FIXED.iter().map(|&(name, kind, value, doc)| NodeSetting {
         name,
         value: Some(value.to_owned()),
@@ -85,6 +80,21 @@ pub(crate) fn node_settings(cx: &RequestContext) -> Vec<NodeSetting> {
     settings.extend(SETTINGS.iter().filter_map(|row| topic_default(row, config)));
     settings.sort_by_key(|setting| setting.name);
     settings
+}
+
+/// Web consoles look here whether there can be rules.
+fn authorizer(cx: &RequestContext) -> NodeSetting {
+    let name = match cx.is_open() {
+        true => "",
+        false => "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    };
+    NodeSetting {
+        name: "authorizer.class.name",
+        value: Some(name.to_owned()),
+        kind: ConfigType::String,
+        source: ConfigSource::Default,
+        doc: "There are rules of access once the cluster has a superuser.",
+    }
 }
 
 /// The node-wide default of a topic setting.

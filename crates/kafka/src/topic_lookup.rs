@@ -8,7 +8,7 @@ use floe_model::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition, TopicNa
 use futures::future::join_all;
 
 use crate::context::RequestContext;
-use crate::errors::{Asked, kafka_error};
+use crate::errors::{RequestFamily, kafka_error};
 
 /// The topic with this name. That it does not exist is answered only when the controller confirms
 /// it: this node may be behind.
@@ -26,7 +26,7 @@ pub(crate) async fn by_name(cx: &RequestContext, name: &str) -> Result<TopicId, 
             Some(topic) => Ok(topic.topic_id),
             None => Err(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
         },
-        Err(failure) => Err(kafka_error(failure.code, Asked::Read)),
+        Err(failure) => Err(kafka_error(failure.code, RequestFamily::Read)),
     }
 }
 

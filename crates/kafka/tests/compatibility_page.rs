@@ -18,6 +18,21 @@ fn with(page: &str, part: &str, table: &str) -> String {
 }
 
 #[test]
+fn the_page_about_security_says_what_each_api_needs() {
+    let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/security.md");
+    let written = std::fs::read_to_string(&page).unwrap();
+    let fresh = with(&written, "needs", &floe_kafka::needs_table());
+    if std::env::var_os("FLOE_WRITE_PAGE").is_some() {
+        std::fs::write(page, &fresh).unwrap();
+        return;
+    }
+    assert!(
+        written == fresh,
+        "docs/security.md is stale; write it with FLOE_WRITE_PAGE=1 as above"
+    );
+}
+
+#[test]
 fn the_page_says_what_is_served_and_accepted() {
     let written = std::fs::read_to_string(page()).unwrap();
     let fresh = with(&written, "apis", &floe_kafka::api_table());

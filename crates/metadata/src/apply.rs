@@ -3,6 +3,7 @@
 //! One function per command, in a file per family. Each either refuses and leaves the state
 //! untouched, or changes it and says how far the change reaches, from which the versions grow.
 
+mod access;
 mod damage;
 mod groups;
 mod moves;
@@ -182,5 +183,6 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
         } => operations::remove_node(state, node_id, node_uuid),
         Command::SetBalancing { is_on } => Ok(operations::set_balancing(state, is_on)),
         Command::SetMoveRate { node_id, rate } => operations::set_move_rate(state, node_id, rate),
+        Command::AlterAccess { edits, seed } => access::alter(state, edits, seed),
     }
 }

@@ -6,10 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use floe_access::AccessEdit;
 use floe_model::limits::ENTRY_BYTES_MAX;
 use floe_model::{
-    ClusterId, Generation, GroupKind, GroupName, Incarnation, LeaderEpoch, Level, MemberId, NodeId,
-    NodeUuid, RaftGroupId, ReplicaId, RequestId, TopicId, TopicIdPartition, TopicName,
+    ClusterId, Generation, GroupKind, GroupName, Incarnation, LeaderEpoch, Level, MemberId,
+    MemberRecord, NodeId, NodeUuid, RaftGroupId, ReplicaId, RequestId, TopicId, TopicIdPartition,
+    TopicName,
 };
 use serde::{Deserialize, Serialize};
 
@@ -243,6 +245,13 @@ pub enum Command {
         /// The rate; `None` returns to the node's own judgement.
         rate: Option<MoveRate>,
     },
+    /// Changes users, rules and quotas; all or nothing.
+    AlterAccess {
+        /// The changes, one after the other.
+        edits: Vec<AccessEdit>,
+        /// Random bytes; the first ever stay.
+        seed: [u8; 32],
+    },
 }
 
 impl Command {
@@ -279,6 +288,7 @@ impl Command {
             | Self::RemoveNode { .. }
             | Self::SetBalancing { .. }
             | Self::SetMoveRate { .. } => Level::OPERATIONS,
+            Self::AlterAccess { .. } => Level::ACCESS,
         }
     }
 }
@@ -320,21 +330,6 @@ pub struct Rebalance {
     pub members: BTreeMap<MemberId, MemberRecord>,
     /// Native only: who owns what. Partitions of unknown topics are left out of the result.
     pub owners: BTreeMap<TopicIdPartition, MemberId>,
-}
-
-/// What the coordinator must know of a member after a failover.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberRecord {
-    /// Static membership, Kafka's `group.instance.id`.
-    pub instance_id: Option<String>,
-    /// Silence after which the member is out.
-    pub session_timeout_ms: u32,
-    /// Time the member has to rejoin.
-    pub rebalance_timeout_ms: u32,
-    /// Opaque here: topics and preferences as the member sent them.
-    pub subscription: Vec<u8>,
-    /// KIP-848 epoch; 0 in groups of other kinds.
-    pub member_epoch: i32,
 }
 
 /// The bytes of a log entry.

@@ -6,19 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use floe_model::{FencingToken, Generation, GroupKind, MemberId, TopicIdPartition};
+use floe_model::{
+    FencingToken, Generation, GroupKind, MemberId, MemberRecord, PartitionOwner, TopicIdPartition,
+};
 use serde::{Deserialize, Serialize};
-
-use crate::MemberRecord;
-
-/// One partition's owner.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ownership {
-    /// The member.
-    pub member_id: MemberId,
-    /// Its proof. Kept while the member keeps the partition from generation to generation.
-    pub token: FencingToken,
-}
 
 /// The ownership record of one consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +25,7 @@ pub struct GroupRecord {
     /// Classic: the stored assignment of each member.
     pub assignments: BTreeMap<MemberId, Vec<u8>>,
     /// Native: the owner of each owned partition.
-    pub owners: BTreeMap<TopicIdPartition, Ownership>,
+    pub owners: BTreeMap<TopicIdPartition, PartitionOwner>,
     /// The next token to hand out.
     pub next_token: FencingToken,
 }

@@ -27,9 +27,9 @@ pub mod voters;
 
 pub use apply::{apply, apply_request, places_alive};
 pub use cluster::{DeadReplica, Formation, NodeRecord, NodeRegistration};
-pub use command::{Command, MemberRecord, NewTopic, Rebalance, decode, encode, encode_request};
+pub use command::{Command, NewTopic, Rebalance, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
-pub use group_record::{GroupRecord, Ownership};
+pub use group_record::GroupRecord;
 pub use operations::{MoveRate, NodeWish, Operations};
 pub use outcome::{Applied, Outcome, decode_outcome, encode_outcome};
 pub use refusal::{AssignmentFault, Refusal};

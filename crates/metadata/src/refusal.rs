@@ -1,5 +1,6 @@
 //! Why a command was refused. A refusal is deterministic and leaves the state as it was.
 
+use floe_access::EditRefusal;
 use floe_model::{
     ErrorCode, Generation, GroupName, Incarnation, LeaderEpoch, Level, MemberId, NodeId, NodeUuid,
     RaftGroupId, TopicId, TopicIdPartition, TopicName,
@@ -234,6 +235,9 @@ pub enum Refusal {
     /// Another number of metadata voters than 1, 3 or 5 nodes, each named once.
     #[error("metadata votes are for 1, 3 or 5 nodes of the cluster, each named once")]
     InvalidVoters,
+    /// Users, rules and quotas cannot be changed so.
+    #[error(transparent)]
+    Access(#[from] EditRefusal),
 }
 
 /// Why replicas cannot go where somebody wants them.
@@ -309,6 +313,7 @@ impl Refusal {
             | Self::BelowLevel { .. }
             | Self::NodeInUse { .. }
             | Self::InvalidVoters
+            | Self::Access(_)
             | Self::NotMoving { .. } => ErrorCode::InvalidRequest,
             Self::Exhausted => ErrorCode::Internal,
         }

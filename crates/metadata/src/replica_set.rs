@@ -97,9 +97,7 @@ impl ReplicaSet {
     /// The replicas that their nodes must keep: the wanted ones, then those that are leaving. No
     /// two are on one node.
     pub fn kept(&self) -> impl Iterator<Item = &Replica> {
-        let moving = self.moving.iter();
-        let moving = moving.filter(|_| !floe_model::mutant!("leaving-replica-dropped"));
-        let leaving = moving.flat_map(|moving| &moving.leaving);
+        let leaving = self.moving.iter().flat_map(|moving| &moving.leaving);
         self.replicas.iter().chain(leaving)
     }
 

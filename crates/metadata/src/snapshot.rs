@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use floe_access::Access;
 use floe_model::Level;
 
 use crate::versioned::{self, DecodeError};
@@ -24,6 +25,8 @@ const SECTION_HEAD_BYTES: usize = 6;
 const STATE: u16 = 1;
 const ANSWERED: u16 = 2;
 const OPERATIONS: u16 = 3;
+/// From level 4 on.
+const ACCESS: u16 = 4;
 
 impl State {
     /// The whole state as bytes.
@@ -35,11 +38,14 @@ impl State {
             return bytes;
         }
         let mut bytes = vec![IN_SECTIONS];
-        let sections = [
+        let mut sections = vec![
             (STATE, versioned::encode(self)),
             (ANSWERED, versioned::encode(&self.answered)),
             (OPERATIONS, versioned::encode(&self.operations)),
         ];
+        if self.level() >= Level::ACCESS {
+            sections.push((ACCESS, versioned::encode(&self.access)));
+        }
         for (number, body) in sections {
             bytes.extend(number.to_le_bytes());
             bytes.extend(u32::try_from(body.len()).unwrap_or(u32::MAX).to_le_bytes());
@@ -71,6 +77,7 @@ impl State {
 
 fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut state, mut answered, mut operations) = (None, None, None);
+    let mut access = None;
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
         let number = u16::from_le_bytes([n0, n1]);
@@ -80,15 +87,22 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             STATE => state = Some(versioned::decode::<State, BYTES_MAX>(body)?),
             ANSWERED => answered = Some(versioned::decode::<_, BYTES_MAX>(body)?),
             OPERATIONS => operations = Some(versioned::decode::<Operations, BYTES_MAX>(body)?),
+            ACCESS => access = Some(versioned::decode::<Access, BYTES_MAX>(body)?),
             // What it says would be lost in silence, and the nodes would drift apart.
             found => return Err(DecodeError::Section { found }),
         }
         bytes = next;
     }
     match (bytes.len(), state, answered, operations) {
+        (0, Some(_), Some(_), Some(operations))
+            if access.is_none() && operations.level >= Level::ACCESS =>
+        {
+            Err(DecodeError::Empty)
+        }
         (0, Some(state), Some(answered), Some(operations)) => Ok(State {
             answered,
             operations: Arc::new(operations),
+            access: Arc::new(access.unwrap_or_default()),
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

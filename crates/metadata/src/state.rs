@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use floe_access::Access;
 use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::{
     FencingToken, GroupName, LeaderEpoch, Level, NodeId, NodeUuid, PartitionIndex, ProducerId,
@@ -51,6 +52,8 @@ pub struct State {
     pub(crate) answered: Arc<AnsweredRequests>,
     #[serde(skip)]
     pub(crate) operations: Arc<Operations>,
+    #[serde(skip)]
+    pub(crate) access: Arc<Access>,
     #[serde(skip)]
     pub(crate) topic_by_name: Arc<BTreeMap<TopicName, TopicId>>,
     #[serde(skip)]
@@ -100,6 +103,7 @@ impl Default for State {
             layout_version: 0,
             answered: Arc::default(),
             operations: Arc::default(),
+            access: Arc::default(),
             topic_by_name: Arc::default(),
             partition_by_group: Arc::default(),
         }
@@ -142,6 +146,12 @@ impl State {
     #[must_use]
     pub fn operations(&self) -> &Operations {
         &self.operations
+    }
+
+    /// Users, rules and quotas.
+    #[must_use]
+    pub fn access(&self) -> &Arc<Access> {
+        &self.access
     }
 
     /// What the operator wants of a node.

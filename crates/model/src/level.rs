@@ -17,8 +17,10 @@ impl Level {
     pub const OPERATIONS: Self = Self(2);
     /// The topic settings that came with Kafka 4.4.
     pub const THIRD: Self = Self(3);
+    /// Users, rules and quotas.
+    pub const ACCESS: Self = Self(4);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::THIRD;
+    pub const NEWEST: Self = Self::ACCESS;
 }
 
 impl Default for Level {

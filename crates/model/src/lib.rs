@@ -9,7 +9,7 @@ mod hex;
 mod id;
 mod level;
 pub mod limits;
-pub mod mutants;
+mod member;
 mod name;
 mod offset;
 pub mod versioned;
@@ -22,5 +22,6 @@ pub use id::{
     ProducerEpoch, ProducerId, RaftGroupId, ReplicaId, RequestId, Sequence, TopicId,
 };
 pub use level::Level;
+pub use member::{MemberRecord, PartitionOwner};
 pub use name::{GroupName, InvalidName, MemberId, TopicName};
 pub use offset::{LeaderEpoch, LogId, LogIndex, Offset, Term};

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 const MIB: f64 = (1 << 20) as f64;
 /// Bytes a second: at the start, at least and at most.
-const PACE_FIRST: f64 = 32.0 * MIB;
+const PACE_FIRST: f64 = 16.0 * MIB;
 const PACE_MIN: f64 = 2.0 * MIB;
 const PACE_MAX: f64 = 4096.0 * MIB;
 /// A replica that lacks less gets it without a rest: then nobody is in the way for long.
@@ -25,7 +25,7 @@ const RUN_ENDS_AFTER: Duration = Duration::from_secs(2);
 const PERIOD: Duration = Duration::from_secs(10);
 const REST: Duration = Duration::from_secs(1);
 /// Between two judgements.
-const JUDGED_EVERY: Duration = Duration::from_secs(60);
+const JUDGED_EVERY: Duration = Duration::from_secs(20);
 /// How much longer the slowest appends may take beside copies.
 const SLOWER_MAX: f64 = 1.5;
 /// Fewer appends than these say nothing; then nobody waits for them either.
@@ -153,7 +153,7 @@ impl State {
         self.judged_at = now;
         let factor = match resting.p99().zip(copying.p99()) {
             Some((resting, copying)) if copying > resting * SLOWER_MAX => 0.5,
-            Some(_) => 1.1,
+            Some(_) => 1.25,
             None => 2.0,
         };
         self.bytes_per_s = (self.bytes_per_s * factor).clamp(PACE_MIN, PACE_MAX);
@@ -226,10 +226,10 @@ mod tests {
         }
     }
 
-    /// Copies for a minute beside appends that take as long as is said; answers the pace after it.
+    /// Copies until the first judgement, beside appends that take as long as is said; answers the pace after it.
     fn pace_after(beside_copies: Duration) -> f64 {
         let mut state = state();
-        for at in 0..=61_000_u32 {
+        for at in 0..=21_000_u32 {
             let now = at * MS;
             if at % 1000 == 0 {
                 state.copied(1 << 20, now);
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn the_pace_falls_when_producers_wait_longer_beside_copies_and_grows_else() {
         assert!(pace_after(2 * MS) > PACE_FIRST);
-        assert!(pace_after(2 * MS) < 1.2 * PACE_FIRST);
+        assert!(pace_after(2 * MS) < 1.5 * PACE_FIRST);
         assert!(pace_after(4 * MS) < PACE_FIRST);
     }
 
@@ -252,10 +252,10 @@ mod tests {
         let mut state = state();
         let now = Duration::from_secs(5);
         assert_eq!(state.wait(now), Duration::ZERO);
-        state.copied(32 << 20, now);
+        state.copied(16 << 20, now);
         assert_eq!(state.wait(now), Duration::from_secs(1));
         assert_eq!(state.wait(Duration::from_millis(10_200)), Duration::ZERO);
-        state.copied(32 << 20, Duration::from_secs(6));
+        state.copied(48 << 20, Duration::from_secs(6));
         assert_eq!(state.wait(Duration::from_millis(10_200)), 800 * MS);
         state.ceiling = Some(MIB);
         state.copied(2 << 20, Duration::from_secs(21));

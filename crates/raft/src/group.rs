@@ -26,8 +26,8 @@ use crate::binding::type_config::{Command, CommandBody};
 use crate::node::core::NodeCore;
 use crate::replica::Replica;
 use crate::{
-    Applied, ChangeError, LocallyDurable, Proposal, ProposeError, Proposed, ReadIndexError, Role,
-    RoleState, Voter,
+    Applied, ChangeError, LocallyDurable, ObservedProposal, Proposal, ProposeError, ReadIndexError,
+    Role, RoleState, Voter,
 };
 
 /// Time for a majority to confirm a leader.
@@ -65,7 +65,7 @@ pub struct Member {
 type Write = BoxFuture<'static, Result<(), ProposeError>>;
 
 /// A proposal with a place in openraft's queue.
-struct Queued {
+struct QueuedProposal {
     /// Left over if the queue is full. What is proposed after it could get in first: until this is
     /// done or dropped nothing else is taken.
     write: Option<(Write, LateWrite)>,
@@ -157,11 +157,11 @@ impl RaftGroup {
         &self,
         epoch: LeaderEpoch,
         proposal: Proposal,
-    ) -> Result<Proposed, ProposeError> {
+    ) -> Result<ObservedProposal, ProposeError> {
         let (observer, local) = oneshot::channel();
         let queued = self.queue(epoch, proposal, Some(observer))?;
         let replica = self.replica.clone();
-        Ok(Proposed {
+        Ok(ObservedProposal {
             local,
             committed: async move { committed(&replica, queued).await }.boxed(),
         })
@@ -173,7 +173,7 @@ impl RaftGroup {
         epoch: LeaderEpoch,
         proposal: Proposal,
         local: Option<oneshot::Sender<LocallyDurable>>,
-    ) -> Result<Queued, ProposeError> {
+    ) -> Result<QueuedProposal, ProposeError> {
         let role = self.role();
         if role.serving_epoch() != Some(epoch) {
             return Err(match role.state {
@@ -229,11 +229,11 @@ impl RaftGroup {
         };
         let mut write: Write = write.boxed();
         match tokio::task::unconstrained(&mut write).now_or_never() {
-            Some(written) => written.map(|()| Queued {
+            Some(written) => written.map(|()| QueuedProposal {
                 write: None,
                 answered,
             }),
-            None => Ok(Queued {
+            None => Ok(QueuedProposal {
                 write: Some((write, LateWrite::new(&self.replica))),
                 answered,
             }),
@@ -311,7 +311,7 @@ impl RaftGroup {
 }
 
 /// Waits for the outcome of a queued proposal.
-async fn committed(replica: &Replica, queued: Queued) -> Result<Applied, ProposeError> {
+async fn committed(replica: &Replica, queued: QueuedProposal) -> Result<Applied, ProposeError> {
     if let Some((write, late)) = queued.write {
         write.await?;
         drop(late);

@@ -21,7 +21,7 @@ use floe_env::Rng;
 use floe_model::{Incarnation, LeaderEpoch, NodeId, RaftGroupId};
 use floe_rpc::{Beat, BeatReply, LogEnd, PeerIdentity};
 
-pub(crate) use claims::Told;
+pub(crate) use claims::PeerKnowledge;
 use claims::{OwnClaims, PeerClaims};
 pub use detector::NodeHealth;
 use detector::{Detector, HealthChange};
@@ -168,7 +168,7 @@ impl Liveness {
     /// Whether a peer must be beaten on now. One of a pair is enough while there is nothing to
     /// tell: the beats of the other, which has the lower id, and our answers to them say both
     /// that each is alive and that each is heard.
-    pub(crate) fn must_beat(&self, node: NodeId, told: Told, now: Duration) -> bool {
+    pub(crate) fn must_beat(&self, node: NodeId, told: PeerKnowledge, now: Duration) -> bool {
         let claims = self.peer_claims.get(&node);
         let exchanged = claims.and_then(PeerClaims::confirmed_at);
         let lately = self.config.beat_interval * 3 / 2;
@@ -180,7 +180,7 @@ impl Liveness {
     }
 
     /// The next beat for a peer.
-    pub(crate) fn frame(&self, told: Told) -> (Beat, Told) {
+    pub(crate) fn frame(&self, told: PeerKnowledge) -> (Beat, PeerKnowledge) {
         self.own.frame(told, self.incarnation)
     }
 

@@ -41,7 +41,7 @@ pub struct LocallyDurable {
 }
 
 /// A proposal on its way, with both of its answers.
-pub struct Proposed {
+pub struct ObservedProposal {
     /// Answered when this node's journal has it durable; dropped when it never will.
     pub local: oneshot::Receiver<LocallyDurable>,
     /// Answered when it is committed and applied here. Must be awaited or dropped last.

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::binding::acknowledged::Acknowledged;
+use crate::binding::acknowledged::Acknowledgements;
 use crate::binding::apply::{Applier, ApplyWatch};
 use crate::binding::type_config::{StoredMembership, Types};
 use crate::liveness::GroupFacts;
@@ -76,7 +76,7 @@ pub(crate) struct Replica {
     pub(crate) log: GroupLog,
     pub(crate) raft: Raft<Types, Applier>,
     pub(crate) signals: Arc<Signals>,
-    pub(crate) acknowledged: Arc<Acknowledged>,
+    pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) role: watch::Sender<Role>,
     /// Bytes of proposals that may wait for an answer.
     pub(crate) budget: Arc<Semaphore>,
@@ -108,10 +108,7 @@ impl Replica {
     pub(crate) fn read(&self, metrics: &RaftServerMetrics<Types>, me: NodeId) -> Reading {
         let membership = &metrics.membership_config;
         let term = metrics.vote.leader_id.term;
-        let mut epoch = LeaderEpoch::from_term(Term(term));
-        if floe_model::mutant!("epoch-not-bumped") {
-            epoch = LeaderEpoch::from_term(Term(term & !1));
-        }
+        let epoch = LeaderEpoch::from_term(Term(term));
         let stopped = self.is_stopped() || metrics.state == ServerState::Shutdown;
         // Of the vote on disk, like the epoch beside it: openraft's own `current_leader` and state
         // run ahead of it while a vote is being written.

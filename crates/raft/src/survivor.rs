@@ -73,12 +73,12 @@ pub async fn make_only_member(journal: &Journal, log: &GroupLog) -> io::Result<(
 /// # Errors
 /// The log or its state cannot be read.
 pub async fn restore(log: GroupLog, machine: Box<dyn StateMachine>) -> io::Result<()> {
-    let restored = Applier::restore(log, machine, Arc::new(Unwatched)).await;
+    let restored = Applier::restore(log, machine, Arc::new(NoWatch)).await;
     restored.map(drop).map_err(invalid_data)
 }
 
-struct Unwatched;
+struct NoWatch;
 
-impl ApplyWatch for Unwatched {
+impl ApplyWatch for NoWatch {
     fn applied(&self, _: LogId) {}
 }

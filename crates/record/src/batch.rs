@@ -29,12 +29,12 @@ const MAX_TIMESTAMP_AT: usize = 14;
 const SHARE_MIN: usize = 4;
 
 /// A body, and what is dropped with it.
-struct Accompanied<T> {
+struct SharedBody<T> {
     body: Bytes,
     _companion: T,
 }
 
-impl<T> AsRef<[u8]> for Accompanied<T> {
+impl<T> AsRef<[u8]> for SharedBody<T> {
     fn as_ref(&self) -> &[u8] {
         &self.body
     }
@@ -134,7 +134,7 @@ impl StampedBatch {
     #[must_use]
     pub fn with_companion(mut self, companion: impl Send + 'static) -> Self {
         let body = std::mem::take(&mut self.body);
-        self.body = Bytes::from_owner(Accompanied {
+        self.body = Bytes::from_owner(SharedBody {
             body,
             _companion: companion,
         });

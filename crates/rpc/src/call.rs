@@ -45,12 +45,12 @@ impl From<RpcError> for CallError {
 
 /// A request and how long its caller waits.
 #[derive(Debug)]
-pub struct Timed<Req> {
+pub struct TimedRequest<Req> {
     pub(crate) ttl: Duration,
     pub(crate) request: Req,
 }
 
-impl<Req: RequestName> RequestName for Timed<Req> {
+impl<Req: RequestName> RequestName for TimedRequest<Req> {
     fn name(&self) -> &str {
         self.request.name()
     }
@@ -59,7 +59,7 @@ impl<Req: RequestName> RequestName for Timed<Req> {
 /// Makes the calls of one service on one connection, each with the same timeout.
 #[derive(Debug)]
 pub struct CallStub<Req, Resp> {
-    channel: client::Channel<Timed<Req>, Resp>,
+    channel: client::Channel<TimedRequest<Req>, Resp>,
     timeout: Duration,
     pulse: Pulse,
 }
@@ -88,7 +88,7 @@ pub(crate) fn context(ttl: Duration) -> context::Context {
 }
 
 impl<Req, Resp> CallStub<Req, Resp> {
-    pub(crate) fn new(channel: client::Channel<Timed<Req>, Resp>, pulse: Pulse) -> Self {
+    pub(crate) fn new(channel: client::Channel<TimedRequest<Req>, Resp>, pulse: Pulse) -> Self {
         Self {
             channel,
             timeout: Duration::ZERO,
@@ -140,19 +140,14 @@ impl<Req: RequestName, Resp> Stub for CallStub<Req, Resp> {
     /// The context's deadline is replaced by the stub's timeout.
     async fn call(&self, _: context::Context, request: Req) -> Result<Resp, RpcError> {
         let received = self.pulse.received.load(Ordering::Relaxed);
-        let timed = Timed {
+        let timed = TimedRequest {
             ttl: self.timeout,
             request,
         };
         let call = self
             .channel
             .call(context(self.timeout + DEADLINE_SLACK), timed);
-        let timeout = if floe_model::mutant!("calls-never-time-out") {
-            TTL_MAX
-        } else {
-            self.timeout
-        };
-        match tokio::time::timeout(timeout, call).await {
+        match tokio::time::timeout(self.timeout, call).await {
             Ok(outcome) => {
                 if let Err(RpcError::Shutdown | RpcError::Channel(_)) = outcome {
                     self.end_connection();

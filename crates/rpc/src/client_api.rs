@@ -4,6 +4,7 @@
 //! with a new protocol version where ordinary work needs them. Every method answers `Result<_, Failure>`; a failure carries a stable
 //! code, the facts behind it and, where the node knows better, who leads.
 
+mod access;
 mod admin;
 mod chaos;
 mod detail;
@@ -14,6 +15,7 @@ mod positions;
 mod records;
 mod upgrade;
 
+pub use access::{AccessEdits, AccessQuestion, AccessReport, LetThroughInfo, QuotaInfo, UserInfo};
 pub use admin::{
     AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, NodeInfo, NodeStats, PartitionInfo,
     SetReplication, StoreHealth, TopicInfo, Topics, TopicsRequest,
@@ -24,7 +26,7 @@ pub use findings::{FindingReport, NodeFindings, Severity};
 pub use group::{
     AssignedPartition, Assignor, CommitOffsets, CommittedOffset, FetchOffsets, GroupDescription,
     GroupHeartbeat, GroupHeartbeatReply, GroupListing, GroupMember, GroupPhase, JoinGroup,
-    JoinGroupReply, LeaveGroup, OffsetToCommit,
+    JoinGroupReply, LeaveGroup,
 };
 pub use nodes::{
     CopyOf, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
@@ -165,4 +167,8 @@ pub trait ClientApi {
     async fn group_positions(request: PositionsRequest) -> Result<PositionsPage, Failure>;
     /// When records were made, asked of the leaders of their partitions.
     async fn record_times(request: RecordTimes) -> Result<Vec<RecordTime>, Failure>;
+    /// Users, rules and quotas, and whether they hold.
+    async fn describe_access(question: AccessQuestion) -> Result<AccessReport, Failure>;
+    /// Changes them, all or nothing.
+    async fn alter_access(request: AccessEdits) -> Result<(), Failure>;
 }

@@ -7,17 +7,17 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_env::{Env, Port};
+use floe_env::{Env, Port, Stream};
 use floe_model::ClusterId;
 use floe_model::limits::FRAME_BYTES_MAX;
 use tarpc::client::RpcError;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::dial::{ConnectError, dial, open};
+use crate::dial::{ConnectError, dial, dial_with_login, open};
 use crate::handshake::Hello;
 use crate::{
-    CallError, CallStub, ClientApiClient, ClientApiRequest, ClientApiResponse, Context,
-    PeerIdentity, Refusal,
+    CallError, CallStub, ClientApiClient, ClientApiRequest, ClientApiResponse, ClientLogin,
+    Context, PeerIdentity, Refusal,
 };
 
 /// Client methods with a timeout of their own.
@@ -94,6 +94,32 @@ pub async fn connect_client_at(
         cluster_id: cluster,
     };
     let (stream, server) = dial(env, port, addr, &hello).await?;
+    connected(env, stream, server, cluster)
+}
+
+/// Connects as [`connect_client`] does and logs in.
+///
+/// # Errors
+/// Those of [`connect_client`]; the node refuses the login, or knows none.
+pub async fn connect_client_as(
+    env: &Env,
+    addr: &str,
+    cluster: Option<ClusterId>,
+    login: &ClientLogin,
+) -> Result<ClientConnection, ConnectError> {
+    let hello = Hello::Client {
+        cluster_id: cluster,
+    };
+    let (stream, server) = dial_with_login(env, addr, &hello, login).await?;
+    connected(env, stream, server, cluster)
+}
+
+fn connected(
+    env: &Env,
+    stream: Stream,
+    server: PeerIdentity,
+    cluster: Option<ClusterId>,
+) -> Result<ClientConnection, ConnectError> {
     match (cluster, server.cluster_id) {
         (Some(ours), Some(theirs)) if ours != theirs => {
             return Err(ConnectError::Refused(Refusal::WrongCluster {

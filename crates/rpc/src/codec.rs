@@ -22,9 +22,9 @@ use serde::de::DeserializeOwned;
 use tarpc::{ClientMessage, Response, ServerError};
 use tokio_util::codec::{Decoder, Encoder};
 
-use crate::call::{Pulse, Timed};
+use crate::call::{Pulse, TimedRequest};
 use crate::frame::{self, FrameError};
-use crate::in_flight::Admitted;
+use crate::in_flight::RequestLoad;
 use crate::limits::TTL_MAX;
 use crate::payload::Pinning;
 use crate::wire::{self, WireError};
@@ -37,7 +37,7 @@ const OK: u8 = 0;
 /// What a server reads.
 #[derive(Debug)]
 pub(crate) enum Incoming<Req> {
-    Request { admitted: Admitted, message: Req },
+    Request { admitted: RequestLoad, message: Req },
     Cancel { id: u64 },
 }
 
@@ -75,7 +75,7 @@ impl<Req: DeserializeOwned> Decoder for RequestReader<Req> {
         }
         let (id, ttl_ms, message): (u64, u32, Req) =
             wire::decode_frame(&frame, self.limit_bytes, Pinning::Bounded)?;
-        let admitted = Admitted {
+        let admitted = RequestLoad {
             id,
             ttl: Duration::from_millis(u64::from(ttl_ms)).min(TTL_MAX),
             size_bytes,
@@ -133,18 +133,18 @@ impl<Req, Resp> ClientCodec<Req, Resp> {
     }
 }
 
-impl<Req: Serialize, Resp> Encoder<ClientMessage<Timed<Req>>> for ClientCodec<Req, Resp> {
+impl<Req: Serialize, Resp> Encoder<ClientMessage<TimedRequest<Req>>> for ClientCodec<Req, Resp> {
     type Error = FrameError;
 
     fn encode(
         &mut self,
-        message: ClientMessage<Timed<Req>>,
+        message: ClientMessage<TimedRequest<Req>>,
         out: &mut BytesMut,
     ) -> Result<(), FrameError> {
         let limit_bytes = self.limit_bytes;
         match message {
             ClientMessage::Request(request) => {
-                let Timed { ttl, request: body } = request.message;
+                let TimedRequest { ttl, request: body } = request.message;
                 let ttl_ms = u32::try_from(ttl.as_millis()).unwrap_or(u32::MAX);
                 let mut method = None;
                 frame::put(out, |out| {

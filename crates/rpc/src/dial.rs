@@ -6,7 +6,7 @@
 use std::future::Future;
 use std::io;
 
-use floe_env::{Env, Port, Secured, Stream, TlsError};
+use floe_env::{Env, Port, SecuredStream, Stream, TlsError};
 use floe_model::Level;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,7 +17,7 @@ use crate::call::{CallStub, Pulse};
 use crate::codec::ClientCodec;
 use crate::handshake::{self, HandshakeError, Hello};
 use crate::limits::BUFFER_BYTES;
-use crate::{PeerIdentity, Refusal, tls};
+use crate::{ClientLogin, LoginFault, PeerIdentity, Refusal, login, tls};
 
 /// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
@@ -37,6 +37,9 @@ pub enum ConnectError {
     /// The two agree on no TLS.
     #[error(transparent)]
     Tls(TlsError),
+    /// The two agree on no login.
+    #[error(transparent)]
+    Login(LoginFault),
 }
 
 impl From<HandshakeError> for ConnectError {
@@ -46,6 +49,7 @@ impl From<HandshakeError> for ConnectError {
             HandshakeError::Timeout => Self::Timeout,
             HandshakeError::Io(error) => Self::from(error),
             HandshakeError::Tls(error) => Self::Tls(error),
+            HandshakeError::Login(fault) => Self::Login(fault),
         }
     }
 }
@@ -59,6 +63,15 @@ impl From<io::Error> for ConnectError {
     }
 }
 
+/// What is said beside a hello.
+#[derive(Clone, Copy)]
+enum Beside<'a> {
+    Nothing,
+    /// That a node tells of itself.
+    Node(&'a PeerIdentity),
+    Login(&'a ClientLogin),
+}
+
 /// Connects and says `hello`; returns the stream and who answered. A node says more than that, unless
 /// the other side is of the first release, and may be met.
 pub(crate) async fn dial(
@@ -70,27 +83,40 @@ pub(crate) async fn dial(
     if let Hello::Peer { identity, .. } = hello
         && identity.levels.newest > Level::FIRST
     {
-        match greet(env, port, addr, hello, Some(identity)).await {
+        match greet(env, port, addr, hello, Beside::Node(identity)).await {
             Err(ConnectError::Refused(Refusal::UnsupportedVersion { .. }))
                 if identity.levels.sealed == Level::FIRST => {}
             answered => return answered,
         }
     }
-    greet(env, port, addr, hello, None).await
+    greet(env, port, addr, hello, Beside::Nothing).await
 }
 
-/// Makes one connection. With `me`, a node says more than its hello.
+/// Connects, says `hello` and logs in.
+pub(crate) async fn dial_with_login(
+    env: &Env,
+    addr: &str,
+    hello: &Hello,
+    login: &ClientLogin,
+) -> Result<(Stream, PeerIdentity), ConnectError> {
+    greet(env, Port::Client, addr, hello, Beside::Login(login)).await
+}
+
+/// Makes one connection.
 async fn greet(
     env: &Env,
     port: Port,
     addr: &str,
     hello: &Hello,
-    me: Option<&PeerIdentity>,
+    beside: Beside<'_>,
 ) -> Result<(Stream, PeerIdentity), ConnectError> {
-    let Secured { mut stream, uris } = tls::connect(env, port, addr).await?;
-    let answered = match me {
-        Some(me) => handshake::dial_with_fields(&mut stream, hello, me).await,
-        None => handshake::dial(&mut stream, hello).await,
+    let SecuredStream {
+        mut stream, uris, ..
+    } = tls::connect(env, port, addr).await?;
+    let answered = match beside {
+        Beside::Nothing => handshake::dial(&mut stream, hello).await,
+        Beside::Node(me) => handshake::dial_with_fields(&mut stream, hello, me).await,
+        Beside::Login(login) => login::dial(env, &mut stream, hello, login).await,
     };
     let server = answered.map_err(|error| match (error, env.net.tls(port)) {
         // How the other side refuses this one's certificate.

@@ -10,6 +10,7 @@ use std::future::Future;
 use std::io;
 
 use bytes::{Bytes, BytesMut};
+use floe_access::UserName;
 use floe_env::{Stream, TlsError};
 use floe_model::{ClusterId, Incarnation, Level, NodeId, NodeUuid};
 use serde::de::DeserializeOwned;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::limits::HANDSHAKE_TIMEOUT;
+use crate::login::{self, Caller, ClientGate, LoginFault};
 use crate::payload::Pinning;
 use crate::{Refusal, wire};
 
@@ -88,6 +90,9 @@ pub enum HandshakeError {
     /// It did not come to a hello.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The two did not agree on a login.
+    #[error(transparent)]
+    Login(#[from] LoginFault),
 }
 
 /// What a dialler says.
@@ -125,18 +130,56 @@ pub(crate) async fn dial_with_fields(
     me: &PeerIdentity,
 ) -> Result<PeerIdentity, HandshakeError> {
     within_limit(async {
-        write_head(stream, FIELDS_VERSION, 0).await?;
-        let (version, _) = read_message(stream).await?;
-        if version != FIELDS_VERSION {
-            let (ours, theirs) = (FIELDS_VERSION, version);
-            return Err(Refusal::UnsupportedVersion { ours, theirs }.into());
-        }
-        write(stream, FIELDS_VERSION, &(fields(me), hello)).await?;
-        let (_, answer) = read_message(stream).await?;
-        let (said, answer): (Fields, Result<PeerIdentity, Refusal>) = decode(&answer)?;
-        Ok(completed(answer?, &said))
+        let (_, server) = say_hello(stream, &fields(me), hello).await?;
+        Ok(server)
     })
     .await
+}
+
+/// Says hello with fields beside it and reads the answer. A build that does not know them refuses the version.
+pub(crate) async fn say_hello(
+    stream: &mut Stream,
+    said: &Fields,
+    hello: &Hello,
+) -> Result<(Fields, PeerIdentity), HandshakeError> {
+    write_head(stream, FIELDS_VERSION, 0).await?;
+    let (version, _) = read_message(stream).await?;
+    if version != FIELDS_VERSION {
+        let (ours, theirs) = (FIELDS_VERSION, version);
+        return Err(Refusal::UnsupportedVersion { ours, theirs }.into());
+    }
+    write(stream, FIELDS_VERSION, &(said, hello)).await?;
+    read_answer(stream).await
+}
+
+/// Reads an answer that has fields beside it.
+pub(crate) async fn read_answer(
+    stream: &mut Stream,
+) -> Result<(Fields, PeerIdentity), HandshakeError> {
+    let (_, answer) = read_message(stream).await?;
+    let (said, answer): (Fields, Result<PeerIdentity, Refusal>) = decode(&answer)?;
+    let server = completed(answer?, &said);
+    Ok((said, server))
+}
+
+/// Writes an answer that has fields beside it.
+pub(crate) async fn write_answer(
+    stream: &mut Stream,
+    said: &Fields,
+    answer: Result<&PeerIdentity, &Refusal>,
+) -> Result<(), HandshakeError> {
+    write(stream, FIELDS_VERSION, &(said, answer)).await
+}
+
+/// Writes fields alone, in the middle of a handshake.
+pub(crate) async fn write_fields(stream: &mut Stream, said: &Fields) -> Result<(), HandshakeError> {
+    write(stream, FIELDS_VERSION, said).await
+}
+
+/// Reads fields alone.
+pub(crate) async fn read_fields(stream: &mut Stream) -> Result<Fields, HandshakeError> {
+    let (_, message) = read_message(stream).await?;
+    Ok(decode(&message)?)
 }
 
 /// Reads a hello, lets `judge` decide, and answers with `me` or the refusal.
@@ -146,6 +189,60 @@ pub(crate) async fn accept<T>(
     judge: impl FnOnce(Hello) -> Result<T, Refusal>,
 ) -> Result<T, HandshakeError> {
     within_limit(async {
+        let Greeting { version, said } = Greeting::read(stream, me).await?;
+        let verdict = said.and_then(|(_, hello)| judge(hello));
+        answer(stream, version, me, Fields::new(), verdict).await
+    })
+    .await
+}
+
+/// The same for a port of clients, who may log in there, or come as the `user` of their certificate. Without a
+/// `gate` nobody can, and nobody has to.
+pub(crate) async fn accept_client(
+    stream: &mut Stream,
+    me: &PeerIdentity,
+    judge: impl FnOnce(Hello) -> Result<(), Refusal>,
+    gate: Option<&dyn ClientGate>,
+    user: Option<String>,
+) -> Result<Caller, HandshakeError> {
+    within_limit(async {
+        let Greeting { version, said } = Greeting::read(stream, me).await?;
+        let said = said.and_then(|(said, hello)| judge(hello).map(|()| said));
+        let (verdict, last_words) = match (said, gate) {
+            (Err(refusal), _) => (Err(refusal), Fields::new()),
+            (Ok(_), None) => (Ok(Caller::Stranger), Fields::new()),
+            (Ok(said), Some(gate)) if login::is_wanted(&said) => {
+                match login::serve(stream, &said, me, gate).await? {
+                    Ok((caller, last_words)) => (Ok(caller), last_words),
+                    Err(refusal) => (Err(refusal), Fields::new()),
+                }
+            }
+            (Ok(_), Some(gate)) => {
+                let user = user.and_then(|name| UserName::new(name).ok());
+                let verdict = match user {
+                    Some(user) => Ok(Caller::Certified(user)),
+                    None => match gate.admits_strangers().await {
+                        Some(true) => Ok(Caller::Stranger),
+                        Some(false) => Err(Refusal::LoginRequired),
+                        None => Err(Refusal::NotReady),
+                    },
+                };
+                (verdict, Fields::new())
+            }
+        };
+        answer(stream, version, me, last_words, verdict).await
+    })
+    .await
+}
+
+/// What a dialler said, in which version.
+struct Greeting {
+    version: u16,
+    said: Result<(Fields, Hello), Refusal>,
+}
+
+impl Greeting {
+    async fn read(stream: &mut Stream, me: &PeerIdentity) -> Result<Self, HandshakeError> {
         let (version, message) = match read_message(stream).await {
             Ok(read) => read,
             Err(HandshakeError::Refused(refusal)) => {
@@ -160,17 +257,13 @@ pub(crate) async fn accept<T>(
             return refuse(stream, PROTOCOL_VERSION, refusal).await;
         }
         if !has_fields {
-            let verdict = decode(&message)
-                .and_then(judge)
-                .map_err(first_release_reads);
-            let answer = verdict.as_ref().map(|_| me).map_err(Clone::clone);
-            write(stream, PROTOCOL_VERSION, &answer).await?;
-            return Ok(verdict?);
+            let said = decode(&message).map(|hello| (Fields::new(), hello));
+            return Ok(Self { version, said });
         }
         write_head(stream, FIELDS_VERSION, 0).await?;
         let (_, message) = read_message(stream).await?;
-        let verdict = decode::<(Fields, Hello)>(&message).and_then(|(said, hello)| {
-            judge(match hello {
+        let said = decode::<(Fields, Hello)>(&message).map(|(said, hello)| {
+            let hello = match hello {
                 Hello::Peer {
                     channel,
                     identity,
@@ -181,16 +274,33 @@ pub(crate) async fn accept<T>(
                     to,
                 },
                 client @ Hello::Client { .. } => client,
-            })
+            };
+            (said, hello)
         });
-        let answer = verdict.as_ref().map(|_| me).map_err(Clone::clone);
-        write(stream, FIELDS_VERSION, &(fields(me), answer)).await?;
-        Ok(verdict?)
-    })
-    .await
+        Ok(Self { version, said })
+    }
 }
 
-async fn within_limit<T>(
+/// Tells the dialler the verdict, in its version.
+async fn answer<T>(
+    stream: &mut Stream,
+    version: u16,
+    me: &PeerIdentity,
+    last_words: Fields,
+    verdict: Result<T, Refusal>,
+) -> Result<T, HandshakeError> {
+    if version == PROTOCOL_VERSION {
+        let verdict = verdict.map_err(first_release_reads);
+        let answer = verdict.as_ref().map(|_| me);
+        write(stream, PROTOCOL_VERSION, &answer).await?;
+        return Ok(verdict?);
+    }
+    let said = [fields(me), last_words].concat();
+    write_answer(stream, &said, verdict.as_ref().map(|_| me)).await?;
+    Ok(verdict?)
+}
+
+pub(crate) async fn within_limit<T>(
     exchange: impl Future<Output = Result<T, HandshakeError>>,
 ) -> Result<T, HandshakeError> {
     tokio::time::timeout(HANDSHAKE_TIMEOUT, exchange)
@@ -219,8 +329,9 @@ fn first_release_reads(refusal: Refusal) -> Refusal {
     }
 }
 
-/// What a node says beside its hello, by number; numbers that are unknown are skipped.
-type Fields = Vec<(u16, String)>;
+/// What is said beside a hello or its answer, by number; numbers that are unknown are skipped. Those from 4 on
+/// stand in `login`.
+pub(crate) type Fields = Vec<(u16, String)>;
 const SEALED: u16 = 1;
 const NEWEST: u16 = 2;
 const PEER_ADDR: u16 = 3;
@@ -234,11 +345,16 @@ fn fields(identity: &PeerIdentity) -> Fields {
     ]
 }
 
+/// One of the fields.
+pub(crate) fn field(said: &Fields, number: u16) -> Option<&str> {
+    let found = said.iter().find(|(one, _)| *one == number);
+    found.map(|(_, text)| text.as_str())
+}
+
 /// The identity with what was said beside it.
 fn completed(identity: PeerIdentity, said: &Fields) -> PeerIdentity {
-    let find = |number| said.iter().find(|(one, _)| *one == number);
     let level = |number| {
-        let said = find(number).and_then(|(_, text)| text.parse().ok());
+        let said = field(said, number).and_then(|text| text.parse().ok());
         said.map_or(Level::FIRST, Level)
     };
     PeerIdentity {
@@ -246,7 +362,7 @@ fn completed(identity: PeerIdentity, said: &Fields) -> PeerIdentity {
             sealed: level(SEALED),
             newest: level(NEWEST),
         },
-        peer_addr: find(PEER_ADDR).map_or_else(String::new, |(_, addr)| addr.clone()),
+        peer_addr: field(said, PEER_ADDR).unwrap_or_default().to_owned(),
         ..identity
     }
 }

@@ -31,7 +31,7 @@ pub(crate) struct InFlight<Resp> {
 
 /// What the bounds need to know of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Admitted {
+pub(crate) struct RequestLoad {
     pub(crate) id: u64,
     /// How long the caller waits, clamped.
     pub(crate) ttl: Duration,
@@ -65,13 +65,13 @@ impl<Resp: Send + 'static> InFlight<Resp> {
     /// Starts the handler of a request; the reply comes now or from `finished`.
     pub(crate) async fn start<F>(
         &mut self,
-        admitted: Admitted,
+        admitted: RequestLoad,
         handler: F,
     ) -> Result<Option<Response<Resp>>, FrameError>
     where
         F: Future<Output = Result<Resp, ServerError>> + Send + 'static,
     {
-        let Admitted {
+        let RequestLoad {
             id,
             ttl,
             size_bytes,

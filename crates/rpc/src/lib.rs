@@ -20,6 +20,7 @@ mod in_flight;
 mod limits;
 mod line;
 mod link;
+mod login;
 mod node_facts;
 mod payload;
 mod peer_api;
@@ -32,9 +33,11 @@ mod session;
 mod tls;
 pub mod wire;
 
-pub use call::{CallError, CallStub, Timed};
+pub use call::{CallError, CallStub, TimedRequest};
 pub use client_api::*;
-pub use client_connection::{ClientCalls, ClientConnection, connect_client, connect_client_at};
+pub use client_connection::{
+    ClientCalls, ClientConnection, connect_client, connect_client_as, connect_client_at,
+};
 pub use cluster_api::{
     ClusterReply, ClusterRequest, Founder, Founding, MetadataGroup, MetadataReplica, SeedState,
     StopVerdict, StoredReplicas,
@@ -45,11 +48,12 @@ pub use frame::FrameError;
 pub use handshake::{Channel, HandshakeError, Levels, PROTOCOL_VERSION, PeerIdentity};
 pub use limits::{LinkLimits, ServerLimits};
 pub use link::{LinkError, LinkState, PeerCalls, PeerLink, PeerTarget};
-pub use node_facts::NodeFacts;
+pub use login::{Caller, ClientGate, ClientLogin, LoginClaim, LoginFault};
+pub use node_facts::{NodeFacts, PeerGuard};
 pub use payload::Payload;
 pub use peer_api::*;
 pub use refusal::Refusal;
-pub use server::{ConnectionError, serve_client, serve_peer};
+pub use server::{ClientPort, ConnectionError, serve_client, serve_peer};
 pub use tarpc::ServerError;
 pub use tarpc::context::Context;
 pub use tarpc::server::Serve;

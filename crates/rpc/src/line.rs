@@ -140,13 +140,7 @@ impl Line {
             let pause = env.rng.jitter(backoff / 2, backoff / 2);
             tokio::select! {
                 biased;
-                () = tokio::time::sleep(pause) => {
-                    backoff = if floe_model::mutant!("backoff-unbounded") {
-                        backoff * 8
-                    } else {
-                        (backoff * 2).min(BACKOFF_MAX)
-                    };
-                }
+                () = tokio::time::sleep(pause) => backoff = (backoff * 2).min(BACKOFF_MAX),
                 () = self.redial.notified() => backoff = BACKOFF_FIRST,
             }
         }
@@ -195,7 +189,12 @@ impl Line {
                 let reason = error.to_string();
                 return Err(self.turned_away(target.node_id, Refusal::Untrusted { reason }));
             }
-            Err(ConnectError::Io(_) | ConnectError::Timeout | ConnectError::Tls(_)) => {
+            Err(
+                ConnectError::Io(_)
+                | ConnectError::Timeout
+                | ConnectError::Tls(_)
+                | ConnectError::Login(_),
+            ) => {
                 self.lost();
                 return Err(LinkError::Down);
             }

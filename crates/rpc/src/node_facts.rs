@@ -30,6 +30,20 @@ pub struct NodeFacts {
     pub running_ms: u64,
     /// Whether the level rises only when somebody orders it.
     pub is_upgrade_manual: bool,
+    /// What keeps others than nodes from its port for nodes.
+    pub peer_guard: PeerGuard,
+}
+
+/// What keeps others than nodes from a port for nodes, where whoever is served may do everything.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PeerGuard {
+    /// Nothing.
+    #[default]
+    Nothing,
+    /// Certificates.
+    Certificates,
+    /// The network: nobody else reaches the port.
+    Network,
 }
 
 const LEVEL_NEWEST: u16 = 1;
@@ -41,6 +55,7 @@ const DISK_FREE_BYTES: u16 = 6;
 const IS_FIT: u16 = 7;
 const RUNNING_MS: u16 = 8;
 const IS_UPGRADE_MANUAL: u16 = 9;
+const PEER_GUARD: u16 = 10;
 
 /// Longest text in a field, bytes.
 const TEXT_BYTES_MAX: usize = 256;
@@ -59,6 +74,7 @@ impl NodeFacts {
             (IS_FIT, u64::from(self.is_fit)),
             (RUNNING_MS, self.running_ms),
             (IS_UPGRADE_MANUAL, u64::from(self.is_upgrade_manual)),
+            (PEER_GUARD, self.peer_guard as u64),
         ];
         for (number, value) in numbers {
             out.put_u16(number);
@@ -100,6 +116,13 @@ impl NodeFacts {
                 IS_FIT => found.is_fit = value != 0,
                 RUNNING_MS => found.running_ms = value,
                 IS_UPGRADE_MANUAL => found.is_upgrade_manual = value != 0,
+                PEER_GUARD => {
+                    found.peer_guard = match value {
+                        1 => PeerGuard::Certificates,
+                        2 => PeerGuard::Network,
+                        _ => PeerGuard::Nothing,
+                    }
+                }
                 _ => {}
             }
         }
@@ -122,6 +145,7 @@ mod tests {
             is_fit: true,
             running_ms: 60_000,
             is_upgrade_manual: true,
+            peer_guard: PeerGuard::Network,
         }
     }
 

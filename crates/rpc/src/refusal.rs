@@ -92,4 +92,10 @@ pub enum Refusal {
         /// What is wrong with it.
         reason: String,
     },
+    /// The cluster is closed: it serves only clients that log in. Older clients take this for a malformed answer.
+    #[error("this cluster serves only clients that log in")]
+    LoginRequired,
+    /// No such user, or another password.
+    #[error("user name or password is wrong")]
+    LoginFailed,
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use floe_access::*;
 use floe_model::*;
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
 
@@ -181,6 +182,14 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 places: vec![(key(), Offset(17))],
             },
         },
+        R::DescribeAccess {
+            question: AccessQuestion { wants_rules: true },
+        },
+        R::AlterAccess {
+            request: AccessEdits {
+                edits: vec![AccessEdit::SetClosed { is_closed: true }],
+            },
+        },
         R::NodeStates {},
         R::OrderMoves {
             request: OrderMoves {
@@ -290,7 +299,46 @@ pub(crate) fn client_responses() -> Vec<ClientApiResponse> {
             key: key(),
             outcome: Ok(Some(1_700_000_000_000)),
         }])),
+        ClientApiResponse::DescribeAccess(Ok(access_report())),
+        ClientApiResponse::AlterAccess(Ok(())),
     ]
+}
+
+fn access_report() -> AccessReport {
+    let name = UserName::new("alice").unwrap();
+    AccessReport {
+        answered_by: NodeId(2),
+        phase: Phase::Prepared,
+        allows_without_rules: false,
+        users: vec![UserInfo {
+            name: name.clone(),
+            is_superuser: true,
+            mechanisms: vec![Mechanism::ScramSha512],
+        }],
+        rules: vec![Rule {
+            kind: ResourceKind::Topic,
+            name: NamePattern::Prefix("orders".to_owned()),
+            user: Some(name),
+            grant: Grant {
+                permission: Permission::Allow,
+                operation: Some(Operation::Read),
+                address: None,
+            },
+        }],
+        quotas: vec![QuotaInfo {
+            entity: QuotaEntity::Address(None),
+            key: QuotaKey::ConnectionCreationRate,
+            rate: QuotaRate::new(10.0).unwrap(),
+        }],
+        let_through: vec![LetThroughInfo {
+            asker: "User:ANONYMOUS".to_owned(),
+            operation: Operation::Write,
+            resource: "topic 'orders'".to_owned(),
+            count: 3,
+            last_ms: 1_700_000_000_000,
+        }],
+        unguarded: vec![NodeId(3)],
+    }
 }
 
 pub(crate) fn peer_requests() -> Vec<PeerApiRequest> {

@@ -3,7 +3,7 @@
 use std::future::{Future, pending};
 use std::sync::Arc;
 
-use floe_env::{Connection, Port, Secured, Tls};
+use floe_env::{Connection, Port, SecuredStream, Tls};
 use floe_model::limits::FRAME_BYTES_MAX;
 use tarpc::ServerError;
 use tokio_util::sync::CancellationToken;
@@ -12,8 +12,8 @@ use crate::frame::FrameError;
 use crate::handshake::{self, HandshakeError, Hello, same_cluster};
 use crate::session::Session;
 use crate::{
-    Channel, ClientApiRequest, ClientApiResponse, Context, PeerApiRequest, PeerApiResponse,
-    PeerIdentity, Refusal, ServerLimits, tls,
+    Caller, Channel, ClientApiRequest, ClientApiResponse, ClientGate, Context, PeerApiRequest,
+    PeerApiResponse, PeerIdentity, Refusal, ServerLimits, tls,
 };
 
 /// Why an accepted connection ended, other than by its peer closing it.
@@ -27,30 +27,46 @@ pub enum ConnectionError {
     Frame(#[from] FrameError),
 }
 
-/// Serves a native client until it goes or `stop` is cancelled, over TLS where its port has it. `handler` is
-/// `move |context, request| service.clone().serve().serve(context, request)`; handlers start in
-/// arrival order up to their first wait, then run concurrently. `memory_wanted` makes futures that
-/// resolve when others wait for the memory of replies: then a client that takes none is let go.
+/// A port for native clients.
+#[derive(Clone, Copy)]
+pub struct ClientPort<'a> {
+    /// The node.
+    pub me: &'a PeerIdentity,
+    /// What the port has under the protocol.
+    pub tls: Option<&'a Arc<dyn Tls>>,
+    /// Who lets clients in. Without it nobody can log in, and nobody has to.
+    pub gate: Option<&'a dyn ClientGate>,
+}
+
+/// Serves a native client until it goes or `stop` is cancelled, over TLS where its port has it.
+/// `make_handler` makes of who came in `move |context, request| service.clone().serve().serve(context,
+/// request)`; handlers start in arrival order up to their first wait, then run concurrently.
+/// `memory_wanted` makes futures that resolve when others wait for the memory of replies: then a client that
+/// takes none is let go.
 ///
 /// # Errors
 /// The handshake failed, the connection broke, or the client sent garbage or took no replies.
-pub async fn serve_client<H, F, W, G>(
+pub async fn serve_client<M, H, F, W, G>(
     connection: Connection,
-    tls: Option<Arc<dyn Tls>>,
-    me: &PeerIdentity,
+    port: ClientPort<'_>,
     limits: ServerLimits,
-    handler: H,
+    make_handler: M,
     memory_wanted: W,
     stop: CancellationToken,
 ) -> Result<(), ConnectionError>
 where
+    M: FnOnce(Caller) -> H + Send,
     H: Fn(Context, ClientApiRequest) -> F + Send,
     F: Future<Output = Result<ClientApiResponse, ServerError>> + Send + 'static,
     W: Fn() -> G + Send + Sync,
     G: Future<Output = ()> + Send,
 {
-    let secured = tls::accept(connection, Port::Client, tls, me, &stop).await?;
-    let Some(Secured { mut stream, .. }) = secured else {
+    let ClientPort { me, tls, gate } = port;
+    let secured = tls::accept(connection, Port::Client, tls.cloned(), me, &stop).await?;
+    let Some(SecuredStream {
+        mut stream, user, ..
+    }) = secured
+    else {
         return Ok(());
     };
     let judge = |hello| match hello {
@@ -63,11 +79,12 @@ where
         },
         Hello::Peer { .. } => Err(Refusal::WrongListener),
     };
-    tokio::select! {
+    let caller = tokio::select! {
         biased;
         () = stop.cancelled() => return Ok(()),
-        accepted = handshake::accept(&mut stream, me, judge) => accepted?,
-    }
+        accepted = handshake::accept_client(&mut stream, me, judge, gate, user) => accepted?,
+    };
+    let handler = make_handler(caller);
     let session = Session::new(stream, FRAME_BYTES_MAX, limits, handler, memory_wanted);
     Ok(session.run(&stop).await?)
 }
@@ -96,7 +113,10 @@ where
     F: Future<Output = Result<PeerApiResponse, ServerError>> + Send + 'static,
 {
     let secured = tls::accept(connection, Port::Peer, tls, me, &stop).await?;
-    let Some(Secured { mut stream, uris }) = secured else {
+    let Some(SecuredStream {
+        mut stream, uris, ..
+    }) = secured
+    else {
         return Ok(());
     };
     let judge = |hello| match hello {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_env::{Accepted, Connection, Env, Port, Secured, Tls, TlsError, node_uri};
+use floe_env::{AcceptedConnection, Connection, Env, Port, SecuredStream, Tls, TlsError, node_uri};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
@@ -27,7 +27,11 @@ fn limit(port: Port) -> Duration {
 
 /// Connects to `addr`, over TLS where this side has it for such ports. Where it is not required and the other
 /// side seems to know none, a second connection does without.
-pub(crate) async fn connect(env: &Env, port: Port, addr: &str) -> Result<Secured, ConnectError> {
+pub(crate) async fn connect(
+    env: &Env,
+    port: Port,
+    addr: &str,
+) -> Result<SecuredStream, ConnectError> {
     let plain = async || -> Result<_, ConnectError> {
         let connected = timeout(CONNECT_TIMEOUT, env.net.connect(addr)).await;
         Ok(connected.map_err(|_| ConnectError::Timeout)??.stream)
@@ -51,7 +55,7 @@ pub(crate) async fn accept(
     tls: Option<Arc<dyn Tls>>,
     me: &PeerIdentity,
     stop: &CancellationToken,
-) -> Result<Option<Secured>, HandshakeError> {
+) -> Result<Option<SecuredStream>, HandshakeError> {
     let Some(tls) = tls else {
         return Ok(Some(connection.stream.into()));
     };
@@ -60,8 +64,8 @@ pub(crate) async fn accept(
         return Ok(None);
     };
     match accepted.map_err(|_| HandshakeError::Timeout)?? {
-        Accepted::Ready(secured) => Ok(Some(secured)),
-        Accepted::Plain(mut stream) => {
+        AcceptedConnection::Ready(secured) => Ok(Some(secured)),
+        AcceptedConnection::Plain(mut stream) => {
             let refuse = |_| Err(Refusal::TlsRequired);
             handshake::accept::<()>(&mut stream, me, refuse).await?;
             Ok(None)

@@ -50,7 +50,7 @@ impl PrivateKeyPem {
 }
 
 /// A new certificate with its key.
-pub struct Issued {
+pub struct IssuedCertificate {
     /// In PEM form.
     pub certificate: String,
     /// In PEM form.
@@ -70,7 +70,7 @@ impl Authority {
     ///
     /// # Errors
     /// The system has no random numbers.
-    pub fn make(name: &str, validity: Validity) -> Result<Issued, IssueError> {
+    pub fn make(name: &str, validity: Validity) -> Result<IssuedCertificate, IssueError> {
         let mut params = params(name, validity, i64::MAX);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -110,7 +110,7 @@ impl Authority {
         nodes: &[NodeId],
         hosts: &[String],
         validity: Validity,
-    ) -> Result<Issued, IssueError> {
+    ) -> Result<IssuedCertificate, IssueError> {
         let numbers: Vec<_> = nodes.iter().map(NodeId::to_string).collect();
         let name = format!("{cluster_name} node {}", numbers.join(" "));
         let mut params = params(&name, validity, self.ends_at_s);
@@ -131,13 +131,17 @@ impl Authority {
     ///
     /// # Errors
     /// A name that no certificate can have.
-    pub fn sign_client(&self, name: &str, validity: Validity) -> Result<Issued, IssueError> {
+    pub fn sign_client(
+        &self,
+        name: &str,
+        validity: Validity,
+    ) -> Result<IssuedCertificate, IssueError> {
         let mut params = params(name, validity, self.ends_at_s);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         self.sign(params)
     }
 
-    fn sign(&self, mut params: CertificateParams) -> Result<Issued, IssueError> {
+    fn sign(&self, mut params: CertificateParams) -> Result<IssuedCertificate, IssueError> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
@@ -159,8 +163,12 @@ fn params(name: &str, validity: Validity, ends_at_s: i64) -> CertificateParams {
     params
 }
 
-fn issued(params: &CertificateParams, certificate: &rcgen::Certificate, key: &KeyPair) -> Issued {
-    Issued {
+fn issued(
+    params: &CertificateParams,
+    certificate: &rcgen::Certificate,
+    key: &KeyPair,
+) -> IssuedCertificate {
+    IssuedCertificate {
         certificate: certificate.pem(),
         key: PrivateKeyPem(key.serialize_pem()),
         ends_on: day_of(params.not_after.unix_timestamp()),

@@ -4,15 +4,15 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use floe_env::{Accepted, Env, Port, Secured, Stream, Tls, TlsError};
+use floe_env::{AcceptedConnection, Env, Port, SecuredStream, Stream, Tls, TlsError};
 use futures::future::BoxFuture;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::TlsConnector;
 
-use crate::credentials::authorities;
+use crate::credentials::{Credentials, authorities};
 use crate::explain::explain;
-use crate::files::FileFault;
+use crate::files::{FileFault, TlsFiles};
 use crate::node::TlsNet;
 use crate::session::{self, Means};
 
@@ -23,17 +23,48 @@ use crate::session::{self, Means};
 pub fn client_env(env: &Env, ca: &Path) -> Result<Env, FileFault> {
     let (authorities, _) = authorities(&*env.vfs, ca)?;
     let means = Means::new(Arc::clone(&env.clock));
-    let config = Arc::new(session::client(authorities, &means));
+    Ok(around(env, session::client(authorities, None, &means)))
+}
+
+/// The same for a client that shows a certificate, and trusts the authorities in `files`.
+///
+/// # Errors
+/// The files cannot be read or do not fit together, or there is no authority.
+pub fn certified_env(env: &Env, files: &TlsFiles) -> Result<Env, FileFault> {
+    let means = Means::new(Arc::clone(&env.clock));
+    let own = Credentials::read(files, &*env.vfs, &means.provider)?;
+    let authorities = own
+        .authorities
+        .clone()
+        .ok_or_else(|| FileFault::NoCertificate {
+            path: files.ca.clone().unwrap_or_default(),
+        })?;
+    Ok(around(
+        env,
+        session::client(authorities, Some(&own), &means),
+    ))
+}
+
+/// The same machine, whose clients meet only the server that shows this certificate, given in DER.
+#[must_use]
+pub fn pinned_env(env: &Env, certificate: &[u8]) -> Env {
+    let means = Means::new(Arc::clone(&env.clock));
+    let certificate = CertificateDer::from(certificate.to_vec());
+    around(env, session::to_holder_of(certificate, &means))
+}
+
+fn around(env: &Env, config: ClientConfig) -> Env {
+    let config = Arc::new(config);
     let tls: Arc<dyn Tls> = Arc::new(ClientTls { config });
     let net = TlsNet {
         inner: Arc::clone(&env.net),
         find: move |port| (port == Port::Client).then(|| Arc::clone(&tls)),
         certificates: Vec::new(),
     };
-    Ok(Env {
+    Env {
         net: Arc::new(net),
         ..env.clone()
-    })
+    }
 }
 
 struct ClientTls {
@@ -41,7 +72,7 @@ struct ClientTls {
 }
 
 impl ClientTls {
-    async fn connect(&self, addr: &str, stream: Stream) -> Result<Secured, TlsError> {
+    async fn connect(&self, addr: &str, stream: Stream) -> Result<SecuredStream, TlsError> {
         let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
         let host = host.trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Protocol {
@@ -49,15 +80,16 @@ impl ClientTls {
         })?;
         let connector = TlsConnector::from(Arc::clone(&self.config));
         let stream = connector.connect(name, stream).await.map_err(explain)?;
-        Ok(Secured {
+        Ok(SecuredStream {
             stream: Box::new(stream),
             uris: Some(Vec::new()),
+            user: None,
         })
     }
 }
 
 impl Tls for ClientTls {
-    fn accept(&self, _: Stream) -> BoxFuture<'_, Result<Accepted, TlsError>> {
+    fn accept(&self, _: Stream) -> BoxFuture<'_, Result<AcceptedConnection, TlsError>> {
         Box::pin(async {
             Err(TlsError::Protocol {
                 reason: "a client accepts no connections".to_owned(),
@@ -69,7 +101,7 @@ impl Tls for ClientTls {
         &'a self,
         addr: &'a str,
         stream: Stream,
-    ) -> BoxFuture<'a, Result<Secured, TlsError>> {
+    ) -> BoxFuture<'a, Result<SecuredStream, TlsError>> {
         Box::pin(self.connect(addr, stream))
     }
 

@@ -13,9 +13,11 @@ mod files;
 mod first_byte;
 mod node;
 mod port;
+mod principal;
 mod session;
 
-pub use authority::{Authority, IssueError, Issued, PrivateKeyPem, Validity};
-pub use client::client_env;
+pub use authority::{Authority, IssueError, IssuedCertificate, PrivateKeyPem, Validity};
+pub use client::{certified_env, client_env, pinned_env};
 pub use files::{FileFault, TlsFiles};
 pub use node::{ClientPorts, Mode, NodeTls, NodeTlsSettings, PeerPort};
+pub use principal::{Case, InvalidPrincipalRules, PrincipalRule, PrincipalRules};

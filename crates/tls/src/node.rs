@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use floe_env::{CertificateState, Connection, Env, Listener, Net, Port, Tls};
@@ -9,6 +10,7 @@ use futures::future::BoxFuture;
 
 use crate::files::{FileFault, TlsFiles};
 use crate::port::{Certificates, Holder, PortTls};
+use crate::principal::PrincipalRules;
 
 /// Between two looks at the files.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
@@ -20,6 +22,8 @@ pub enum Mode {
     Optional,
     /// Nothing without TLS.
     Required,
+    /// Optional, and required once the cluster is closed.
+    UntilClosed,
 }
 
 /// The ports for clients.
@@ -31,6 +35,8 @@ pub struct ClientPorts {
     pub ports: Vec<(Port, Mode)>,
     /// Hosts where clients are told to connect.
     pub hosts: Vec<String>,
+    /// Whom the certificates of clients stand for.
+    pub principals: PrincipalRules,
 }
 
 /// The port for other nodes, and the connections to theirs.
@@ -59,6 +65,8 @@ pub struct NodeTls {
     ports: Vec<(Port, Arc<PortTls>)>,
     /// Those of the ports, each once.
     certificates: Vec<Arc<Certificates>>,
+    /// Whether the cluster is closed, for the ports that care.
+    is_closed: Arc<AtomicBool>,
 }
 
 impl NodeTls {
@@ -73,26 +81,38 @@ impl NodeTls {
         let mut tls = Self {
             ports: Vec::new(),
             certificates: Vec::new(),
+            is_closed: Arc::default(),
         };
         if let Some(clients) = &settings.clients {
             let shown = load(&clients.files, Holder::Hosts(clients.hosts.clone()))?;
-            tls.add(&shown, &clients.ports);
+            let principals = Arc::new(clients.principals.clone());
+            tls.add(&shown, &clients.ports, Some(&principals));
         }
         if let Some(peers) = &settings.peers {
             let shown = load(&peers.files, Holder::Node(peers.node_uri.clone()))?;
             if peers.mode == Mode::Required {
                 shown.check_node()?;
             }
-            tls.add(&shown, &[(Port::Peer, peers.mode)]);
+            tls.add(&shown, &[(Port::Peer, peers.mode)], None);
         }
         Ok(tls)
     }
 
-    fn add(&mut self, certificates: &Arc<Certificates>, ports: &[(Port, Mode)]) {
+    fn add(
+        &mut self,
+        certificates: &Arc<Certificates>,
+        ports: &[(Port, Mode)],
+        principals: Option<&Arc<PrincipalRules>>,
+    ) {
         self.certificates.push(Arc::clone(certificates));
         self.ports.extend(ports.iter().map(|&(port, mode)| {
-            let certificates = Arc::clone(certificates);
-            (port, Arc::new(PortTls { mode, certificates }))
+            let tls = PortTls {
+                mode,
+                is_closed: Arc::clone(&self.is_closed),
+                principals: principals.cloned(),
+                certificates: Arc::clone(certificates),
+            };
+            (port, Arc::new(tls))
         }));
     }
 
@@ -121,6 +141,18 @@ impl NodeTls {
         let each = self.certificates.iter();
         each.flat_map(|certificates| certificates.warnings())
             .collect()
+    }
+
+    /// Tells the ports whether the cluster is closed. Connections that exist stay.
+    pub fn set_closed(&self, is_closed: bool) {
+        self.is_closed.store(is_closed, Ordering::Relaxed);
+    }
+
+    /// The certificate that native clients are shown now, in DER; nothing where their port has no TLS.
+    #[must_use]
+    pub fn shown_to_clients(&self) -> Option<Vec<u8>> {
+        let (_, tls) = self.ports.iter().find(|(port, _)| *port == Port::Client)?;
+        tls.certificates.shown()
     }
 
     /// Takes up renewed files. Runs until it is dropped.

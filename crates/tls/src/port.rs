@@ -5,10 +5,13 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use floe_env::{Accepted, CertificateState, Clock, Secured, Stream, Tls, TlsError, Vfs};
+use floe_env::{
+    AcceptedConnection, CertificateState, Clock, SecuredStream, Stream, Tls, TlsError, Vfs,
+};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -22,6 +25,7 @@ use crate::explain::{day_of, explain};
 use crate::files::{FileFault, TlsFiles};
 use crate::first_byte::FirstByte;
 use crate::node::Mode;
+use crate::principal::PrincipalRules;
 use crate::session::{self, Means};
 
 /// From the first byte of a connection until both sides agree.
@@ -50,7 +54,7 @@ pub(crate) struct Certificates {
     clock: Arc<dyn Clock>,
     vfs: Arc<dyn Vfs>,
     in_use: ArcSwap<InUse>,
-    told: Mutex<Told>,
+    told: Mutex<LastWarning>,
 }
 
 struct InUse {
@@ -62,7 +66,7 @@ struct InUse {
 
 /// What was logged last, so that it is not logged every few seconds.
 #[derive(Default)]
-struct Told {
+struct LastWarning {
     fault: Option<String>,
     on_day: Option<i64>,
 }
@@ -192,6 +196,13 @@ impl Certificates {
         warnings
     }
 
+    /// The node's own certificate.
+    pub(crate) fn shown(&self) -> Option<Vec<u8>> {
+        let in_use = self.in_use.load();
+        let own = in_use.credentials.certified.cert.first();
+        own.map(|own| own.to_vec())
+    }
+
     pub(crate) fn state(&self) -> CertificateState {
         let ends_at_s = self.in_use.load().credentials.facts.ends_at_s;
         CertificateState {
@@ -246,6 +257,9 @@ impl InUse {
 /// TLS of one port.
 pub(crate) struct PortTls {
     pub(crate) mode: Mode,
+    pub(crate) is_closed: Arc<AtomicBool>,
+    /// At ports for clients: whom their certificates stand for.
+    pub(crate) principals: Option<Arc<PrincipalRules>>,
     pub(crate) certificates: Arc<Certificates>,
 }
 
@@ -254,18 +268,24 @@ impl PortTls {
     /// unless they must not.
     pub(crate) fn is_on(&self) -> bool {
         let is_node = matches!(self.certificates.holder, Holder::Node(_));
-        !is_node || self.mode == Mode::Required || self.certificates.is_good()
+        !is_node || self.is_required() || self.certificates.is_good()
     }
 
-    async fn accept(&self, stream: Stream) -> Result<Accepted, TlsError> {
+    fn user_of(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<String> {
+        self.principals.as_ref()?.user_of(chain?.first()?)
+    }
+
+    async fn accept(&self, stream: Stream) -> Result<AcceptedConnection, TlsError> {
         let stream = FirstByte::read(stream).await.map_err(TlsError::Io)?;
         if !stream.is_tls() {
-            return match self.mode {
-                Mode::Optional => Ok(Accepted::Ready(Secured::from(Box::new(stream) as Stream))),
-                Mode::Required if stream.is_silent() => {
+            return match self.is_required() {
+                false => Ok(AcceptedConnection::Ready(SecuredStream::from(
+                    Box::new(stream) as Stream,
+                ))),
+                true if stream.is_silent() => {
                     Err(TlsError::Io(io::ErrorKind::UnexpectedEof.into()))
                 }
-                Mode::Required => Ok(Accepted::Plain(Box::new(stream))),
+                true => Ok(AcceptedConnection::Plain(Box::new(stream))),
             };
         }
         let acceptor = TlsAcceptor::from(Arc::clone(&self.certificates.in_use.load().server));
@@ -273,10 +293,12 @@ impl PortTls {
         match timeout(HANDSHAKE_LIMIT, accepting).await {
             Err(_) => Err(TlsError::Timeout),
             Ok(Ok(stream)) => {
-                let uris = uris_of(stream.get_ref().1.peer_certificates());
-                Ok(Accepted::Ready(Secured {
+                let chain = stream.get_ref().1.peer_certificates();
+                let (uris, user) = (uris_of(chain), self.user_of(chain));
+                Ok(AcceptedConnection::Ready(SecuredStream {
                     stream: Box::new(stream),
                     uris: Some(uris),
+                    user,
                 }))
             }
             Ok(Err((error, stream))) => {
@@ -287,12 +309,12 @@ impl PortTls {
         }
     }
 
-    async fn connect(&self, stream: Stream) -> Result<Secured, TlsError> {
+    async fn connect(&self, stream: Stream) -> Result<SecuredStream, TlsError> {
         let client = self.certificates.in_use.load().client.clone();
         let Some(client) = client else {
-            return match self.mode {
-                Mode::Optional => Ok(stream.into()),
-                Mode::Required => Err(TlsError::Protocol {
+            return match self.is_required() {
+                false => Ok(stream.into()),
+                true => Err(TlsError::Protocol {
                     reason: "this node knows no authorities: set tls.ca".to_owned(),
                 }),
             };
@@ -301,8 +323,9 @@ impl PortTls {
         let name = ServerName::try_from("node.floe").expect("a host name");
         let connected = TlsConnector::from(client).connect(name, stream).await;
         let stream = connected.map_err(explain)?;
-        Ok(Secured {
+        Ok(SecuredStream {
             uris: Some(uris_of(stream.get_ref().1.peer_certificates())),
+            user: None,
             stream: Box::new(stream),
         })
     }
@@ -322,7 +345,7 @@ async fn last_word<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) {
 }
 
 impl Tls for PortTls {
-    fn accept(&self, stream: Stream) -> BoxFuture<'_, Result<Accepted, TlsError>> {
+    fn accept(&self, stream: Stream) -> BoxFuture<'_, Result<AcceptedConnection, TlsError>> {
         Box::pin(self.accept(stream))
     }
 
@@ -330,12 +353,16 @@ impl Tls for PortTls {
         &'a self,
         _: &'a str,
         stream: Stream,
-    ) -> BoxFuture<'a, Result<Secured, TlsError>> {
+    ) -> BoxFuture<'a, Result<SecuredStream, TlsError>> {
         Box::pin(self.connect(stream))
     }
 
     fn is_required(&self) -> bool {
-        self.mode == Mode::Required
+        match self.mode {
+            Mode::Optional => false,
+            Mode::Required => true,
+            Mode::UntilClosed => self.is_closed.load(Ordering::Relaxed),
+        }
     }
 
     fn explain(&self, error: io::Error) -> TlsError {

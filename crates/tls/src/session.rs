@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use floe_env::Clock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use rustls::client::{Resumption, WantsClientCert, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{
-    ClientConfig, ConfigBuilder, ConfigSide, DigitallySignedStruct, Error, RootCertStore,
-    ServerConfig, SignatureScheme, WantsVerifier, WantsVersions,
+    CertificateError, ClientConfig, ConfigBuilder, ConfigSide, DigitallySignedStruct, Error,
+    RootCertStore, ServerConfig, SignatureScheme, WantsVerifier, WantsVersions,
 };
 
 use crate::credentials::Credentials;
@@ -88,13 +88,30 @@ pub(crate) fn server(
     Ok(config)
 }
 
-/// For a native client, which knows a server by its name.
-pub(crate) fn client(authorities: Arc<RootCertStore>, means: &Means) -> ClientConfig {
+/// For a native client, which knows a server by its name and may be `shown` to it by a certificate.
+pub(crate) fn client(
+    authorities: Arc<RootCertStore>,
+    shown: Option<&Credentials>,
+    means: &Means,
+) -> ClientConfig {
     let builder =
         ClientConfig::builder_with_details(Arc::clone(&means.provider), Arc::clone(&means.time));
-    let mut config = with_versions(builder)
-        .with_root_certificates(authorities)
-        .with_no_client_auth();
+    let builder = with_versions(builder).with_root_certificates(authorities);
+    showing(builder, shown)
+}
+
+/// A client that shows a certificate, or none.
+fn showing(
+    builder: ConfigBuilder<ClientConfig, WantsClientCert>,
+    shown: Option<&Credentials>,
+) -> ClientConfig {
+    let mut config = match shown {
+        Some(own) => {
+            let own = SingleCertAndKey::from(Arc::clone(&own.certified));
+            builder.with_client_cert_resolver(Arc::new(own))
+        }
+        None => builder.with_no_client_auth(),
+    };
     config.resumption = Resumption::disabled();
     config
 }
@@ -108,28 +125,42 @@ pub(crate) fn to_node(
 ) -> ClientConfig {
     let builder =
         ClientConfig::builder_with_details(Arc::clone(&means.provider), Arc::clone(&means.time));
-    let verifier = AnyHost {
-        authorities,
-        provider: Arc::clone(&means.provider),
-    };
     let builder = with_versions(builder)
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match shown {
-        Some(own) => {
-            let own = SingleCertAndKey::from(Arc::clone(&own.certified));
-            builder.with_client_cert_resolver(Arc::new(own))
-        }
-        None => builder.with_no_client_auth(),
-    };
-    config.resumption = Resumption::disabled();
-    config
+        .with_custom_certificate_verifier(verifier(Trust::Authorities(authorities), means));
+    showing(builder, shown)
 }
 
-/// Wants a chain to the authorities, and looks at no host name.
+/// For a client of one server, which shows this certificate and no other.
+pub(crate) fn to_holder_of(certificate: CertificateDer<'static>, means: &Means) -> ClientConfig {
+    let builder =
+        ClientConfig::builder_with_details(Arc::clone(&means.provider), Arc::clone(&means.time));
+    let builder = with_versions(builder)
+        .dangerous()
+        .with_custom_certificate_verifier(verifier(Trust::Certificate(certificate), means));
+    showing(builder, None)
+}
+
+fn verifier(trust: Trust, means: &Means) -> Arc<AnyHost> {
+    Arc::new(AnyHost {
+        trust,
+        provider: Arc::clone(&means.provider),
+    })
+}
+
+/// What makes a server's certificate good.
+#[derive(Debug)]
+enum Trust {
+    /// A chain to one of these.
+    Authorities(Arc<RootCertStore>),
+    /// That it is this one, whatever is in it.
+    Certificate(CertificateDer<'static>),
+}
+
+/// Looks at no host name.
 #[derive(Debug)]
 struct AnyHost {
-    authorities: Arc<RootCertStore>,
+    trust: Trust,
     provider: Arc<CryptoProvider>,
 }
 
@@ -142,13 +173,17 @@ impl ServerCertVerifier for AnyHost {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        verify_server_cert_signed_by_trust_anchor(
-            &ParsedCertificate::try_from(end_entity)?,
-            &self.authorities,
-            intermediates,
-            now,
-            self.provider.signature_verification_algorithms.all,
-        )?;
+        match &self.trust {
+            Trust::Authorities(authorities) => verify_server_cert_signed_by_trust_anchor(
+                &ParsedCertificate::try_from(end_entity)?,
+                authorities,
+                intermediates,
+                now,
+                self.provider.signature_verification_algorithms.all,
+            )?,
+            Trust::Certificate(certificate) if certificate == end_entity => {}
+            Trust::Certificate(_) => return Err(CertificateError::UnknownIssuer.into()),
+        }
         Ok(ServerCertVerified::assertion())
     }
 

@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_env::{Accepted, CertificateFault, Env, Port, Stream, TlsError};
+use floe_env::{AcceptedConnection, CertificateFault, Env, Port, Stream, TlsError};
 use floe_tls::{
-    Authority, ClientPorts, Issued, Mode, NodeTls, NodeTlsSettings, TlsFiles, Validity, client_env,
+    Authority, ClientPorts, IssuedCertificate, Mode, NodeTls, NodeTlsSettings, PrincipalRules,
+    TlsFiles, Validity, client_env,
 };
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject as _;
@@ -50,7 +51,7 @@ impl Files {
         self.dir.path().join(name)
     }
 
-    fn sign(&self, host: &str, begins_days_ago: i64) -> Issued {
+    fn sign(&self, host: &str, begins_days_ago: i64) -> IssuedCertificate {
         let hosts = [host.to_owned()];
         let signed = self
             .authority
@@ -59,7 +60,7 @@ impl Files {
     }
 
     /// Puts a pair where the node reads it.
-    fn put(&self, issued: &Issued) {
+    fn put(&self, issued: &IssuedCertificate) {
         std::fs::write(self.path("node.pem"), &issued.certificate).unwrap();
         std::fs::write(self.path("node.key"), issued.key.as_bytes()).unwrap();
     }
@@ -74,6 +75,7 @@ impl Files {
                 },
                 ports: PORTS.map(|port| (port, mode)).to_vec(),
                 hosts: vec!["127.0.0.1".to_owned()],
+                principals: PrincipalRules::CommonName,
             }),
             peers: None,
         };
@@ -90,7 +92,9 @@ async fn serve(tls: &NodeTls, port: Port) -> String {
         while let Ok(connection) = listener.accept().await {
             let tls = env.net.tls(port).unwrap();
             drop(env.spawn.task(async move {
-                if let Ok(Accepted::Ready(mut secured)) = tls.accept(connection.stream).await {
+                if let Ok(AcceptedConnection::Ready(mut secured)) =
+                    tls.accept(connection.stream).await
+                {
                     drop(secured.stream.write_all(b"!").await);
                     drop(secured.stream.flush().await);
                 }
@@ -107,7 +111,7 @@ async fn connect(env: &Env, addr: &str) -> Result<Stream, TlsError> {
 }
 
 /// How a native client that trusts the authority fares.
-async fn outcome(files: &Files, issued: &Issued) -> Result<(), TlsError> {
+async fn outcome(files: &Files, issued: &IssuedCertificate) -> Result<(), TlsError> {
     files.put(issued);
     let tls = files.load("node.pem", "node.key", Mode::Optional);
     let addr = serve(&tls, Port::Client).await;
@@ -217,7 +221,7 @@ async fn no_session_is_resumed_at_any_port() {
 #[tokio::test]
 async fn renewed_files_are_used_and_worse_ones_are_left() {
     let files = Files::new();
-    let secrets = |version: &str, issued: &Issued| {
+    let secrets = |version: &str, issued: &IssuedCertificate| {
         let dir = files.path(version);
         std::fs::create_dir(&dir).unwrap();
         std::fs::write(dir.join("tls.crt"), &issued.certificate).unwrap();

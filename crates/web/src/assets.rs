@@ -52,11 +52,11 @@ pub struct Assets {
     files: BTreeMap<&'static str, Bytes>,
     /// Folders that are read first, so that a change shows after a reload.
     edited: Vec<PathBuf>,
-    packed: OnceLock<Packed>,
+    packed: OnceLock<PackedAssets>,
 }
 
 #[derive(Debug)]
-struct Packed {
+struct PackedAssets {
     hash: String,
     files: BTreeMap<&'static str, PackedFile>,
 }
@@ -144,7 +144,7 @@ impl Assets {
     }
 
     /// Made when the first browser asks: most nodes never see one.
-    fn packed(&self) -> &Packed {
+    fn packed(&self) -> &PackedAssets {
         self.packed.get_or_init(|| {
             let mut sum = 0;
             for (name, bytes) in &self.files {
@@ -157,7 +157,7 @@ impl Assets {
                 (*name, PackedFile { plain, gzip })
             };
             let files = self.files.iter().map(pack).collect();
-            Packed { hash, files }
+            PackedAssets { hash, files }
         })
     }
 }

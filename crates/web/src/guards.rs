@@ -113,7 +113,12 @@ mod tests {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = Request::new(request.body(()).unwrap().into_parts().0).unwrap();
+        let peer = crate::Peer {
+            address: [127, 0, 0, 1].into(),
+            is_encrypted: false,
+            user: None,
+        };
+        let request = Request::new(request.body(()).unwrap().into_parts().0, peer).unwrap();
         let refusal = guards.check(&request).err();
         refusal.map_or(200, |document| document.into_response().status().as_u16())
     }

@@ -23,5 +23,5 @@ pub use events::Event;
 pub use guards::Guards;
 pub use hyper::header;
 pub use hyper::{Method, StatusCode};
-pub use request::Request;
+pub use request::{Peer, Request};
 pub use server::{Handler, Server};

@@ -1,5 +1,7 @@
 //! One request as a handler sees it: complete, within its limits, and with decoded names.
 
+use std::net::IpAddr;
+
 use bytes::Bytes;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
@@ -8,17 +10,29 @@ use serde::de::DeserializeOwned;
 
 use crate::Document;
 
+/// Where a request comes from.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    /// The other end of its connection, which may be a proxy.
+    pub address: IpAddr,
+    /// Whether it came over TLS.
+    pub is_encrypted: bool,
+    /// The user whom the certificate of the other end stands for.
+    pub user: Option<String>,
+}
+
 /// A request with its whole body.
 #[derive(Debug)]
 pub struct Request {
     head: Parts,
+    peer: Peer,
     parts: Vec<String>,
     body: Bytes,
 }
 
 impl Request {
     /// Refuses a path that is no text.
-    pub(crate) fn new(head: Parts) -> Result<Self, Document> {
+    pub(crate) fn new(head: Parts, peer: Peer) -> Result<Self, Document> {
         let path = head.uri.path();
         let parts = path.strip_prefix('/').unwrap_or(path).split('/');
         let decoded = parts.map(|part| Ok(percent_decode_str(part).decode_utf8()?.into_owned()));
@@ -27,6 +41,7 @@ impl Request {
             .map_err(|_| Document::error(StatusCode::BAD_REQUEST, "bad_path", "no UTF-8 path"))?;
         Ok(Self {
             head,
+            peer,
             parts,
             body: Bytes::new(),
         })
@@ -84,6 +99,12 @@ impl Request {
         accept.is_some_and(|accept| accept.contains("text/event-stream"))
     }
 
+    /// Where it comes from.
+    #[must_use]
+    pub fn peer(&self) -> &Peer {
+        &self.peer
+    }
+
     /// The body.
     #[must_use]
     pub fn body(&self) -> &Bytes {
@@ -108,9 +129,15 @@ impl Request {
 mod tests {
     use super::*;
 
+    const PEER: Peer = Peer {
+        address: IpAddr::V4(std::net::Ipv4Addr::LOCALHOST),
+        is_encrypted: false,
+        user: None,
+    };
+
     fn request(uri: &str) -> Result<Request, Document> {
         let request = hyper::Request::builder().uri(uri).body(()).unwrap();
-        Request::new(request.into_parts().0)
+        Request::new(request.into_parts().0, PEER)
     }
 
     #[test]

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_env::{Accepted, Connection, Env, Listener, Net, Port, Stream, Vfs};
+use floe_env::{
+    AcceptedConnection, Connection, Env, Listener, Net, Port, SecuredStream, Stream, Vfs,
+};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
@@ -23,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::answer::{Body, protect};
 use crate::events;
 use crate::timed_writes::TimedWrites;
-use crate::{Answer, Assets, Document, Guards, Request};
+use crate::{Answer, Assets, Document, Guards, Peer, Request};
 
 /// Connections at a time; the next one waits until another ends.
 const CONNECTIONS_MAX: usize = 256;
@@ -140,13 +142,20 @@ async fn accept<H: Handler>(
 
 /// How a connection ends concerns its client only.
 async fn serve<H: Handler>(connection: Connection, site: Arc<Site<H>>, stop: CancellationToken) {
+    let address = connection.peer_addr.ip();
     let securing = secure(&*site.net, connection.stream);
-    let Some(Some(stream)) = stop.run_until_cancelled(securing).await else {
+    let Some(Some(SecuredStream { stream, uris, user })) = stop.run_until_cancelled(securing).await
+    else {
         return;
     };
+    let peer = Peer {
+        address,
+        is_encrypted: uris.is_some(),
+        user,
+    };
     let service = service_fn(move |request| {
-        let site = Arc::clone(&site);
-        async move { Ok::<_, Infallible>(site.respond(request).await) }
+        let (site, peer) = (Arc::clone(&site), peer.clone());
+        async move { Ok::<_, Infallible>(site.respond(request, peer).await) }
     });
     let stream = TokioIo::new(TimedWrites::new(stream));
     let connection = http1::Builder::new()
@@ -165,13 +174,13 @@ async fn serve<H: Handler>(connection: Connection, site: Arc<Site<H>>, stop: Can
 }
 
 /// Takes a connection through TLS, where the port has it.
-async fn secure(net: &dyn Net, stream: Stream) -> Option<Stream> {
+async fn secure(net: &dyn Net, stream: Stream) -> Option<SecuredStream> {
     let Some(tls) = net.tls(Port::Http) else {
-        return Some(stream);
+        return Some(stream.into());
     };
     match tokio::time::timeout(HEAD_TIMEOUT, tls.accept(stream)).await {
-        Ok(Ok(Accepted::Ready(secured))) => Some(secured.stream),
-        Ok(Ok(Accepted::Plain(mut stream))) => {
+        Ok(Ok(AcceptedConnection::Ready(secured))) => Some(secured),
+        Ok(Ok(AcceptedConnection::Plain(mut stream))) => {
             let telling = async {
                 // What is not read when a connection closes takes the answer back.
                 let _read = stream.read(&mut vec![0; HEAD_BYTES_MAX]).await?;
@@ -199,12 +208,12 @@ struct Site<H> {
 }
 
 impl<H: Handler> Site<H> {
-    async fn respond(&self, request: hyper::Request<Incoming>) -> Response<Body> {
+    async fn respond(&self, request: hyper::Request<Incoming>, peer: Peer) -> Response<Body> {
         let encodings = request.headers().get(ACCEPT_ENCODING);
         let encodings = encodings.and_then(|value| value.to_str().ok());
         let takes_gzip = encodings.is_some_and(|names| names.contains("gzip"));
         let path = request.uri().path().to_owned();
-        let mut response = match self.answer(request).await {
+        let mut response = match self.answer(request, peer).await {
             Err(refusal) => refusal.into_response(),
             Ok(None) => {
                 let file = self.assets.file(&path, takes_gzip, &*self.vfs);
@@ -226,9 +235,13 @@ impl<H: Handler> Site<H> {
     }
 
     /// `None` for an asset.
-    async fn answer(&self, request: hyper::Request<Incoming>) -> Result<Option<Answer>, Document> {
+    async fn answer(
+        &self,
+        request: hyper::Request<Incoming>,
+        peer: Peer,
+    ) -> Result<Option<Answer>, Document> {
         let (head, body) = request.into_parts();
-        let request = Request::new(head)?;
+        let request = Request::new(head, peer)?;
         self.guards.check(&request)?;
         let _turn = match request.parts().first() {
             Some(&"assets") => return Ok(None),

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use floe_env::{Env, Port, Stream};
-use floe_tls::{Authority, ClientPorts, Mode, NodeTls, NodeTlsSettings, TlsFiles, Validity};
+use floe_tls::{
+    Authority, ClientPorts, Mode, NodeTls, NodeTlsSettings, PrincipalRules, TlsFiles, Validity,
+};
 use floe_web::{Answer, Assets, Document, Event, Guards, Handler, Request, Server, StatusCode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
@@ -92,6 +94,7 @@ async fn pages_come_over_tls_and_a_browser_that_came_without_is_told() {
         },
         ports: vec![(Port::Http, Mode::Required)],
         hosts,
+        principals: PrincipalRules::CommonName,
     };
     let settings = NodeTlsSettings {
         clients: Some(clients),

@@ -9,7 +9,6 @@ use floe_client::{Client, Offset, Start, TopicPartition};
 use floe_env::{Env, Rng};
 use floe_jepsen::live::{
     Book, FOLLOWERS, Follower, Pulse, Target, Workload, all_acknowledge, come_back, coverage_min,
-    drain,
 };
 use floe_jepsen::report::Page;
 use floe_jepsen::{Header, Plan as Promise, SCHEMA, Verdict, judge, read_history};
@@ -234,7 +233,7 @@ impl Round<'_> {
     async fn read_all(&self) {
         for workload in self.workloads() {
             // What was not read to its end makes the verdict unknown.
-            drain(workload, DRAIN_LIMIT).await;
+            workload.drain(DRAIN_LIMIT).await;
         }
     }
 

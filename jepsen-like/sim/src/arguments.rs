@@ -116,7 +116,7 @@ impl Arguments {
     /// Kinds of faults that the plan prefers.
     pub fn bias(&self) -> &'static [&'static str] {
         let mutant = self.mutant.as_deref().and_then(mutants::named);
-        mutant.map_or(&[], |mutant| mutant.faults)
+        mutant.map_or(&[], |mutant| &mutant.faults)
     }
 
     /// How long faults happen.
@@ -129,7 +129,8 @@ impl Arguments {
         let mut command = reproduce(self.seed, self.seconds);
         if let Some(mutant) = &self.mutant {
             let (seed, seconds) = (self.seed, self.seconds);
-            command = format!("floe-sim --mutant {mutant} --seed {seed} --seconds {seconds}");
+            command =
+                format!("floe-sim-planted --mutant {mutant} --seed {seed} --seconds {seconds}");
         }
         match &self.plan {
             Some(plan) => format!("{command} --plan {}", plan.display()),

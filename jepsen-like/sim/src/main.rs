@@ -82,8 +82,8 @@ fn main() -> ExitCode {
 }
 
 fn simulate(arguments: &Arguments) -> Result<Verdict, Box<dyn Error>> {
-    if let Some(mutant) = arguments.mutant.as_ref().filter(|_| !arguments.control) {
-        floe_model::mutants::choose(mutant);
+    if arguments.mutant.is_some() && !arguments.control {
+        return Err("no bugs are planted in this build; `scripts/jepsen mutants` makes one".into());
     }
     let mut run = Run::from_seed(arguments.seed, arguments.length(), arguments.bias());
     run.stops_at_trouble = arguments.stop_at_trouble;
@@ -136,11 +136,11 @@ fn simulate(arguments: &Arguments) -> Result<Verdict, Box<dyn Error>> {
 }
 
 fn list_mutants(table: bool) {
-    for mutant in mutants::MUTANTS {
+    for mutant in mutants::MUTANTS.iter() {
         if table {
             let faults = mutant.faults.join(", ");
             println!(
-                "| {:?} | `{}` | {} | {faults} |",
+                "| {} | `{}` | {} | {faults} |",
                 mutant.area, mutant.name, mutant.what
             );
         } else {

@@ -6,7 +6,7 @@ use std::path::Path;
 use floe_jepsen::Verdict;
 use serde::{Deserialize, Serialize};
 
-use crate::mutants::{Area, MUTANTS, Mutant};
+use crate::mutants::{MUTANTS, Mutant};
 
 /// The document that a run of the mutants ends with.
 #[derive(Debug, Default, Serialize)]
@@ -41,7 +41,7 @@ impl Matrix {
     pub fn of(dir: &Path, seeds: std::ops::Range<u64>) -> Self {
         let mut matrix = Self::default();
         let mut all = Vec::new();
-        for mutant in MUTANTS {
+        for mutant in MUTANTS.iter() {
             let mut detected = None;
             let mut was_run = false;
             for (count, seed) in (1..).zip(seeds.clone()) {
@@ -69,7 +69,12 @@ impl Matrix {
         self.run > 0 && self.survived.is_empty()
     }
 
-    fn add(&mut self, mutant: &Mutant, detected: Option<(u64, String)>, all: &mut Vec<u64>) {
+    fn add(
+        &mut self,
+        mutant: &'static Mutant,
+        detected: Option<(u64, String)>,
+        all: &mut Vec<u64>,
+    ) {
         self.run += 1;
         self.seeds
             .insert(mutant.name, detected.as_ref().map(|(count, _)| *count));
@@ -94,7 +99,7 @@ pub fn detection(mutant: &Mutant, document: &[u8]) -> Option<String> {
     let is_caught = match run.verdict {
         Verdict::Valid => false,
         Verdict::Invalid => true,
-        Verdict::Unknown => mutant.area == Area::Harness,
+        Verdict::Unknown => mutant.is_of_the_harness(),
     };
     is_caught.then(|| {
         let anomaly = run.anomalies.keys().next().cloned();

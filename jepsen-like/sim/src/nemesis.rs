@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use floe_jepsen::live::Open;
 use floe_jepsen::{Action, Stage};
 use turmoil::Sim;
 
-use crate::book::{Book, Open};
+use crate::book::Book;
 use crate::cluster::node_name;
 use crate::plan::{Fault, NemesisPlan, TimedFault};
 
@@ -141,11 +142,10 @@ impl Nemesis {
         tracing::info!(kind, target, landed = undo.is_some(), "fault");
         let action = Action::Fault { kind, target };
         let now = sim.elapsed();
-        let open = self
-            .book
-            .begin_at(now, self.book.new_process(), action.clone());
+        let book = self.book.at(now);
+        let open = book.begin(book.new_process(), action.clone());
         let Some(undo) = undo else {
-            self.book.end_at(now, open, Stage::Fail, action);
+            book.end(open, Stage::Fail, action, None);
             return false;
         };
         *self.landed.entry(fault.name().to_owned()).or_default() += 1;
@@ -165,8 +165,8 @@ impl Nemesis {
 
     fn end(&mut self, sim: &mut Sim<'_>, running: Running) {
         self.machines.undo(sim, &running.undo);
-        self.book
-            .end_at(sim.elapsed(), running.open, Stage::Ok, running.action);
+        let book = self.book.at(sim.elapsed());
+        book.end(running.open, Stage::Ok, running.action, None);
     }
 
     /// Starts processes that ended by themselves, after a pause, as systemd would.

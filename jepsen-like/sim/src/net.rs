@@ -37,12 +37,12 @@ const SYN_RETRY: Duration = Duration::from_millis(200);
 /// What is broken between hosts. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Links {
-    broken: Arc<Mutex<Broken>>,
+    broken: Arc<Mutex<Breakage>>,
     dials: Dials,
 }
 
 #[derive(Debug, Default)]
-struct Broken {
+struct Breakage {
     /// How many faults cut this direction.
     cuts: BTreeMap<(String, String), u32>,
     /// Hosts whose process is gone while their kernel lives.

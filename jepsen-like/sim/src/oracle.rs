@@ -83,9 +83,6 @@ struct ReplicaSight {
 impl Oracle {
     /// Compares what the nodes say now with what they said before.
     pub fn look(&mut self, now: Duration, seats: &[Seat], signals: &Signals, book: &Book) {
-        if floe_model::mutant!("oracle-blind") {
-            return;
-        }
         self.looks += 1;
         for seat in seats {
             self.see(seat, book);

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_env::{Env, Rng};
+use floe_jepsen::live::drain;
 use floe_jepsen::{Action, Header, Plan, SCHEMA};
 use turmoil::{Builder, Sim};
 
@@ -20,8 +21,8 @@ use crate::plan::{Fault, NemesisPlan};
 use crate::signals::{Phase, Signals};
 use crate::verdict::Verdict;
 use crate::workload::{
-    GroupProtocol, TOPIC, Topic, Workload, churn, client_host, compare_replicas, contend, drain,
-    haunt, look_up, make_topic, probe, storm, trim,
+    GROUP, GroupProtocol, KAFKA_GROUP, TOPIC, Topic, Workload, churn, client_host,
+    compare_replicas, connect, contend, haunt, look_up, make_topic, probe, storm, trim,
 };
 
 const CLIENTS: u32 = 3;
@@ -85,7 +86,7 @@ impl Run {
         let mut stage = Stage::set(&mut sim, &rng, max_latency, &self.plan, &book);
         stage.stops_at_trouble = self.stops_at_trouble;
         match stage.play(&mut sim, self) {
-            Err(error) if error.is::<Troubled>() => {}
+            Err(error) if error.is::<FirstTrouble>() => {}
             played => played?,
         }
         if let Some(doubt) = stage.oracle.doubt() {
@@ -154,15 +155,15 @@ struct Stage {
 
 /// The run ended with the first trouble.
 #[derive(Debug)]
-struct Troubled;
+struct FirstTrouble;
 
-impl std::fmt::Display for Troubled {
+impl std::fmt::Display for FirstTrouble {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("in trouble")
     }
 }
 
-impl std::error::Error for Troubled {}
+impl std::error::Error for FirstTrouble {}
 
 /// The nodes, on hosts that outlive them.
 fn seat_nodes(
@@ -226,11 +227,9 @@ async fn direct(workload: &Workload, env: &Env, seats: &[Seat]) {
     make_topic(workload, env, REPLICATION).await;
     tokio::join!(churn(workload, env), storm(workload, env));
     workload.signals.until(Phase::Drain).await;
-    if floe_model::mutant!("drain-skipped") {
-        return;
-    }
     compare_replicas(&workload.book, seats, DRAIN_LIMIT).await;
-    if !drain(workload, env, DRAIN_LIMIT).await {
+    let client = connect(&workload.seeds, env).await;
+    if !drain(workload, &client, &[GROUP, KAFKA_GROUP], DRAIN_LIMIT).await {
         let what = "the final reading did not come to the end";
         workload.book.trouble(what.to_owned());
     }
@@ -316,10 +315,8 @@ impl Stage {
     fn converge(&mut self, sim: &mut Sim<'_>, plan: &NemesisPlan) -> turmoil::Result {
         let signals = self.signals.clone();
         self.nemesis.heal(sim);
-        let (now, healed) = (sim.elapsed(), || Action::Phase("heal".to_owned()));
-        let open = self.book.begin_at(now, self.book.new_process(), healed());
-        let happened = floe_jepsen::Stage::Ok;
-        self.book.end_at(now, open, happened, healed());
+        let book = self.book.at(sim.elapsed());
+        book.note(book.new_process(), Action::Phase("heal".to_owned()));
         self.signals.enter(Phase::Converge);
         let all = plan.partitions as usize;
         if !self.until(sim, CONVERGE_LIMIT, |_, _| signals.converged() == all)? {
@@ -348,7 +345,7 @@ impl Stage {
             stage.steps.is_multiple_of(SETTLE_PERIOD_STEPS)
                 && stage.oracle.unsettled(&stage.seats).is_none()
         };
-        if !self.until(sim, SETTLE_LIMIT, is_equal)? && !floe_model::mutant!("oracle-blind") {
+        if !self.until(sim, SETTLE_LIMIT, is_equal)? {
             let why = self.oracle.unsettled(&self.seats).unwrap_or_default();
             self.book.trouble(format!(
                 "the replicas are not equal {} s after the last write: {why}",
@@ -384,8 +381,8 @@ impl Stage {
             if self.steps.is_multiple_of(ORACLE_PERIOD_STEPS) {
                 self.oracle
                     .look(sim.elapsed(), &self.seats, &self.signals, &self.book);
-                if self.stops_at_trouble && self.book.has_trouble() {
-                    return Err(Troubled.into());
+                if self.stops_at_trouble && !self.book.troubles().is_empty() {
+                    return Err(FirstTrouble.into());
                 }
             }
             if is_done(self, is_finished) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_jepsen::{Findings, History, Report, check, finds_planted_loss};
+use floe_jepsen::{Findings, Report, check, finds_planted_loss};
 use serde::Serialize;
 
 use crate::book::Book;
@@ -47,9 +47,9 @@ impl Verdict {
     ) -> Result<Self, Box<dyn std::error::Error>> {
         let (bytes, history) = book.read()?;
         let troubles = book.troubles();
-        let report = look(&history);
+        let report = check(&history);
         let mut doubts = book.doubts();
-        if report.anomalies.is_empty() && !finds_planted_loss(&history, look) {
+        if report.anomalies.is_empty() && !finds_planted_loss(&history, check) {
             doubts.push("the checker does not find what is planted in the history".to_owned());
         }
         let mut trace = Fnv64::default();
@@ -71,17 +71,6 @@ impl Verdict {
             history: bytes,
         })
     }
-}
-
-fn look(history: &History) -> Report {
-    if floe_model::mutant!("checker-skips") {
-        let mut report = check(history);
-        report.anomalies.clear();
-        report.doubts.clear();
-        report.verdict = floe_jepsen::Verdict::Valid;
-        return report;
-    }
-    check(history)
 }
 
 fn verdict(report: &Report, troubles: &[String], doubts: &[String]) -> floe_jepsen::Verdict {

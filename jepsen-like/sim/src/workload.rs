@@ -7,25 +7,21 @@ mod bytes_compared;
 mod caller;
 mod churn;
 mod contents;
-mod drain;
 mod ghost;
-mod group_member;
 mod kafka;
 mod lookups;
 mod migrate;
 mod names;
 mod probe;
 mod produce;
-mod read;
 mod setup;
 mod storm;
 mod trim;
 
 pub use bytes_compared::compare_replicas;
 pub use churn::churn;
-pub use drain::drain;
 pub use ghost::haunt;
-pub use kafka::GroupProtocol;
+pub use kafka::{GroupProtocol, KAFKA_GROUP};
 pub use lookups::look_up;
 pub use migrate::migrate;
 pub use names::contend;
@@ -34,11 +30,13 @@ pub use setup::make_topic;
 pub use storm::storm;
 pub use trim::trim;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_client::Client;
+use floe_client::{Client, Message, Offset, PartitionIndex};
 use floe_env::{Env, Rng};
-use floe_jepsen::Key;
+use floe_jepsen::live::{self, Follower, Run};
+use floe_jepsen::{Key, Value};
 
 use crate::book::Book;
 use crate::signals::{Phase, Signals};
@@ -48,6 +46,8 @@ pub const TOPIC: &str = "log";
 /// The group of the native consumers.
 pub const GROUP: &str = "tally";
 
+/// Longest time of a native consumer without a sign of life; short, so that faults outlast it.
+const SESSION: Duration = Duration::from_secs(3);
 /// Between two attempts of something that did not work.
 const RETRY: Duration = Duration::from_millis(100);
 /// Longest time between two operations of a burst.
@@ -86,12 +86,6 @@ impl Topic {
     fn key(&self, partition: u32) -> Key {
         Key(format!("{}/{partition}", self.label))
     }
-
-    fn keys(&self) -> Vec<Key> {
-        (0..self.partitions)
-            .map(|partition| self.key(partition))
-            .collect()
-    }
 }
 
 impl Workload {
@@ -101,14 +95,83 @@ impl Workload {
 
     /// Connects, however long it takes; none when the run ends first.
     async fn connect(&self, env: &Env) -> Option<Client> {
-        while !self.is_over() {
-            match Client::connect_in(env.clone(), &self.seeds).await {
-                Ok(client) => return Some(client),
-                Err(error) => tracing::debug!(%error, "not connected"),
-            }
-            tokio::time::sleep(RETRY).await;
+        tokio::select! {
+            biased;
+            client = connect(&self.seeds, env) => Some(client),
+            () = self.over() => None,
         }
-        None
+    }
+}
+
+/// Connects, however long it takes.
+pub async fn connect(seeds: &str, env: &Env) -> Client {
+    loop {
+        match Client::connect_in(env.clone(), seeds).await {
+            Ok(client) => return client,
+            Err(error) => tracing::debug!(%error, "not connected"),
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+impl Run for Workload {
+    fn book(&self) -> &live::Book {
+        &self.book
+    }
+
+    fn topic(&self) -> &str {
+        self.topic.name
+    }
+
+    fn begin(&self) -> BTreeMap<PartitionIndex, Offset> {
+        let partitions = (0..self.topic.partitions).map(PartitionIndex);
+        partitions
+            .map(|partition| (partition, Offset::ZERO))
+            .collect()
+    }
+
+    fn key(&self, partition: PartitionIndex) -> Key {
+        self.topic.key(partition.0)
+    }
+
+    fn value_of(&self, message: &Message) -> Option<Value> {
+        let value = contents::value_of(message);
+        if value.is_none() {
+            let place = self.key(message.partition);
+            self.book.trouble(format!(
+                "a record that nobody sent, or not as it is, at {place}@{}",
+                message.offset
+            ));
+        }
+        value
+    }
+
+    fn acked(&self, partition: PartitionIndex, offset: Offset) {
+        if self.topic.name == TOPIC {
+            self.signals.acknowledged(partition.0, offset);
+        }
+    }
+
+    fn reached(&self, follower: Follower, partition: PartitionIndex, _next: Offset) {
+        if follower == Follower::Group {
+            self.signals.consumed(GROUP, partition.0);
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        Self::is_over(self)
+    }
+
+    async fn over(&self) {
+        self.signals.until(Phase::Stop).await;
+    }
+
+    async fn pause(&self, rng: &Rng) {
+        pause(rng).await;
+    }
+
+    fn polls(&self, rng: &Rng) -> u64 {
+        5 + rng.below(100)
     }
 }
 
@@ -121,8 +184,8 @@ pub async fn client_host(workload: Workload, env: Env) {
         let (kafka_producer, kafka_member) = (rng("producer"), rng("member"));
         tokio::join!(
             produce::run(&workload, &client, &producer),
-            read::run(&workload, &client, &reader),
-            group_member::run(&workload, &client, &member),
+            live::read(&workload, &client, Follower::Reader(0), &reader),
+            live::consume(&workload, &client, GROUP, SESSION, &member),
             kafka::produce(&workload, &env, &kafka_producer),
             kafka::consume(&workload, &env, &kafka_member),
         );

@@ -14,11 +14,11 @@ struct Assignments<'a> {
     /// The furthest generation of each process as a member.
     reached: BTreeMap<(u64, &'a str, &'a str), (i64, OperationIndex)>,
     /// What each process may read, if its last join told.
-    given: BTreeMap<u64, Given<'a>>,
+    given: BTreeMap<u64, Assignment<'a>>,
 }
 
 /// What one join gave.
-struct Given<'a> {
+struct Assignment<'a> {
     join: &'a Join,
     keys: BTreeSet<&'a Key>,
     operation: OperationIndex,
@@ -96,7 +96,7 @@ impl<'a> Assignments<'a> {
 
     fn give(&mut self, join: &'a Join, process: u64, operation: OperationIndex) {
         let keys = join.keys.iter().collect();
-        let given = Given {
+        let given = Assignment {
             join,
             keys,
             operation,

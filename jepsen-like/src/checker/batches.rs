@@ -10,12 +10,12 @@ use crate::history::behind;
 use crate::{Action, Anomaly, Batch, Key, Operation, OperationIndex, Replica, Stage};
 
 /// Batches by their first offset, with whoever saw them first.
-type Stored<'a> = BTreeMap<Offset, (&'a Batch, OperationIndex)>;
+type StoredBatches<'a> = BTreeMap<Offset, (&'a Batch, OperationIndex)>;
 
 /// All batches that readings and replicas showed. Only what is committed is ever shown, so that
 /// all of them are of one log.
-pub(super) fn stored_batches(operations: &[Operation]) -> BTreeMap<&Key, Stored<'_>> {
-    let mut stored: BTreeMap<&Key, Stored<'_>> = BTreeMap::new();
+pub(super) fn stored_batches(operations: &[Operation]) -> BTreeMap<&Key, StoredBatches<'_>> {
+    let mut stored: BTreeMap<&Key, StoredBatches<'_>> = BTreeMap::new();
     for operation in operations
         .iter()
         .filter(|operation| operation.outcome == Stage::Ok)

@@ -29,12 +29,12 @@ struct Furthest {
     ceiling: Option<Offset>,
 }
 
-type Positioned<'a> = BTreeMap<&'a str, BTreeMap<&'a Key, Furthest>>;
+type GroupPositions<'a> = BTreeMap<&'a str, BTreeMap<&'a Key, Furthest>>;
 
 /// What had certainly happened.
 #[derive(Default)]
 struct Groups<'a> {
-    positions: Positioned<'a>,
+    positions: GroupPositions<'a>,
     generations: Generations<'a>,
 }
 
@@ -88,7 +88,7 @@ pub(super) fn check(
     );
 }
 
-fn advance<'a>(groups: &mut Positioned<'a>, operation: &'a Operation) {
+fn advance<'a>(groups: &mut GroupPositions<'a>, operation: &'a Operation) {
     let Action::Commit { group, offsets, .. } = &operation.action else {
         return;
     };
@@ -107,7 +107,7 @@ fn advance<'a>(groups: &mut Positioned<'a>, operation: &'a Operation) {
 }
 
 fn set_back<'a>(
-    groups: &mut Positioned<'a>,
+    groups: &mut GroupPositions<'a>,
     operation: &Operation,
     group: &'a str,
     offsets: &'a Positions,
@@ -171,7 +171,7 @@ impl Judge<'_> {
 
     fn reading(
         &mut self,
-        groups: &Positioned<'_>,
+        groups: &GroupPositions<'_>,
         operation: &Operation,
         group: &str,
         offsets: &Positions,

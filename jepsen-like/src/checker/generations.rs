@@ -18,20 +18,20 @@ use std::collections::BTreeMap;
 use crate::{Action, Join, Key, Operation, OperationIndex, Protocol};
 
 /// A generation, and how it became known.
-pub(super) type Reached = (i64, OperationIndex);
+pub(super) type KnownGeneration = (i64, OperationIndex);
 
 /// What is certain of all groups.
 #[derive(Default)]
 pub(super) struct Generations<'a> {
     /// With the process that reached it.
-    logs: BTreeMap<(&'a str, &'a Key), (Reached, u64)>,
+    logs: BTreeMap<(&'a str, &'a Key), (KnownGeneration, u64)>,
     /// Of members of KIP-848 groups: the generation since which a process has had a log without a break.
     kept: BTreeMap<(&'a str, u64), BTreeMap<&'a Key, i64>>,
-    members: BTreeMap<(&'a str, &'a str), Reached>,
-    processes: BTreeMap<(&'a str, u64), Reached>,
+    members: BTreeMap<(&'a str, &'a str), KnownGeneration>,
+    processes: BTreeMap<(&'a str, u64), KnownGeneration>,
     crowds: BTreeMap<(&'a str, i64), Crowd>,
     /// Of groups that are known to be classic.
-    classic: BTreeMap<&'a str, Reached>,
+    classic: BTreeMap<&'a str, KnownGeneration>,
 }
 
 /// The members whose newest generation this is.
@@ -39,7 +39,7 @@ pub(super) struct Generations<'a> {
 struct Crowd {
     count: usize,
     /// Where the last one went that left it.
-    next: Option<Reached>,
+    next: Option<KnownGeneration>,
 }
 
 impl<'a> Generations<'a> {
@@ -93,7 +93,7 @@ impl<'a> Generations<'a> {
         }
     }
 
-    fn reach(&mut self, group: &'a str, key: &'a Key, here: Reached, process: u64) {
+    fn reach(&mut self, group: &'a str, key: &'a Key, here: KnownGeneration, process: u64) {
         let known = self.logs.get(&(group, key));
         if known.is_none_or(|(before, _)| before.0 < here.0) {
             self.logs.insert((group, key), (here, process));
@@ -112,7 +112,7 @@ impl<'a> Generations<'a> {
         key: &Key,
         process: u64,
         generation: i64,
-    ) -> Option<Reached> {
+    ) -> Option<KnownGeneration> {
         let of_log = self.logs.get(&(group, key)).copied();
         let is_member = self.processes.contains_key(&(group, process));
         let is_kept = of_log.is_some_and(|(_, holder)| {
@@ -134,7 +134,7 @@ impl<'a> Generations<'a> {
 }
 
 /// Notes a newer generation; `false` if it is none.
-fn raise<K: Ord>(known: &mut BTreeMap<K, Reached>, of: K, here: Reached) -> bool {
+fn raise<K: Ord>(known: &mut BTreeMap<K, KnownGeneration>, of: K, here: KnownGeneration) -> bool {
     let is_newer = known.get(&of).is_none_or(|before| before.0 < here.0);
     if is_newer {
         known.insert(of, here);

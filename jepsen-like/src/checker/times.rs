@@ -15,7 +15,7 @@ use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage};
 const NOTHING: Offset = Offset(-1);
 
 /// Times whose answers lie behind those of all earlier times, and who got them.
-type Known = BTreeMap<i64, (Offset, OperationIndex)>;
+type KnownTimes = BTreeMap<i64, (Offset, OperationIndex)>;
 
 /// Finds answers that contradict another one of the same question or one given before it.
 pub(super) fn check(
@@ -24,7 +24,7 @@ pub(super) fn check(
     lives: &Lives<'_>,
     found: &mut Found,
 ) {
-    let mut answers: BTreeMap<&Key, Known> = BTreeMap::new();
+    let mut answers: BTreeMap<&Key, KnownTimes> = BTreeMap::new();
     replay(
         operations,
         completions,
@@ -60,7 +60,7 @@ fn found_for(times: &[(i64, Option<Offset>)]) -> impl Iterator<Item = (i64, Offs
     found.filter_map(|&(at_ms, offset)| Some((at_ms, offset?)))
 }
 
-fn learn(known: &mut Known, at_ms: i64, offset: Offset, operation: OperationIndex) {
+fn learn(known: &mut KnownTimes, at_ms: i64, offset: Offset, operation: OperationIndex) {
     let before = known.range(..=at_ms).next_back();
     if before.is_some_and(|(_, (before, _))| *before >= offset) {
         return;
@@ -83,8 +83,13 @@ struct Question<'a> {
 }
 
 impl Question<'_> {
-    fn compare(&self, times: &[(i64, Option<Offset>)], known: Option<&Known>, found: &mut Found) {
-        let mut own = Known::new();
+    fn compare(
+        &self,
+        times: &[(i64, Option<Offset>)],
+        known: Option<&KnownTimes>,
+        found: &mut Found,
+    ) {
+        let mut own = KnownTimes::new();
         for (at_ms, offset) in found_for(times) {
             learn(&mut own, at_ms, offset, self.operation);
         }
@@ -95,7 +100,13 @@ impl Question<'_> {
         }
     }
 
-    fn check_answer(&self, at_ms: i64, offset: Option<Offset>, known: &Known, found: &mut Found) {
+    fn check_answer(
+        &self,
+        at_ms: i64,
+        offset: Option<Offset>,
+        known: &KnownTimes,
+        found: &mut Found,
+    ) {
         let earlier = known.range(..=at_ms).next_back();
         let later = known.range(at_ms..).next();
         let is_before =

@@ -16,7 +16,7 @@ use crate::{Action, Anomaly, Key, Operation, OperationIndex, Plan, Stage, Waterm
 
 /// What is certain of one log.
 #[derive(Default)]
-struct Known {
+struct KnownBounds {
     start: Option<(Offset, OperationIndex)>,
     high: Option<(Offset, OperationIndex)>,
     stable: Option<(Offset, OperationIndex)>,
@@ -36,7 +36,7 @@ pub(super) fn check(
         return;
     }
     let newest = newest_epochs(operations);
-    let mut known: BTreeMap<&Key, Known> = BTreeMap::new();
+    let mut known: BTreeMap<&Key, KnownBounds> = BTreeMap::new();
     replay(
         operations,
         completions,
@@ -99,7 +99,7 @@ fn raise(bound: &mut Option<(Offset, OperationIndex)>, offset: Offset, operation
     }
 }
 
-fn advance<'a>(known: &mut BTreeMap<&'a Key, Known>, operation: &'a Operation) {
+fn advance<'a>(known: &mut BTreeMap<&'a Key, KnownBounds>, operation: &'a Operation) {
     let index = OperationIndex(operation.invoked);
     if let Action::Watermarks(told) = &operation.action {
         for (key, told) in told {
@@ -154,7 +154,7 @@ fn check_order(
 fn compare(
     key: &Key,
     told: &Watermarks,
-    known: &Known,
+    known: &KnownBounds,
     has_transactions: bool,
     operation: OperationIndex,
     found: &mut Found,

@@ -67,11 +67,6 @@ impl<W: Write> Recorder<W> {
         Ok(())
     }
 
-    /// Where the history goes.
-    pub fn output(&self) -> &W {
-        &self.out
-    }
-
     /// Ends the history.
     ///
     /// # Errors
@@ -83,6 +78,7 @@ impl<W: Write> Recorder<W> {
 }
 
 fn write_line<W: Write>(out: &mut W, line: &impl serde::Serialize) -> io::Result<()> {
-    serde_json::to_writer(&mut *out, line)?;
-    out.write_all(b"\n")
+    let mut line = serde_json::to_vec(line)?;
+    line.push(b'\n');
+    out.write_all(&line)
 }

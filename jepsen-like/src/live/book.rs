@@ -1,34 +1,36 @@
-//! The history of a run, written to a file by everybody in it.
+//! The history of a run, written by everybody in it.
 
-use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufWriter};
+use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::{Action, Header, Key, Recorder, Stage};
 use floe_env::Env;
 use parking_lot::Mutex;
+
+use crate::{Action, Header, Key, Recorder, Stage};
+
+/// Different troubles that are kept.
+const TROUBLES_MAX: usize = 100;
 
 /// The one history; clones write into the same.
 #[derive(Clone)]
 pub struct Book {
-    env: Env,
-    begun: Duration,
-    next_process: Arc<AtomicU64>,
+    /// The time since the run began.
+    clock: Arc<dyn Fn() -> Duration + Send + Sync>,
     pages: Arc<Mutex<Pages>>,
 }
 
-/// Written to in place; the lines go to a buffer, now and then to the file.
+/// Written to in place.
 struct Pages {
     /// Gone when the history is finished.
-    recorder: Option<Recorder<BufWriter<File>>>,
-    /// The first error of the file: what follows it is not there.
+    recorder: Option<Recorder<Box<dyn Write + Send>>>,
+    next_process: u64,
+    /// The first error of the output: what follows it is not there.
     failure: Option<io::Error>,
     /// What the workload cannot express, each with how often.
-    troubles: BTreeMap<String, u64>,
+    troubles: Vec<(String, u64)>,
 }
 
 /// An operation that has begun.
@@ -40,30 +42,49 @@ pub struct Open {
 impl Book {
     /// An empty history in `file`.
     pub fn open(file: &Path, header: &Header, env: &Env) -> io::Result<Self> {
+        let (clock, begun) = (Arc::clone(&env.clock), env.clock.now());
+        let elapsed = move || clock.now().saturating_sub(begun);
+        Self::write_to(BufWriter::new(File::create(file)?), header, elapsed)
+    }
+
+    /// An empty history that goes to `out`, of a run that began `elapsed` ago.
+    pub fn write_to(
+        out: impl Write + Send + 'static,
+        header: &Header,
+        elapsed: impl Fn() -> Duration + Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        let out: Box<dyn Write + Send> = Box::new(out);
         let pages = Pages {
-            recorder: Some(Recorder::start(
-                BufWriter::new(File::create(file)?),
-                header,
-            )?),
+            recorder: Some(Recorder::start(out, header)?),
+            next_process: 1,
             failure: None,
-            troubles: BTreeMap::new(),
+            troubles: Vec::new(),
         };
         Ok(Self {
-            env: env.clone(),
-            begun: env.clock.now(),
-            next_process: Arc::new(AtomicU64::new(1)),
+            clock: Arc::new(elapsed),
             pages: Arc::new(Mutex::new(pages)),
         })
     }
 
+    /// The same history for one who knows that it is `elapsed` after the beginning.
+    #[must_use]
+    pub fn at(&self, elapsed: Duration) -> Self {
+        Self {
+            clock: Arc::new(move || elapsed),
+            pages: Arc::clone(&self.pages),
+        }
+    }
+
     /// Time since the run began.
     pub fn elapsed(&self) -> Duration {
-        self.env.clock.now().saturating_sub(self.begun)
+        (self.clock)()
     }
 
     /// A process that nobody was before.
     pub fn new_process(&self) -> u64 {
-        self.next_process.fetch_add(1, Ordering::Relaxed)
+        let mut pages = self.pages.lock();
+        pages.next_process += 1;
+        pages.next_process - 1
     }
 
     /// Begins an operation, now.
@@ -90,25 +111,40 @@ impl Book {
         self.write(open.process, stage, action, error, moved);
     }
 
+    /// Writes down what takes no time.
+    pub fn note(&self, process: u64, action: Action) {
+        let open = self.begin(process, action.clone());
+        self.end(open, Stage::Ok, action, None);
+    }
+
     /// Notes what must not be, and no operation can say. In the history it stands once.
     pub fn trouble(&self, what: impl Into<String>) {
         let what = what.into();
+        tracing::debug!(what, "trouble");
         let process = self.new_process();
         let mut pages = self.pages.lock();
-        let time_ns = self.elapsed_ns();
-        if !pages.troubles.contains_key(&what)
-            && let Some(recorder) = &mut pages.recorder
-            && let Err(error) = recorder.record_trouble(time_ns, process, &what)
-        {
-            pages.failure.get_or_insert(error);
+        let Pages {
+            recorder,
+            failure,
+            troubles,
+            ..
+        } = &mut *pages;
+        if let Some((_, count)) = troubles.iter_mut().find(|(known, _)| *known == what) {
+            *count += 1;
+        } else if troubles.len() < TROUBLES_MAX {
+            if let Some(recorder) = recorder
+                && let Err(error) = recorder.record_trouble(self.elapsed_ns(), process, &what)
+            {
+                failure.get_or_insert(error);
+            }
+            troubles.push((what, 1));
         }
-        *pages.troubles.entry(what).or_default() += 1;
     }
 
     /// Troubles so far.
     pub fn troubles(&self) -> Vec<String> {
         let pages = self.pages.lock();
-        let line = |(what, count): (&String, &u64)| match count {
+        let line = |(what, count): &(String, u64)| match count {
             1 => what.clone(),
             count => format!("{what} ({count} times)"),
         };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::chase::Front;
 use super::{Book, Pulse};
-use crate::{Action, Stage};
+use crate::Action;
 
 /// For readers and groups to come to what was acknowledged: longer than sessions, rebalances and the
 /// patience of connections together.
@@ -41,7 +41,7 @@ pub async fn all_acknowledge<'a>(
 /// Notes that everything is healed. Every partition must acknowledge again within `limit`, and then
 /// all who consume must come to what was acknowledged by then.
 pub async fn come_back(book: &Book, pulses: &[&Pulse], limit: Duration) {
-    note(book, &Action::Phase("heal".to_owned()));
+    book.note(book.new_process(), Action::Phase("heal".to_owned()));
     if let Err(topic) = all_acknowledge(pulses, book.elapsed(), limit).await {
         let limit_s = limit.as_secs();
         book.trouble(format!(
@@ -67,13 +67,7 @@ pub async fn come_back(book: &Book, pulses: &[&Pulse], limit: Duration) {
         }
     }
     let what = CAUGHT_UP.to_owned();
-    note(book, &Action::Seen { what, count });
-}
-
-/// Writes down what takes no time.
-fn note(book: &Book, action: &Action) {
-    let open = book.begin(book.new_process(), action.clone());
-    book.end(open, Stage::Ok, action.clone(), None);
+    book.note(book.new_process(), Action::Seen { what, count });
 }
 
 /// Waits until it `is_so`, or for `limit`.

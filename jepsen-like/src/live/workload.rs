@@ -4,32 +4,29 @@
 //! known by its value, `RUN VALUE PADDING`, and everything else in the topic is left out; what
 //! stood there before the run is not read.
 
-mod drain;
-mod member;
 mod produce;
-mod read;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::{Key, Value};
 use floe_client::{Client, Message, Offset, PartitionIndex};
 use floe_env::{Env, Rng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::{Book, Follower, Pulse};
+use super::run::Run;
+use super::{Book, Follower, Pulse, consume, drain, read};
+use crate::{Key, Value};
 
-pub use drain::drain;
-
-/// Before something that failed is tried again.
-const RETRY: Duration = Duration::from_millis(100);
 const PRODUCERS: usize = 4;
 const READERS: usize = 2;
 const MEMBERS: usize = 2;
 /// Who consumes the topic of a run.
 pub const FOLLOWERS: [Follower; READERS + 1] =
     [Follower::Reader(0), Follower::Reader(1), Follower::Group];
+/// Longest time of a member without a sign of life.
+const SESSION: Duration = Duration::from_secs(6);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Padding of a value, bytes at most.
 const PADDING_BYTES_MAX: u64 = 200;
 
@@ -48,14 +45,6 @@ impl Target {
     /// How many partitions it has.
     pub fn partitions(&self) -> u32 {
         u32::try_from(self.begin.len()).unwrap_or(u32::MAX)
-    }
-
-    fn key(&self, partition: PartitionIndex) -> Key {
-        Key(format!("{}/{}", self.topic, partition.0))
-    }
-
-    fn keys(&self) -> Vec<Key> {
-        self.begin.keys().map(|index| self.key(*index)).collect()
     }
 }
 
@@ -88,17 +77,21 @@ impl Workload {
         for reader in 0..READERS {
             let (workload, rng) = new();
             let reader = Follower::Reader(reader);
-            tasks.spawn(async move { read::run(&workload, reader, &rng).await });
+            tasks.spawn(async move { read(&workload, &workload.client, reader, &rng).await });
         }
         for _ in 0..MEMBERS {
             let (workload, rng) = new();
-            tasks.spawn(async move { member::run(&workload, &rng).await });
+            tasks.spawn(async move {
+                let (client, group) = (&workload.client, &workload.run);
+                consume(&workload, client, group, SESSION, &rng).await;
+            });
         }
         tasks
     }
 
-    fn is_over(&self) -> bool {
-        self.stop.is_cancelled()
+    /// Reads everything; `false` when it did not come to the end within `limit`.
+    pub async fn drain(&self, limit: Duration) -> bool {
+        drain(self, &self.client, &[&self.run], limit).await
     }
 
     /// The group of this run.
@@ -110,8 +103,26 @@ impl Workload {
         let padding = usize::try_from(rng.below(PADDING_BYTES_MAX)).unwrap_or(0);
         format!("{} {value} {}", self.run, ".".repeat(padding))
     }
+}
 
-    /// The value of a record of this run. In a scratch topic any other is a trouble.
+impl Run for Workload {
+    fn book(&self) -> &Book {
+        &self.book
+    }
+
+    fn topic(&self) -> &str {
+        &self.target.topic
+    }
+
+    fn begin(&self) -> BTreeMap<PartitionIndex, Offset> {
+        self.target.begin.clone()
+    }
+
+    fn key(&self, partition: PartitionIndex) -> Key {
+        Key(format!("{}/{}", self.target.topic, partition.0))
+    }
+
+    /// In a scratch topic a record of somebody else is a trouble.
     fn value_of(&self, message: &Message) -> Option<Value> {
         let text = message.value.as_deref();
         let text = text.and_then(|bytes| std::str::from_utf8(bytes).ok());
@@ -120,10 +131,38 @@ impl Workload {
             value.parse().ok()
         });
         if value.is_none() && self.target.is_scratch {
-            let place = self.target.key(message.partition);
+            let place = self.key(message.partition);
             let what = format!("a record that nobody sent at {place}@{}", message.offset);
             self.book.trouble(what);
         }
         value
+    }
+
+    fn acked(&self, partition: PartitionIndex, offset: Offset) {
+        self.pulse.acked(partition, offset, self.book.elapsed());
+    }
+
+    fn reached(&self, follower: Follower, partition: PartitionIndex, next: Offset) {
+        self.pulse.reached(follower, partition, next);
+    }
+
+    fn operation_ended(&self) {
+        self.pulse.operation_ended();
+    }
+
+    fn is_over(&self) -> bool {
+        self.stop.is_cancelled()
+    }
+
+    async fn over(&self) {
+        self.stop.cancelled().await;
+    }
+
+    async fn pause(&self, rng: &Rng) {
+        tokio::time::sleep(rng.jitter(Duration::ZERO, PAUSE_MAX)).await;
+    }
+
+    fn polls(&self, rng: &Rng) -> u64 {
+        50 + rng.below(500)
     }
 }

@@ -11,7 +11,7 @@ from aiokafka.admin import AIOKafkaAdminClient, NewPartitions, NewTopic, Records
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.errors import KafkaError, for_code
 from aiokafka.helpers import create_ssl_context
-from protocol import CA, Lacks, Record, Refused, event, row, seen, serve
+from protocol import CA, PASSWORD, USER, Lacks, Record, Refused, event, row, seen, serve
 
 
 def refused(error):
@@ -57,6 +57,9 @@ class Assignments(ConsumerRebalanceListener):
 class Driver:
     def __init__(self, bootstrap):
         tls = {"security_protocol": "SSL", "ssl_context": create_ssl_context(cafile=CA)} if CA else {}
+        if USER:
+            tls |= {"security_protocol": "SASL_SSL", "sasl_mechanism": "SCRAM-SHA-512"}
+            tls |= {"sasl_plain_username": USER, "sasl_plain_password": PASSWORD}
         self.where = {"bootstrap_servers": bootstrap, **tls}
 
     def about(self):

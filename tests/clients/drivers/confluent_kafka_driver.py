@@ -13,7 +13,7 @@ from confluent_kafka.admin import (
     NewPartitions,
     NewTopic,
 )
-from protocol import CA, Record, Refused, event, row, seen, serve
+from protocol import CA, PASSWORD, USER, Record, Refused, event, row, seen, serve
 
 ADMIN_LIMIT_S = 30
 
@@ -27,6 +27,9 @@ def refused(error):
 class Driver:
     def __init__(self, bootstrap):
         tls = {"security.protocol": "SSL", "ssl.ca.location": CA} if CA else {}
+        if USER:
+            tls |= {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512"}
+            tls |= {"sasl.username": USER, "sasl.password": PASSWORD}
         self.where = {"bootstrap.servers": bootstrap, **tls}
         self.admin = AdminClient(self.where)
 

@@ -8,7 +8,7 @@ from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType
 from kafka.consumer.subscription_state import ConsumerRebalanceListener
 from kafka.errors import KafkaError
-from protocol import CA, Lacks, Record, Refused, event, row, seen, serve
+from protocol import CA, PASSWORD, USER, Lacks, Record, Refused, event, row, seen, serve
 
 
 def refused(error):
@@ -37,6 +37,9 @@ class Assignments(ConsumerRebalanceListener):
 class Driver:
     def __init__(self, bootstrap):
         tls = {"security_protocol": "SSL", "ssl_cafile": CA} if CA else {}
+        if USER:
+            tls |= {"security_protocol": "SASL_SSL", "sasl_mechanism": "SCRAM-SHA-256"}
+            tls |= {"sasl_plain_username": USER, "sasl_plain_password": PASSWORD}
         self.where = {"bootstrap_servers": bootstrap, **tls}
         self._admin = None
 

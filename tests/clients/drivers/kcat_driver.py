@@ -12,7 +12,7 @@ import tempfile
 import threading
 import time
 
-from protocol import CA, Lacks, Record, Refused, event, row, serve
+from protocol import CA, PASSWORD, USER, Lacks, Record, Refused, event, row, serve
 
 # librdkafka names its errors in what kcat prints; these are the ones that the tests provoke.
 CODES = {"Message size too large": 10, "Unknown topic or partition": 3}
@@ -29,6 +29,9 @@ def failed(text):
 class Driver:
     def __init__(self, bootstrap):
         tls = ["-X", "security.protocol=SSL", "-X", f"ssl.ca.location={CA}"] if CA else []
+        if USER:
+            login = ("security.protocol=SASL_SSL", "sasl.mechanism=PLAIN", f"sasl.username={USER}", f"sasl.password={PASSWORD}")
+            tls += [word for setting in login for word in ("-X", setting)]
         self.kcat = ["kcat", "-b", bootstrap, *tls]
 
     def _run(self, *arguments, stdin=b"", limit_s=60):

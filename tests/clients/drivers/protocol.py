@@ -15,6 +15,8 @@ import threading
 
 # Who signed the certificates of the brokers, where the client is to connect over TLS.
 CA = os.environ.get("FLOE_CLIENT_CA")
+# Who the client is to log in as, where the cluster asks for it.
+USER, PASSWORD = os.environ.get("FLOE_CLIENT_USER"), os.environ.get("FLOE_CLIENT_PASSWORD")
 
 
 class Lacks(Exception):

@@ -10,7 +10,7 @@ class FloeCluster:
     # Of members of consumer groups; their clients have no say in it.
     TIMING = {"groups.consumer_heartbeat_interval": "1s", "groups.consumer_session_timeout": "6s"}
 
-    def __init__(self, root, directory, base_port, binary, has_tls=False):
+    def __init__(self, root, directory, base_port, binary, has_tls=False, is_closed=False):
         self.script, self.directory, self.base_port = os.path.join(root, "scripts", "cluster"), directory, base_port
         self.binary = binary
         self.program = directory + "-floe"
@@ -19,6 +19,7 @@ class FloeCluster:
         # Where the certificates of the nodes are, and the authority that clients are to trust.
         self.certificates = directory + "-certs" if has_tls else None
         self.ca = os.path.join(self.certificates, "ca.pem") if has_tls else None
+        self.is_closed = is_closed
         self.native = ",".join(f"127.0.0.1:{base_port + 10 * node}" for node in range(3))
 
     def _cluster(self, *arguments):
@@ -44,7 +45,9 @@ class FloeCluster:
         nodes = ["--id", "1,2,3", "--cluster", f"local-{self.base_port}"]
         subprocess.run([self.binary, "cert", "node", *nodes, *where], check=True, capture_output=True, timeout=60)
         pair = os.path.join(self.certificates, "node-1-2-3")
-        return {"tls.cert": pair + ".pem", "tls.key": pair + ".key", "tls.ca": self.ca, "tls.peer": "required"}
+        settings = {"tls.cert": pair + ".pem", "tls.key": pair + ".key", "tls.ca": self.ca, "tls.peer": "required"}
+        # A closed cluster takes only TLS otherwise, and the tests' own client speaks none.
+        return settings | ({"tls.kafka": "optional"} if self.is_closed else {})
 
     def kill(self, node):
         self._cluster("kill", node)

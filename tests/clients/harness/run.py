@@ -11,7 +11,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from . import delivery, failover, install, matrix, older, pairwise, snippets
+from . import access, delivery, failover, install, matrix, older, pairwise, snippets
 from .clients import Layout, all_clients
 from .driver import Driver, Failed, Lacks, Silent
 from .floe import FloeCluster
@@ -121,6 +121,7 @@ def parse(arguments):
     parser.add_argument("--only", metavar="TEXT", help="only checks whose name contains TEXT, or one of several after commas; pairwise, snippets and leader kill are checks")
     parser.add_argument("--write-matrix", action="store_true", help="write the table into docs/kafka-compatibility.md instead of comparing it")
     parser.add_argument("--tls", action="store_true", help=f"over TLS, the clients whose drivers know it: {', '.join(OVER_TLS)}")
+    parser.add_argument("--closed", action="store_true", help="the same with a login, at a cluster that is closed and keeps to rules; Kafka's tools manage them")
     parser.add_argument("--reference", action="store_true", help="run against Apache Kafka, to check the tests themselves")
     return parser.parse_args(arguments)
 
@@ -136,6 +137,7 @@ def main(arguments):
     # Ended from outside, the processes under test must not stay.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     options = parse(arguments)
+    options.tls |= options.closed
     layout = Layout(os.environ["FLOE_ROOT"])
     target = os.environ.get("CARGO_TARGET_DIR") or os.path.join(layout.root, "target")
     binary = os.path.abspath(os.environ.get("FLOE_BIN") or os.path.join(target, "release", "floe"))
@@ -169,12 +171,17 @@ def one_pass(options, layout, binary, clients, native, results):
     if options.reference:
         cluster = KafkaCluster(directory, free_base_port(), layout.cached("java", "jars", "*"))
     else:
-        cluster = FloeCluster(layout.root, directory, free_base_port(), binary, options.tls)
+        cluster = FloeCluster(layout.root, directory, free_base_port(), binary, options.tls, options.closed)
     try:
         cluster.up()
+        if options.closed:
+            access.close(cluster)
         run = Run(layout, clients, native, cluster, results)
         try:
             run.introduce()
+            java = next((client for client in clients if client.name == "java"), None)
+            if options.closed and java and wanted(options.only, "users and rules by tools"):
+                run.attempt(java, "users and rules by tools", lambda: access.managed_by_tools(run))
             run.scenarios(options.only)
             if wanted(options.only, "pairwise"):
                 pairwise.run(run)

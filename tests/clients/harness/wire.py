@@ -4,12 +4,17 @@ It writes and reads uncompressed records with the oldest versions that all of Ka
 and looks at the stored batches as they are. Independent of the broker's codec on purpose.
 """
 
+import base64
+import hashlib
+import hmac
+import os
 import socket
 import struct
 import threading
 import time
 
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, CREATE_TOPICS = (0, 3), (1, 4), (2, 1), (3, 4), (19, 4)
+SASL_HANDSHAKE, SASL_AUTHENTICATE = (17, 1), (36, 0)
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 RETRIABLE = {3, 5, 6, 7, 14, 15, 16, 19, 20, 72, 78}
 
@@ -135,9 +140,11 @@ def batches(data):
 class Wire:
     """Connections to a cluster; every call retries for a while when the leader is elsewhere."""
 
-    def __init__(self, bootstrap, patience_s=60):
+    def __init__(self, bootstrap, patience_s=60, login=None):
         self.bootstrap = [(host, int(port)) for host, port in (one.rsplit(":", 1) for one in bootstrap.split(","))]
         self.patience_s = patience_s
+        # User and password, where the cluster asks for them.
+        self.login = login or (os.environ.get("FLOE_CLIENT_USER"), os.environ.get("FLOE_CLIENT_PASSWORD"))
         self.links, self.leaders = {}, {}
         self._one_at_a_time = threading.Lock()
 
@@ -156,14 +163,41 @@ class Wire:
                 self.links[address] = socket.create_connection(address, 5)
                 # A record that was sent again would be there twice; a dead node's connections end at once.
                 self.links[address].settimeout(30)
-            link = self.links[address]
-            request = struct.pack(">hhi", *api, 1) + _string("wire") + body
-            link.sendall(struct.pack(">i", len(request)) + request)
-            length = struct.unpack(">i", self._read(link, 4))[0]
-            return Reader(self._read(link, length)[4:])
+                if self.login[0]:
+                    self._log_in(self.links[address], *self.login)
+            return self._exchange(self.links[address], api, body)
         except OSError:
             self.links.pop(address, None)
             raise
+
+    def _exchange(self, link, api, body):
+        request = struct.pack(">hhi", *api, 1) + _string("wire") + body
+        link.sendall(struct.pack(">i", len(request)) + request)
+        length = struct.unpack(">i", self._read(link, 4))[0]
+        return Reader(self._read(link, length)[4:])
+
+    def _log_in(self, link, user, password):
+        """SCRAM-SHA-256, from its specification."""
+        if code := self._exchange(link, SASL_HANDSHAKE, _string("SCRAM-SHA-256")).take("h"):
+            raise WireError(code)
+
+        def say(text):
+            answer = self._exchange(link, SASL_AUTHENTICATE, struct.pack(">i", len(text)) + text.encode())
+            code = answer.take("h")
+            answer.bytes(answer.take("h"))
+            if code:
+                raise WireError(code)
+            return answer.bytes(answer.take("i")).decode()
+
+        bare = f"n={user.replace('=', '=3D').replace(',', '=2C')},r={os.urandom(16).hex()}"
+        first = say("n,," + bare)
+        nonce, salt, rounds = (part[2:] for part in first.split(","))
+        salted = hashlib.pbkdf2_hmac("sha256", password.encode(), base64.b64decode(salt), int(rounds))
+        key = hmac.digest(salted, b"Client Key", "sha256")
+        unproven = f"c=biws,r={nonce}"
+        signature = hmac.digest(hashlib.sha256(key).digest(), f"{bare},{first},{unproven}".encode(), "sha256")
+        proof = bytes(one ^ other for one, other in zip(key, signature))
+        say(f"{unproven},p={base64.b64encode(proof).decode()}")
 
     @staticmethod
     def _read(link, length):

@@ -56,6 +56,12 @@ public final class Driver {
     if (ca != null) {
       where.putAll(Map.of("security.protocol", "SSL", "ssl.truststore.type", "PEM", "ssl.truststore.location", ca));
     }
+    String user = System.getenv("FLOE_CLIENT_USER");
+    if (user != null) {
+      String module = "org.apache.kafka.common.security.scram.ScramLoginModule";
+      String login = " required username=\"" + user + "\" password=\"" + System.getenv("FLOE_CLIENT_PASSWORD") + "\";";
+      where.putAll(Map.of("security.protocol", "SASL_SSL", "sasl.mechanism", "SCRAM-SHA-512", "sasl.jaas.config", module + login));
+    }
     return where;
   }
 

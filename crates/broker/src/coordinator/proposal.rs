@@ -1,77 +1,46 @@
 //! What a membership asks for, carried out: proposals to metadata and to the offsets log.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use floe_group::native::{Event, Failure as Unconfirmed, Owned, Ownership, ProposedRebalance};
 use floe_group::offsets::{self, Fence};
-use floe_group::{RecordedMember, classic, consumer};
-use floe_metadata::{Applied, Command, GroupRecord, MemberRecord, Rebalance, Refusal, State};
-use floe_model::{ErrorCode, Generation, GroupKind, GroupName, LeaderEpoch, MemberId};
-use floe_raft::{Proposal, ProposeError};
+use floe_group::{Event, Failure as Unconfirmed, Proposal, Record};
+use floe_metadata::{Applied, Command, Rebalance, Refusal, State};
+use floe_model::{ErrorCode, GroupName, LeaderEpoch};
+use floe_raft::ProposeError;
 use floe_rpc::Failure;
 
 use super::OffsetsReplica;
 use crate::core::{Core, METADATA_TIMEOUT};
-use crate::failure_facts::offsets_refusal;
-use crate::metadata::Rejected;
-use crate::partition::refusal;
+use crate::failure_facts::{offsets_refusal, proposal_refusal as refusal};
+use crate::metadata::ProposalError;
 
-/// Proposes a rebalance of a native group to metadata.
-pub(super) async fn complete_rebalance(
+/// Proposes what a group decided to metadata.
+pub(super) async fn propose(
     core: &Core,
     group: GroupName,
     coordinator_epoch: LeaderEpoch,
-    proposed: ProposedRebalance,
+    proposal: Proposal,
 ) -> Event {
-    let rebalance = Rebalance {
-        group,
-        expected_generation: proposed.expected_generation,
-        coordinator_epoch,
-        kind: GroupKind::Native,
-        protocol: proposed.protocol,
-        members: proposed
-            .members
-            .into_iter()
-            .map(|(id, member)| (id, record(member)))
-            .collect(),
-        owners: proposed.owners,
-    };
-    match propose(core, Command::CompleteRebalance(rebalance)).await {
-        Ok(Applied::Rebalanced { generation, tokens }) => {
-            Event::RebalanceCommitted { generation, tokens }
-        }
-        Ok(_) => Event::RebalanceFailed(Unconfirmed::Unknown),
-        Err(failure) => Event::RebalanceFailed(failure),
-    }
-}
-
-/// Proposes what a classic group decided to metadata.
-pub(super) async fn propose_classic(
-    core: &Core,
-    group: GroupName,
-    coordinator_epoch: LeaderEpoch,
-    proposal: classic::Proposal,
-) -> classic::Event {
-    let (command, generation) = match proposal {
-        classic::Proposal::Rebalance {
+    let (command, former) = match proposal {
+        Proposal::Rebalance {
             expected,
+            kind,
             protocol,
             members,
+            owners,
         } => {
-            let members = members.into_iter().map(|(id, one)| (id, record(one)));
             let rebalance = Rebalance {
                 group,
                 expected_generation: expected,
                 coordinator_epoch,
-                kind: GroupKind::Classic,
+                kind,
                 protocol,
-                members: members.collect(),
-                owners: BTreeMap::new(),
+                members,
+                owners,
             };
             (Command::CompleteRebalance(rebalance), expected)
         }
-        classic::Proposal::Assignments {
+        Proposal::Assignments {
             generation,
             assignments,
         } => {
@@ -83,11 +52,11 @@ pub(super) async fn propose_classic(
             };
             (command, generation)
         }
-        classic::Proposal::Replacement {
+        Proposal::Replacement {
             generation,
             former,
             heir,
-            record: member,
+            record,
         } => {
             let command = Command::ReplaceMember {
                 group,
@@ -95,94 +64,71 @@ pub(super) async fn propose_classic(
                 coordinator_epoch,
                 former,
                 heir,
-                record: record(member),
+                record,
             };
             (command, generation)
         }
     };
-    match propose(core, command).await {
-        Ok(Applied::Rebalanced { generation, .. }) => classic::Event::ProposalCommitted(generation),
-        Ok(_) => classic::Event::ProposalCommitted(generation),
-        Err(failure) => classic::Event::ProposalFailed(failure),
-    }
-}
-
-/// Proposes what a consumer group decided to metadata.
-pub(super) async fn propose_consumer(
-    core: &Core,
-    group: GroupName,
-    coordinator_epoch: LeaderEpoch,
-    proposal: consumer::Proposal,
-) -> consumer::Event {
-    let members = proposal.members.into_iter();
-    let rebalance = Rebalance {
-        group,
-        expected_generation: proposal.expected,
-        coordinator_epoch,
-        kind: GroupKind::Consumer,
-        protocol: proposal.protocol,
-        members: members.map(|(id, one)| (id, record(one))).collect(),
-        owners: BTreeMap::new(),
-    };
-    match propose(core, Command::CompleteRebalance(rebalance)).await {
-        Ok(Applied::Rebalanced { generation, .. }) => {
-            consumer::Event::ProposalCommitted(generation)
-        }
-        Ok(_) => consumer::Event::ProposalFailed(Unconfirmed::Unknown),
-        Err(failure) => consumer::Event::ProposalFailed(failure),
-    }
-}
-
-async fn propose(core: &Core, command: Command) -> Result<Applied, Unconfirmed> {
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
-        Ok(applied) => {
-            if matches!(applied, Applied::Rebalanced { .. }) {
-                core.metrics.group_rebalances.inc();
-            }
-            Ok(applied)
+        Ok(Applied::Rebalanced { generation, tokens }) => {
+            core.metrics.group_rebalances.inc();
+            Event::ProposalCommitted(generation, tokens)
         }
-        Err(Rejected::Refused(Refusal::CoordinatorFenced { .. })) => {
-            Err(Unconfirmed::NotCoordinator)
+        // Within the generation.
+        Ok(_) => Event::ProposalCommitted(former, BTreeMap::new()),
+        Err(ProposalError::Refused(Refusal::CoordinatorFenced { .. })) => {
+            Event::ProposalFailed(Unconfirmed::NotCoordinator)
         }
         Err(rejected) => {
             tracing::info!(%rejected, "change of a group not confirmed");
-            Err(Unconfirmed::Unknown)
+            Event::ProposalFailed(Unconfirmed::Unknown)
         }
     }
 }
 
 /// Proposes a fence to the offsets log.
-pub(super) async fn fence(
-    replica: &OffsetsReplica,
-    epoch: LeaderEpoch,
-    fence: Fence,
-) -> Result<Generation, Unconfirmed> {
+pub(super) async fn fence(replica: &OffsetsReplica, epoch: LeaderEpoch, fence: Fence) -> Event {
     let generation = fence.generation;
-    match replica
-        .propose(epoch, &offsets::Command::Fence(fence))
-        .await
-    {
-        Ok(Ok(_)) => Ok(generation),
+    let command = offsets::Command::Fence(fence);
+    match replica.propose(epoch, &command).await {
+        Ok(Ok(_)) => Event::FenceApplied(generation),
         Ok(Err(refused)) => {
             tracing::warn!(%refused, "fence refused");
-            Err(Unconfirmed::NotCoordinator)
+            Event::FenceFailed(Unconfirmed::NotCoordinator)
         }
-        Err(ProposeError::NotLeader { .. }) => Err(Unconfirmed::NotCoordinator),
+        Err(ProposeError::NotLeader { .. }) => Event::FenceFailed(Unconfirmed::NotCoordinator),
         Err(error) => {
             tracing::info!(%error, "fence not confirmed");
-            Err(Unconfirmed::Unknown)
+            Event::FenceFailed(Unconfirmed::Unknown)
         }
     }
 }
 
-/// The metadata as it is for certain.
-pub(super) async fn confirmed(core: &Core) -> Result<Arc<State>, Unconfirmed> {
+/// Reads a group's record as it is for certain.
+pub(super) async fn read(core: &Core, group: &GroupName) -> Event {
     match core.controller.confirm(METADATA_TIMEOUT).await {
-        Ok(view) => Ok(view.state),
+        Ok(view) => Event::RecordRead(record(&view.state, group)),
         Err(failure) => {
             tracing::info!(%failure, "record of a group not read");
-            Err(Unconfirmed::Unknown)
+            Event::ProposalFailed(Unconfirmed::Unknown)
         }
+    }
+}
+
+/// A group's record in the words of its membership; an empty one where there is none.
+pub(super) fn record(state: &State, group: &GroupName) -> Record {
+    let Some(record) = state.group(group) else {
+        return Record {
+            generation: state.generation_of(group),
+            ..Record::default()
+        };
+    };
+    Record {
+        generation: record.generation,
+        protocol: record.protocol.clone(),
+        members: record.members.clone(),
+        assignments: record.assignments.clone(),
+        owners: record.owners.clone(),
     }
 }
 
@@ -207,7 +153,9 @@ impl OffsetsReplica {
         command: &offsets::Command,
     ) -> Result<offsets::Outcome, ProposeError> {
         let bytes = offsets::encode(command).into();
-        let proposed = self.raft.propose(epoch, Proposal::Control(bytes));
+        let proposed = self
+            .raft
+            .propose(epoch, floe_raft::Proposal::Control(bytes));
         let unknown = |_| Err(ProposeError::Unknown);
         let applied = tokio::time::timeout(METADATA_TIMEOUT, proposed)
             .await
@@ -216,88 +164,5 @@ impl OffsetsReplica {
             tracing::error!(%error, "unreadable outcome of an offsets command");
             ProposeError::Unknown
         })
-    }
-}
-
-/// A group's record in the words of its membership; an empty one where there is none.
-pub(super) fn ownership(state: &State, group: &GroupName) -> Ownership {
-    match state.group(group) {
-        Some(record) => of_record(record),
-        None => Ownership {
-            generation: state.generation_of(group),
-            ..Ownership::default()
-        },
-    }
-}
-
-/// A classic group's record in the words of its membership; an empty one where there is none or
-/// where it is of another kind, which has no members then.
-pub(super) fn classic_record(state: &State, group: &GroupName) -> classic::Record {
-    let generation = state.generation_of(group);
-    match state.group(group) {
-        Some(record) if record.kind == GroupKind::Classic => classic::Record {
-            generation,
-            protocol: record.protocol.clone(),
-            members: members(record),
-            assignments: record.assignments.clone(),
-        },
-        Some(_) | None => classic::Record {
-            generation,
-            ..classic::Record::default()
-        },
-    }
-}
-
-/// A consumer group's record in the words of its membership; without members where there is none
-/// or where it is of another kind.
-pub(super) fn consumer_record(state: &State, group: &GroupName) -> consumer::Record {
-    let record = state.group(group);
-    let record = record.filter(|record| record.kind == GroupKind::Consumer);
-    consumer::Record {
-        generation: state.generation_of(group),
-        members: record.map(members).unwrap_or_default(),
-    }
-}
-
-fn record(member: RecordedMember) -> MemberRecord {
-    MemberRecord {
-        instance_id: member.instance_id,
-        session_timeout_ms: member.session_timeout_ms,
-        rebalance_timeout_ms: member.rebalance_timeout_ms,
-        subscription: member.subscription,
-        member_epoch: member.member_epoch,
-    }
-}
-
-fn members(record: &GroupRecord) -> BTreeMap<MemberId, RecordedMember> {
-    let member = |member: &MemberRecord| RecordedMember {
-        instance_id: member.instance_id.clone(),
-        session_timeout_ms: member.session_timeout_ms,
-        rebalance_timeout_ms: member.rebalance_timeout_ms,
-        subscription: member.subscription.clone(),
-        member_epoch: member.member_epoch,
-    };
-    let members = record.members.iter();
-    members.map(|(id, one)| (id.clone(), member(one))).collect()
-}
-
-fn of_record(record: &GroupRecord) -> Ownership {
-    let owners: BTreeMap<_, _> = record
-        .owners
-        .iter()
-        .map(|(&id, owner)| {
-            (
-                id,
-                Owned {
-                    member_id: owner.member_id.clone(),
-                    token: owner.token,
-                },
-            )
-        })
-        .collect();
-    Ownership {
-        generation: record.generation,
-        members: members(record),
-        owners,
     }
 }

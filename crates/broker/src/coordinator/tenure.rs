@@ -5,18 +5,16 @@
 //! Only then are the groups read, and each is fenced before a member hears of it. All membership
 //! is lost with the office; the next coordinator finds it in metadata.
 
-mod classic_members;
-mod consumer_members;
-mod native_members;
+mod members;
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_group::classic::{self, Ticket};
-use floe_group::native::{self, StandaloneCommits, TopicShape, Topics};
-use floe_group::{consumer, offsets};
+use floe_group::{
+    Action, Event, Membership, StandaloneCommits, Ticket, TopicShape, Topics, offsets,
+};
 use floe_metadata::{Command, Refusal, State, offsets_partition_of};
 use floe_model::{ErrorCode, GroupKind, GroupName, LeaderEpoch, TopicId};
 use floe_rpc::Failure;
@@ -24,11 +22,12 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 
+use self::members::Occupancy;
 use super::OffsetsReplica;
-use super::ask::{Ask, Reply};
-use super::membership::Membership;
+use super::ask::{Ask, MemberReply, Reply};
+use super::proposal;
 use crate::core::{Core, METADATA_TIMEOUT};
-use crate::metadata::Rejected;
+use crate::metadata::ProposalError;
 
 /// Runs one tenure after the other. Runs until it is dropped.
 pub(super) async fn run(
@@ -104,7 +103,7 @@ async fn serve(
         let deadline = tenure.deadline();
         tokio::select! {
             biased;
-            Some((group, happened)) = tenure.proposals.next() => tenure.happened(&group, happened),
+            Some((group, event)) = tenure.proposals.next() => tenure.tell(&group, event),
             ask = asks.recv() => match ask {
                 Some(ask) => tenure.ask(ask),
                 None => return End::Closed,
@@ -140,7 +139,7 @@ async fn take_office(
         };
         match outcome {
             Ok(_) => return true,
-            Err(Rejected::Refused(Refusal::CoordinatorFenced { .. })) => return false,
+            Err(ProposalError::Refused(Refusal::CoordinatorFenced { .. })) => return false,
             Err(error) => {
                 tracing::warn!(offsets_partition, %error, "coordinator not in office yet");
                 tokio::time::sleep(Duration::from_millis(50)).await;
@@ -163,49 +162,21 @@ fn now_ms(core: &Core) -> u64 {
     u64::try_from(core.env.clock.now().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What became of something that a group asked for.
-enum Happened {
-    Native(native::Event),
-    Classic(classic::Event),
-    Consumer(consumer::Event),
-}
-
 struct Tenure {
     core: Arc<Core>,
     replica: Arc<OffsetsReplica>,
     epoch: LeaderEpoch,
-    groups: BTreeMap<GroupName, Membership>,
+    groups: BTreeMap<GroupName, Box<dyn Membership>>,
     topics: Topics,
     layout_version: u64,
     /// What was asked of metadata and the offsets log, by group.
-    proposals: FuturesUnordered<BoxFuture<'static, (GroupName, Happened)>>,
+    proposals: FuturesUnordered<BoxFuture<'static, (GroupName, Event)>>,
     /// Outsiders who wait until their group is empty for certain.
     standalone: BTreeMap<GroupName, Vec<Reply<()>>>,
-    /// Questions of classic members that are not answered yet.
-    waiting: BTreeMap<Ticket, Reply<classic::Answer>>,
-    /// Heartbeats of members of consumer groups that are not answered yet.
-    beating: BTreeMap<Ticket, Reply<consumer::Answer>>,
+    /// Questions of members that are not answered yet.
+    waiting: BTreeMap<Ticket, MemberReply>,
     next_ticket: u64,
     is_over: bool,
-}
-
-/// Why a group cannot be taken up as one of the wanted kind.
-enum Taken {
-    /// It has members of another kind.
-    ByMembers,
-    /// It has no members, but is not free yet: that the last one left is not recorded, or one of another kind
-    /// is about to join.
-    ForNow,
-}
-
-impl Taken {
-    /// What a native client is told.
-    fn code(&self) -> ErrorCode {
-        match self {
-            Self::ByMembers => ErrorCode::InvalidRequest,
-            Self::ForNow => ErrorCode::CoordinatorLoading,
-        }
-    }
 }
 
 impl Tenure {
@@ -223,7 +194,6 @@ impl Tenure {
             proposals: FuturesUnordered::new(),
             standalone: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            beating: BTreeMap::new(),
             next_ticket: 0,
             is_over: false,
         };
@@ -255,36 +225,59 @@ impl Tenure {
     }
 
     fn deadline(&self) -> Option<u64> {
-        self.groups
-            .values()
-            .filter_map(Membership::next_deadline_ms)
-            .min()
+        let groups = self.groups.values();
+        groups.filter_map(|group| group.next_deadline_ms()).min()
     }
 
     fn tick(&mut self) {
         let now_ms = now_ms(&self.core);
-        let is_due = |group: &Membership| group.next_deadline_ms().is_some_and(|at| at <= now_ms);
-        let due: Vec<(GroupName, GroupKind)> = self
+        let is_due =
+            |group: &dyn Membership| group.next_deadline_ms().is_some_and(|at| at <= now_ms);
+        let due = self
             .groups
             .iter()
-            .filter(|(_, group)| is_due(group))
-            .map(|(name, group)| (name.clone(), group.kind()))
-            .collect();
-        for (name, kind) in due {
-            match kind {
-                GroupKind::Native => self.native_event(&name, native::Event::Tick),
-                GroupKind::Classic => self.classic_event(&name, classic::Event::Tick),
-                GroupKind::Consumer => self.consumer_event(&name, consumer::Event::Tick),
-            }
+            .filter(|(_, group)| is_due(group.as_ref()));
+        let due: Vec<GroupName> = due.map(|(name, _)| name.clone()).collect();
+        for name in due {
+            self.tell(&name, Event::Tick);
             self.let_go(&name);
         }
     }
 
-    fn happened(&mut self, name: &GroupName, happened: Happened) {
-        match happened {
-            Happened::Native(event) => self.native_event(name, event),
-            Happened::Classic(event) => self.classic_event(name, event),
-            Happened::Consumer(event) => self.consumer_event(name, event),
+    /// Tells a group what happened and does what it wants. It may be forgotten meanwhile.
+    fn tell(&mut self, name: &GroupName, event: Event) {
+        let Some(group) = self.groups.get_mut(name) else {
+            return;
+        };
+        let actions = group.on_event(now_ms(&self.core), event);
+        self.act(name, actions);
+        self.answer_standalone(name);
+    }
+
+    fn act(&mut self, name: &GroupName, actions: Vec<Action>) {
+        for action in actions {
+            let (core, replica) = (Arc::clone(&self.core), Arc::clone(&self.replica));
+            let (name, epoch) = (name.clone(), self.epoch);
+            match action {
+                Action::Answer(ticket, answer) => {
+                    if let Some(reply) = self.waiting.remove(&ticket) {
+                        // Whoever left does not get it.
+                        drop(reply.send(Ok(answer)));
+                    }
+                }
+                Action::Propose(proposed) => self.proposals.push(Box::pin(async move {
+                    let event = proposal::propose(&core, name.clone(), epoch, proposed).await;
+                    (name, event)
+                })),
+                Action::Fence(fence) => self.proposals.push(Box::pin(async move {
+                    (name, proposal::fence(&replica, epoch, fence).await)
+                })),
+                Action::ReadRecord => self.proposals.push(Box::pin(async move {
+                    let event = proposal::read(&core, &name).await;
+                    (name, event)
+                })),
+                Action::Close => self.is_over = true,
+            }
         }
     }
 
@@ -308,48 +301,19 @@ impl Tenure {
             self.forget_topics(ids.filter(|id| state.topic(id).is_none()).collect());
             let names: Vec<GroupName> = self.groups.keys().cloned().collect();
             for name in names {
-                let changed = native::Event::TopicsChanged(self.topics.clone());
-                self.native_event(&name, changed);
-                let changed = consumer::Event::TopicsChanged(self.topics.clone());
-                self.consumer_event(&name, changed);
+                let changed = Event::TopicsChanged(self.topics.clone());
+                self.tell(&name, changed);
             }
         }
     }
 
     fn ask(&mut self, ask: Ask) {
         match ask {
-            Ask::Native {
-                group,
-                event,
-                reply,
-            } => {
-                // Whoever left does not get it.
-                drop(reply.send(self.native_member(&group, event)));
-            }
-            Ask::Classic {
+            Ask::Member {
                 group,
                 question,
                 reply,
-            } => self.classic_member(&group, question, reply),
-            Ask::Consumer { group, beat, reply } => self.consumer_member(&group, beat, reply),
-            Ask::Committer {
-                group,
-                claim,
-                partitions,
-                reply,
-            } => drop(reply.send(Ok(self.committer(&group, claim, &partitions)))),
-            Ask::Reader {
-                group,
-                member_id,
-                member_epoch,
-                reply,
-            } => {
-                let outcome = match self.is_consumer(&group) {
-                    true => self.check_consumer_epoch(&group, &member_id, member_epoch),
-                    false => Ok(()),
-                };
-                drop(reply.send(Ok(outcome)));
-            }
+            } => self.ask_group(&group, *question, reply),
             Ask::Standalone { group, reply } => self.standalone(&group, reply),
             Ask::Describe { group, reply } => drop(reply.send(self.describe(&group))),
             Ask::Readership {
@@ -360,49 +324,22 @@ impl Tenure {
             Ask::List { reply } => drop(reply.send(Ok(self.list()))),
             Ask::Forget { group } => {
                 // Who joined meanwhile learns the new generation when it is refused.
-                if self.groups.get(&group).is_some_and(Membership::is_vacant) {
+                if self.is_vacant(&group) {
                     self.groups.remove(&group);
                 }
             }
         }
     }
 
-    /// Makes sure that the group is taken up as one of `kind`. An empty group of another kind
-    /// gives way.
-    fn find(&mut self, name: &GroupName, kind: GroupKind) -> Result<(), Taken> {
-        let held = self.groups.get(name);
-        match held {
-            Some(held) if held.kind() == kind => return Ok(()),
-            Some(held) if held.member_count() > 0 => return Err(Taken::ByMembers),
-            Some(held) if !held.is_vacant() => return Err(Taken::ForNow),
-            Some(_) | None => {}
-        }
-        let state = self.core.metadata.state();
-        let record = state.group(name).filter(|one| !one.members.is_empty());
-        match record.map(|record| record.kind) {
-            // This node's metadata may be behind what the controller recorded.
-            Some(other) if other != kind && held.is_some() => Err(Taken::ForNow),
-            Some(other) if other != kind => Err(Taken::ByMembers),
-            Some(_) | None => {
-                self.take_up(name, kind, &state);
-                Ok(())
-            }
-        }
-    }
-
-    fn take_up(&mut self, name: &GroupName, kind: GroupKind, state: &State) {
-        match kind {
-            GroupKind::Native => self.take_up_native(name, state),
-            GroupKind::Classic => self.take_up_classic(name, state),
-            GroupKind::Consumer => self.take_up_consumer(name, state),
-        }
+    fn is_vacant(&self, name: &GroupName) -> bool {
+        let group = self.groups.get(name);
+        group.is_some_and(|group| group.is_vacant())
     }
 
     /// Forgets a group that nobody but this tenure has heard of, when nobody is left in it: of a
     /// join that was refused nothing stays.
     fn let_go(&mut self, name: &GroupName) {
-        let is_vacant = self.groups.get(name).is_some_and(Membership::is_vacant);
-        if is_vacant && !self.standalone.contains_key(name) && !self.is_recorded(name) {
+        if self.is_vacant(name) && !self.standalone.contains_key(name) && !self.is_recorded(name) {
             self.groups.remove(name);
         }
     }
@@ -427,7 +364,10 @@ impl Tenure {
         let kind = state
             .group(name)
             .map_or(GroupKind::Classic, |record| record.kind);
-        self.find(name, kind).map_err(|taken| taken.code().into())
+        self.find(name, kind).map_err(|occupancy| match occupancy {
+            Occupancy::Members => ErrorCode::InvalidRequest.into(),
+            Occupancy::Settling => ErrorCode::CoordinatorLoading.into(),
+        })
     }
 
     fn standalone(&mut self, name: &GroupName, reply: Reply<()>) {
@@ -437,16 +377,7 @@ impl Tenure {
             return drop(reply.send(Err(failure)));
         }
         self.standalone.entry(name.clone()).or_default().push(reply);
-        match self.groups.get(name).map(Membership::kind) {
-            Some(GroupKind::Native) => self.native_event(name, native::Event::PrepareStandalone),
-            Some(GroupKind::Classic) => {
-                self.classic_event(name, classic::Event::PrepareStandalone);
-            }
-            Some(GroupKind::Consumer) => {
-                self.consumer_event(name, consumer::Event::PrepareStandalone);
-            }
-            None => {}
-        }
+        self.tell(name, Event::PrepareStandalone);
     }
 
     fn answer_standalone(&mut self, name: &GroupName) {

@@ -8,9 +8,8 @@ use floe_rpc::{Failure, Fetch, FetchPart};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::{PartitionRead, read_failure};
-use crate::answer_room::hold;
 use crate::broker::hint_epoch;
-use crate::core::Core;
+use crate::core::{Core, hold};
 use crate::failure_facts::out_of_range;
 use crate::partition::Partition;
 
@@ -94,7 +93,7 @@ impl Look {
         asked: usize,
         waited_for: &mut Option<OwnedSemaphorePermit>,
     ) -> Option<OwnedSemaphorePermit> {
-        let has_more = part.offset < readable_end(partition);
+        let has_more = part.offset < partition.log().high_watermark();
         if asked == 0 || !has_more || self.lacking_bytes.is_some() {
             return None;
         }
@@ -114,7 +113,7 @@ async fn read(partition: &Partition, part: &FetchPart, asked: usize, last: bool)
         Err(failure) => return failed(part, hint_epoch(&failure), failure),
     };
     let log = partition.log();
-    let high_watermark = readable_end(partition);
+    let high_watermark = log.high_watermark();
     let mut log_start_offset = partition.log_start_offset();
     let outcome = if part.offset < log_start_offset {
         let end = log.next_offset();
@@ -152,14 +151,6 @@ async fn read(partition: &Partition, part: &FetchPart, asked: usize, last: bool)
         leader_epoch,
         outcome,
     }
-}
-
-/// The high watermark.
-fn readable_end(partition: &Partition) -> Offset {
-    if floe_model::mutant!("uncommitted-read") {
-        return partition.log().next_offset();
-    }
-    partition.log().high_watermark()
 }
 
 fn failed(part: &FetchPart, leader_epoch: LeaderEpoch, failure: Failure) -> PartitionRead {

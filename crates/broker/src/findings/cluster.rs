@@ -6,21 +6,11 @@ use floe_metadata::State;
 use floe_model::NodeId;
 use floe_raft::RaftGroup;
 
-use super::Finding;
-use super::words::Names;
+use super::finding::{Finding, MetadataVotes, Names};
 use crate::core::Core;
 
 /// Replicas that a partition needs to bear a failure.
 const REPLICAS_SAFE: u32 = 3;
-
-/// Who votes on the metadata.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MetadataVotes {
-    /// The nodes with a vote.
-    pub(crate) voters: Vec<NodeId>,
-    /// Those of them that are silent.
-    pub(crate) silent: Vec<NodeId>,
-}
 
 impl MetadataVotes {
     /// `None` before the node has a replica of the metadata.

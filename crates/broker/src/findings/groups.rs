@@ -6,31 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_metadata::{RaftGroupOwner, Replica, ReplicaSet, State};
-use floe_model::{NodeId, RaftGroupId};
+use floe_model::RaftGroupId;
 
-use super::Finding;
-use super::words::Names;
+use super::finding::{Finding, Names, Reason, Shortage};
 use crate::core::Core;
-
-/// Groups that lack the same.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Shortage {
-    /// The groups.
-    pub(crate) groups: Names,
-    /// Why they lack it.
-    pub(crate) reason: Reason,
-}
-
-/// Where replicas are that do not count.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Reason {
-    /// How many replicas there should be.
-    pub(crate) replicas: usize,
-    /// On these silent nodes.
-    pub(crate) silent: Vec<NodeId>,
-    /// On these, which are alive: the replica is damaged or has not caught up.
-    pub(crate) incomplete: Vec<NodeId>,
-}
 
 impl Reason {
     fn of(core: &Core, set: &ReplicaSet) -> Self {
@@ -46,16 +25,6 @@ impl Reason {
             silent,
             incomplete,
         }
-    }
-
-    /// How many replicas do not count.
-    pub(crate) fn missing(&self) -> usize {
-        self.silent.len() + self.incomplete.len()
-    }
-
-    /// How many more must come back for a majority.
-    pub(crate) fn needed(&self) -> usize {
-        (self.replicas / 2 + 1).saturating_sub(self.replicas - self.missing())
     }
 
     /// How many more may go.

@@ -1,13 +1,13 @@
 //! What is wrong with this node: its disk, its replicas, and what it was sent.
 
+use floe_access::Phase;
 use floe_env::CertificateState;
 use floe_journal::StoreStatus;
 use floe_metadata::State;
 use floe_model::{NodeId, RaftGroupId};
 
-use super::Finding;
+use super::finding::{Finding, Names};
 use super::groups::name_of;
-use super::words::Names;
 use crate::core::Core;
 
 /// A disk should have a fifth of its room left.
@@ -31,6 +31,9 @@ pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
     findings.extend(look_at_dates(core));
     let difference = core.clock.difference();
     findings.extend(difference.map(|difference| Finding::ClockOff { node, difference }));
+    // The console of a closed cluster asks for a login.
+    let is_exposed = core.config.is_console_exposed && state.access().phase() != Phase::Closed;
+    findings.extend(is_exposed.then_some(Finding::ConsoleExposed(node)));
     let now_ms = core.env.clock.wall_ms();
     for shown in core.env.net.certificates() {
         findings.extend(look_at_certificate(node, shown, now_ms));

@@ -1,6 +1,8 @@
 //! The words of findings, as the person on duty reads them.
 
-use super::groups::Reason;
+use floe_model::NodeId;
+
+use super::finding::{Names, Reason, Shortage};
 use super::*;
 
 fn shortage(groups: &[&str], replicas: usize, silent: &[u32], incomplete: &[u32]) -> Shortage {

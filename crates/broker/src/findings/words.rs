@@ -1,58 +1,9 @@
 //! Findings as people read them: what is wrong, what helps, and the command for it.
 
-use std::fmt;
-
 use floe_model::{Level, NodeId};
 
-use super::groups::{Reason, Shortage};
-use super::{Finding, MetadataVotes};
-use crate::cluster_clock::ClockDifference;
-
-/// Names that are told; of the others only how many there are.
-const NAMES_MAX: usize = 3;
-
-/// Some names of many.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Names {
-    first: Vec<String>,
-    count: usize,
-}
-
-impl Names {
-    pub(crate) fn add(&mut self, name: impl FnOnce() -> String) {
-        if self.first.len() < NAMES_MAX {
-            self.first.push(name());
-        }
-        self.count += 1;
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.count == 0
-    }
-
-    /// The name, if there is one only; else what stands for any of them.
-    fn or<'a>(&'a self, any: &'a str) -> &'a str {
-        match &self.first[..] {
-            [only] => only,
-            _ => any,
-        }
-    }
-
-    /// `one` for a single name, else `many`.
-    fn choose<'a>(&self, one: &'a str, many: &'a str) -> &'a str {
-        choose(self.count, one, many)
-    }
-}
-
-impl fmt::Display for Names {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut parts = self.first.clone();
-        if self.count > parts.len() {
-            parts.push(format!("{} more", self.count - parts.len()));
-        }
-        f.write_str(&listed(&parts))
-    }
-}
+use super::finding::{Finding, MetadataVotes, Names, Reason, Shortage, choose, listed};
+use crate::core::ClockDifference;
 
 /// A finding in words.
 pub(super) struct Words {
@@ -124,6 +75,13 @@ pub(super) fn of(finding: &Finding) -> Words {
             ),
             "put a pair there that fits; the node uses it at once",
         ),
+        Finding::ConsoleExposed(node) => Words::new(
+            format!(
+                "whoever reaches the console of node {node} can change topics, groups and records"
+            ),
+            "close the cluster, turn http.changes off there, or let listeners.http listen on 127.0.0.1",
+        )
+        .command("floe access status"),
         Finding::OldBuilds { nodes, level } => old_builds(nodes, *level),
     }
 }
@@ -391,24 +349,8 @@ fn refusing(leads: bool) -> &'static str {
     }
 }
 
-fn choose<'a>(count: usize, one: &'a str, many: &'a str) -> &'a str {
-    match count {
-        1 => one,
-        _ => many,
-    }
-}
-
 fn nodes(ids: &[NodeId]) -> String {
     let numbers: Vec<_> = ids.iter().map(NodeId::to_string).collect();
     let word = choose(ids.len(), "node", "nodes");
     format!("{word} {}", listed(&numbers))
-}
-
-/// `a`, `a and b`, `a, b and c`.
-fn listed(parts: &[String]) -> String {
-    match parts.split_last() {
-        Some((last, [])) => last.clone(),
-        Some((last, others)) => format!("{} and {last}", others.join(", ")),
-        None => String::new(),
-    }
 }

@@ -59,8 +59,10 @@ pub(super) async fn open(
             let (segment_bytes, segment_ms) = roll_of(topic);
             raft.log().set_roll(segment_bytes, segment_ms);
             let name = topic.name.clone();
-            core.partitions
-                .insert(Partition::new(key, name, raft, applied, core));
+            let (env, tasks) = (core.env.clone(), core.tasks.clone());
+            let append_seconds = core.metrics.append_seconds.clone();
+            let partition = Partition::new(key, name, raft, applied, env, tasks, append_seconds);
+            core.partitions.insert(partition);
             // Retention has not heard of what was there before.
             core.due.add(group);
             Ok(())

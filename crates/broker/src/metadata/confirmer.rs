@@ -12,7 +12,7 @@ use floe_model::ErrorCode;
 use floe_rpc::Failure;
 use tokio::sync::{Notify, watch};
 
-use crate::core::Core;
+use super::controller::Controller;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// A round that takes longer has failed; who waits may ask again.
@@ -52,19 +52,17 @@ impl Confirmer {
             Ok(Err(_)) | Err(_) => Err(ErrorCode::NotController.into()),
         }
     }
-}
-
-/// Makes the rounds. Runs until it is dropped.
-pub(crate) async fn run(core: Arc<Core>) {
-    let confirmer = &core.confirmer;
-    loop {
-        confirmer.wanted.notified().await;
-        confirmer.rounds.send_modify(|rounds| rounds.begun += 1);
-        let confirmed = core.controller.confirm(ROUND_TIMEOUT).await;
-        confirmer.rounds.send_modify(|rounds| {
-            rounds.ended = rounds.begun;
-            rounds.state = confirmed.ok().map(|view| view.state);
-        });
-        tokio::time::sleep(ROUND_INTERVAL).await;
+    /// Makes the rounds. Runs until it is dropped.
+    pub(crate) async fn run(&self, controller: &Controller) {
+        loop {
+            self.wanted.notified().await;
+            self.rounds.send_modify(|rounds| rounds.begun += 1);
+            let confirmed = controller.confirm(ROUND_TIMEOUT).await;
+            self.rounds.send_modify(|rounds| {
+                rounds.ended = rounds.begun;
+                rounds.state = confirmed.ok().map(|view| view.state);
+            });
+            tokio::time::sleep(ROUND_INTERVAL).await;
+        }
     }
 }

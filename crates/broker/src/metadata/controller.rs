@@ -18,8 +18,7 @@ use floe_rpc::{
 };
 
 use super::view::{MetadataView, MetadataWatch};
-use crate::failure_facts::{metadata_refusal, timed_out};
-use crate::partition::refusal;
+use crate::failure_facts::{metadata_refusal, proposal_refusal, timed_out};
 
 /// How long one node may take to answer before the leader is looked up again.
 const ATTEMPT: Duration = Duration::from_secs(2);
@@ -28,7 +27,7 @@ const RETRY: Duration = Duration::from_millis(20);
 
 /// Why a command did not take effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Rejected {
+pub(crate) enum ProposalError {
     /// The state machine refused it.
     #[error(transparent)]
     Refused(#[from] Refusal),
@@ -37,11 +36,11 @@ pub(crate) enum Rejected {
     NoOutcome(#[from] Failure),
 }
 
-impl From<Rejected> for Failure {
-    fn from(rejected: Rejected) -> Self {
+impl From<ProposalError> for Failure {
+    fn from(rejected: ProposalError) -> Self {
         match rejected {
-            Rejected::Refused(refusal) => metadata_refusal(&refusal),
-            Rejected::NoOutcome(failure) => failure,
+            ProposalError::Refused(refusal) => metadata_refusal(&refusal),
+            ProposalError::NoOutcome(failure) => failure,
         }
     }
 }
@@ -97,7 +96,7 @@ impl Controller {
         &self,
         command: &Command,
         timeout: Duration,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<Applied, ProposalError> {
         let bytes = floe_metadata::encode(command);
         self.propose_encoded(bytes.into(), timeout).await
     }
@@ -109,12 +108,16 @@ impl Controller {
         id: RequestId,
         command: &Command,
         timeout: Duration,
-    ) -> Result<Applied, Rejected> {
+    ) -> Result<Applied, ProposalError> {
         let bytes = floe_metadata::encode_request(id, command);
         self.propose_encoded(bytes.into(), timeout).await
     }
 
-    async fn propose_encoded(&self, bytes: Bytes, timeout: Duration) -> Result<Applied, Rejected> {
+    async fn propose_encoded(
+        &self,
+        bytes: Bytes,
+        timeout: Duration,
+    ) -> Result<Applied, ProposalError> {
         let attempts = async {
             let (index, outcome) = self.propose_bytes(&bytes).await?;
             self.view.applied(Some(index)).await;
@@ -171,7 +174,7 @@ impl Controller {
         match group.propose(epoch, Proposal::Control(command)).await {
             Ok(applied) => Ok((applied.log_id.index, applied.outcome)),
             Err(ProposeError::NotLeader { .. }) => Err(self.not_controller()),
-            Err(error) => Err(refusal(&error)),
+            Err(error) => Err(proposal_refusal(&error)),
         }
     }
 

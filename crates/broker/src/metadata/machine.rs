@@ -8,7 +8,7 @@ use floe_model::Level;
 use floe_raft::{CorruptState, StateMachine, UnreadableEntry};
 use floe_record::{Entry, EntryBody};
 
-use super::view::{MetadataPublisher, MetadataView, MetadataWatch};
+use super::view::{MetadataPublisher, MetadataWatch};
 
 /// Deals with an entry that this build cannot read. At the first level it is skipped, as the first release
 /// skips it: nobody wrote anything there that matters. Later it is what newer builds wrote, and a
@@ -75,11 +75,7 @@ impl StateMachine for MetadataMachine {
             },
             EntryBody::Data(_) | EntryBody::Blank | EntryBody::Membership(_) => Bytes::new(),
         };
-        let state = Arc::clone(&self.state);
-        self.publisher.send_replace(MetadataView {
-            applied: Some(entry.index),
-            state,
-        });
+        self.publisher.applied(entry.index, Arc::clone(&self.state));
         Ok(outcome)
     }
 
@@ -98,9 +94,7 @@ impl StateMachine for MetadataMachine {
             None => State::new(),
         };
         self.state = Arc::new(restored);
-        // The index comes with the first entry behind the snapshot: until then waits go on.
-        let state = Arc::clone(&self.state);
-        self.publisher.send_modify(|view| view.state = state);
+        self.publisher.restored(Arc::clone(&self.state));
         Ok(())
     }
 }

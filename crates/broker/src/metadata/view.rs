@@ -3,7 +3,9 @@
 //! A view is immutable and consistent; a newer one replaces it whole.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
+use floe_access::Phase;
 use floe_metadata::State;
 use floe_model::LogIndex;
 use tokio::sync::watch;
@@ -16,19 +18,123 @@ pub(crate) struct MetadataView {
 }
 
 /// Where the metadata state machine publishes.
-pub(crate) type MetadataPublisher = watch::Sender<MetadataView>;
+pub(crate) struct MetadataPublisher {
+    view: watch::Sender<MetadataView>,
+    access: Arc<KnownPhase>,
+}
 
 /// Reads the newest view. Clones are independent readers.
 #[derive(Clone)]
-pub(crate) struct MetadataWatch(watch::Receiver<MetadataView>);
+pub(crate) struct MetadataWatch(watch::Receiver<MetadataView>, Arc<KnownPhase>);
+
+/// How far the cluster has come with users and rules, and whether there are quotas, for those who ask with every
+/// request. Nobody is told how far before it is known that the metadata here are new: the cluster may have been
+/// closed while this node was away.
+#[derive(Default)]
+struct KnownPhase {
+    phase: AtomicU8,
+    is_trusted: watch::Sender<bool>,
+    /// The same, read with every request.
+    is_told: AtomicBool,
+}
+
+impl KnownPhase {
+    const UNKNOWN: u8 = 0;
+    const OPEN: u8 = 1;
+    const PREPARED: u8 = 2;
+    const CLOSED: u8 = 3;
+    /// Beside one of them.
+    const HAS_QUOTAS: u8 = 4;
+
+    fn set(&self, state: &State) {
+        let phase = match state.access().phase() {
+            // A state without a cluster says nothing about the one that this node is about to join.
+            _ if state.formation().is_none() => Self::UNKNOWN,
+            Phase::Open => Self::OPEN,
+            Phase::Prepared => Self::PREPARED,
+            Phase::Closed => Self::CLOSED,
+        };
+        let quotas = match state.access().has_quotas() {
+            true => Self::HAS_QUOTAS,
+            false => 0,
+        };
+        self.phase.store(phase | quotas, Ordering::Release);
+    }
+
+    fn get(&self) -> Option<Phase> {
+        if !self.is_told.load(Ordering::Acquire) {
+            return None;
+        }
+        match self.phase.load(Ordering::Acquire) & !Self::HAS_QUOTAS {
+            Self::OPEN => Some(Phase::Open),
+            Self::PREPARED => Some(Phase::Prepared),
+            Self::CLOSED => Some(Phase::Closed),
+            _ => None,
+        }
+    }
+
+    fn has_quotas(&self) -> bool {
+        self.phase.load(Ordering::Acquire) & Self::HAS_QUOTAS != 0
+    }
+}
 
 /// A publisher with an empty state and its first reader.
 pub(crate) fn publisher() -> (MetadataPublisher, MetadataWatch) {
-    let (sender, receiver) = watch::channel(MetadataView::default());
-    (sender, MetadataWatch(receiver))
+    let (view, receiver) = watch::channel(MetadataView::default());
+    let access = Arc::new(KnownPhase::default());
+    let publisher = MetadataPublisher {
+        view,
+        access: Arc::clone(&access),
+    };
+    (publisher, MetadataWatch(receiver, access))
+}
+
+impl MetadataPublisher {
+    /// Publishes the state after the entry `applied`.
+    pub(crate) fn applied(&self, applied: LogIndex, state: Arc<State>) {
+        self.access.set(&state);
+        let applied = Some(applied);
+        self.view.send_replace(MetadataView { applied, state });
+    }
+
+    /// Publishes a state that was read from a snapshot. The index comes with the first entry behind it:
+    /// until then waits go on.
+    pub(crate) fn restored(&self, state: Arc<State>) {
+        self.access.set(&state);
+        self.view.send_modify(|view| view.state = state);
+    }
 }
 
 impl MetadataWatch {
+    /// How far the cluster has come with users and rules; `None` until this node knows its cluster.
+    pub(crate) fn access_phase(&self) -> Option<Phase> {
+        self.1.get()
+    }
+
+    /// Whether anybody has a quota.
+    pub(crate) fn has_quotas(&self) -> bool {
+        self.1.has_quotas()
+    }
+
+    /// Tells from now on what the metadata here say about users and rules.
+    pub(crate) fn trust_access(&self) {
+        self.1.is_told.store(true, Ordering::Release);
+        self.1.is_trusted.send_replace(true);
+    }
+
+    /// [`access_phase`](Self::access_phase) as soon as it is known. Callers bound the time.
+    pub(crate) async fn known_access_phase(&self) -> Phase {
+        let mut is_trusted = self.1.is_trusted.subscribe();
+        // The sender lives as long as this reader.
+        drop(is_trusted.wait_for(|&is_trusted| is_trusted).await);
+        loop {
+            if let Some(phase) = self.access_phase() {
+                return phase;
+            }
+            self.wait_for(|view| view.state.formation().is_some()).await;
+        }
+    }
+
     /// The newest state.
     pub(crate) fn state(&self) -> Arc<State> {
         Arc::clone(&self.0.borrow().state)

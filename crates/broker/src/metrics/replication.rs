@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 use floe_model::{NodeId, RaftGroupId};
 use floe_raft::RaftGroup;
 use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::value;
+use super::family;
 use crate::core::Core;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -17,44 +15,28 @@ struct PeerLabel {
     peer: u32,
 }
 
-/// Gauges of replication.
-#[derive(Default)]
-pub(super) struct ReplicationGauges {
-    lag: Family<PeerLabel, Gauge>,
-}
-
-impl ReplicationGauges {
-    pub(super) fn register(&self, to: &mut Registry) {
-        to.register_with_unit(
-            "raft_replication_lag",
-            "Entries that the replica furthest behind on a node lacks, of the groups led here",
-            Unit::Other("entries".to_owned()),
-            self.lag.clone(),
-        );
+pub(super) fn add(core: &Core, to: &mut Registry) {
+    let mut behind: BTreeMap<NodeId, i64> = BTreeMap::new();
+    if let Some(metadata) = core.raft.group(RaftGroupId::METADATA) {
+        gather(core, &metadata, &mut behind);
     }
-
-    pub(super) fn read(&self, core: &Core) {
-        self.lag.clear();
-        let mut behind: BTreeMap<NodeId, u64> = BTreeMap::new();
-        let metadata = core.raft.group(RaftGroupId::METADATA);
-        metadata
-            .iter()
-            .for_each(|group| gather(core, group, &mut behind));
-        for replica in core.coordinators.all() {
-            gather(core, &replica.raft, &mut behind);
-        }
-        for partition in core.partitions.all() {
-            gather(core, partition.raft(), &mut behind);
-        }
-        for (peer, entries) in behind {
-            let label = PeerLabel { peer: peer.0 };
-            self.lag.get_or_create(&label).set(value(entries));
-        }
+    for replica in core.coordinators.all() {
+        gather(core, &replica.raft, &mut behind);
     }
+    for partition in core.partitions.all() {
+        gather(core, partition.raft(), &mut behind);
+    }
+    let lags = behind.into_iter();
+    to.register_with_unit(
+        "raft_replication_lag",
+        "Entries that the replica furthest behind on a node lacks, of the groups led here",
+        Unit::Other("entries".to_owned()),
+        family(lags.map(|(peer, entries)| (PeerLabel { peer: peer.0 }, entries))),
+    );
 }
 
 /// Takes the followers of one group in, if it is led here.
-fn gather(core: &Core, group: &RaftGroup, behind: &mut BTreeMap<NodeId, u64>) {
+fn gather(core: &Core, group: &RaftGroup, behind: &mut BTreeMap<NodeId, i64>) {
     if group.role().serving_epoch().is_none() {
         return;
     }
@@ -65,7 +47,8 @@ fn gather(core: &Core, group: &RaftGroup, behind: &mut BTreeMap<NodeId, u64>) {
             continue;
         }
         let matching = member.matching.map_or(0, |at| at.index.0 + 1);
+        let lag = i64::try_from(end.saturating_sub(matching)).unwrap_or(i64::MAX);
         let worst = behind.entry(peer).or_default();
-        *worst = (*worst).max(end.saturating_sub(matching));
+        *worst = (*worst).max(lag);
     }
 }

@@ -13,10 +13,10 @@ use floe_record::{Entry, EntryBody};
 use parking_lot::Mutex;
 
 use super::control::Control;
+use super::due_queue::DueQueue;
 use super::snapshot;
 use super::state::PartitionState;
 use crate::metadata::{MetadataWatch, skip_or_stop};
-use crate::retention::DueQueue;
 
 /// The state machine of one data group.
 pub(crate) struct PartitionMachine {

@@ -13,29 +13,29 @@ use floe_rpc::Failure;
 use tokio::sync::oneshot;
 
 use super::Partition;
-use super::sequencer::{Offer, Offered, Sequencer};
+use super::sequencer::{Offer, OfferOutcome, Sequencer};
 
 /// Longest wait for a new leader that does not get ready. Then clients look for another.
 const EARLY_LIMIT: Duration = Duration::from_millis(500);
 
 /// What came of the batches of one request, as far as they were taken, and why no more were.
 #[derive(Default)]
-pub(crate) struct Judged {
-    pub(crate) offered: Vec<Offered>,
+pub(crate) struct RequestOutcome {
+    pub(crate) offered: Vec<OfferOutcome>,
     pub(crate) refusal: Option<Failure>,
 }
 
 /// The answer to an offer.
 pub(crate) enum Offering {
-    Judged(Judged),
+    Judged(RequestOutcome),
     /// The leader is not ready. Told once; dropped only when the node stops.
-    Early(oneshot::Receiver<Judged>),
+    Early(oneshot::Receiver<RequestOutcome>),
 }
 
 /// A request that waits for the leader to get ready.
 pub(super) struct EarlyRequest {
     offers: Vec<Offer>,
-    judged: oneshot::Sender<Judged>,
+    judged: oneshot::Sender<RequestOutcome>,
 }
 
 impl Partition {
@@ -54,7 +54,7 @@ impl Partition {
         self: &Arc<Self>,
         sequencer: &mut Sequencer,
         offers: Vec<Offer>,
-    ) -> oneshot::Receiver<Judged> {
+    ) -> oneshot::Receiver<RequestOutcome> {
         let (judged, told) = oneshot::channel();
         sequencer.early.push_back(EarlyRequest { offers, judged });
         if sequencer.early.len() == 1 {
@@ -83,7 +83,11 @@ impl Partition {
         }
     }
 
-    fn offer_now(self: &Arc<Self>, sequencer: &mut Sequencer, offers: Vec<Offer>) -> Judged {
+    fn offer_now(
+        self: &Arc<Self>,
+        sequencer: &mut Sequencer,
+        offers: Vec<Offer>,
+    ) -> RequestOutcome {
         let now = self.env.clock.now();
         let entered = self
             .serving_epoch()
@@ -92,7 +96,7 @@ impl Partition {
             for identity in offers.iter().filter_map(|offer| offer.identity) {
                 sequencer.remember_refused(identity, now);
             }
-            return Judged {
+            return RequestOutcome {
                 offered: Vec::new(),
                 refusal: Some(failure),
             };
@@ -112,6 +116,6 @@ impl Partition {
             }
         }
         self.propose_soon(sequencer);
-        Judged { offered, refusal }
+        RequestOutcome { offered, refusal }
     }
 }

@@ -113,9 +113,7 @@ impl Producers {
             producer.epoch = identity.producer_epoch;
             producer.batches.clear();
         }
-        if producer.batches.len() == PRODUCER_BATCHES_KEPT
-            || floe_model::mutant!("dedupe-window-short")
-        {
+        if producer.batches.len() == PRODUCER_BATCHES_KEPT {
             producer.batches.pop_front();
         }
         producer.batches.push_back(KeptBatch {

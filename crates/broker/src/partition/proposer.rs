@@ -15,7 +15,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::oneshot;
 
 use super::sequencer::{BatchId, NextEntry, Sequencer};
-use super::{Partition, refusal};
+use super::{Partition, proposal_refusal};
 
 /// An entry between proposal and outcome.
 struct EntryInFlight {
@@ -78,7 +78,7 @@ impl Partition {
         // Of one replica it is committed at the same moment, and whoever then asks for the end
         // of the log finds it there.
         let wants_local = wants_local && self.raft.voters().len() > 1;
-        let proposed = if wants_local || floe_model::mutant!("ack-before-quorum") {
+        let proposed = if wants_local {
             let proposed = self.raft.propose_observed(epoch, proposal);
             proposed.map(|proposed| (Some(proposed.local), proposed.committed))
         } else {
@@ -126,12 +126,6 @@ impl Partition {
             },
         };
         let mut sequencer = self.sequencer.lock();
-        if floe_model::mutant!("acked-in-transfer")
-            && let Err(ProposeError::Unknown | ProposeError::NotLeader { .. }) = outcome
-        {
-            sequencer.committed(&ids, self.log().high_watermark(), epoch);
-            return;
-        }
         let now = self.env.clock.now();
         if outcome.is_ok() {
             let took = now.saturating_sub(proposed_at);
@@ -153,6 +147,6 @@ fn settle(
         Err(ProposeError::Unknown) => {
             sequencer.unknown(ids, &ErrorCode::Timeout.into(), epoch, now);
         }
-        Err(error) => sequencer.refused(ids, &refusal(&error), epoch, now),
+        Err(error) => sequencer.refused(ids, &proposal_refusal(&error), epoch, now),
     }
 }

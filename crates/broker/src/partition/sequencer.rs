@@ -36,19 +36,19 @@ pub(crate) type BatchId = u64;
 
 /// Where a batch went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Placed {
+pub(crate) struct BatchPlace {
     pub(crate) base_offset: Offset,
     pub(crate) epoch: LeaderEpoch,
 }
 
 /// Told once, when the batch is where the asker wanted it.
-pub(crate) type Answer = oneshot::Receiver<Result<Placed, Failure>>;
+pub(crate) type Answer = oneshot::Receiver<Result<BatchPlace, Failure>>;
 
 /// What came of offering a batch.
 #[derive(Debug)]
-pub(crate) enum Offered {
+pub(crate) enum OfferOutcome {
     /// It is in the log already.
-    Placed(Placed),
+    Placed(BatchPlace),
     /// The answer comes.
     Waiting(Answer),
 }
@@ -74,10 +74,10 @@ pub(crate) struct NextEntry {
 
 struct Waiter {
     acks: Acks,
-    answer: oneshot::Sender<Result<Placed, Failure>>,
+    answer: oneshot::Sender<Result<BatchPlace, Failure>>,
 }
 
-struct Accepted {
+struct AcceptedBatch {
     producer: Option<ProducerId>,
     offset_count: i64,
     waiters: Vec<Waiter>,
@@ -95,7 +95,7 @@ pub(crate) struct Sequencer {
     /// An entry was refused: nothing more is accepted until the others in flight are settled.
     paused: bool,
     next_id: BatchId,
-    accepted: BTreeMap<BatchId, Accepted>,
+    accepted: BTreeMap<BatchId, AcceptedBatch>,
     queue: VecDeque<(BatchId, StampedBatch)>,
     queued_bytes: usize,
     overlay: BTreeMap<ProducerId, VecDeque<UnappliedBatch<BatchId>>>,
@@ -134,20 +134,17 @@ impl Sequencer {
         offer: Offer,
         producers: &Producers,
         now: Duration,
-    ) -> Result<Offered, ErrorCode> {
+    ) -> Result<OfferOutcome, ErrorCode> {
         if let Some(identity) = &offer.identity {
             let id = identity.producer_id;
             let none = VecDeque::new();
             let unapplied = self.overlay.get(&id).unwrap_or(&none);
             match judge(identity, producers.get(id), unapplied) {
                 Verdict::Append => self.missing.forget(identity),
-                Verdict::Applied(_) if floe_model::mutant!("dedupe-forgotten") => {}
-                Verdict::OutOfOrder if floe_model::mutant!("sequence-gap-accepted") => {}
-                Verdict::Fenced if floe_model::mutant!("producer-fence-missing") => {}
                 Verdict::UnknownProducer => self.wait_for_the_one_before(identity, now)?,
                 Verdict::Applied(base_offset) => {
                     self.missing.placed(identity);
-                    return Ok(Offered::Placed(Placed {
+                    return Ok(OfferOutcome::Placed(BatchPlace {
                         base_offset,
                         epoch: self.epoch,
                     }));
@@ -165,7 +162,7 @@ impl Sequencer {
                 }
             }
         }
-        Ok(Offered::Waiting(self.accept(offer)))
+        Ok(OfferOutcome::Waiting(self.accept(offer)))
     }
 
     /// A batch was refused for now and will come again.
@@ -212,7 +209,10 @@ impl Sequencer {
             }
             let (id, batch) = self.queue.pop_front().expect("the queue has a front");
             self.queued_bytes -= batch.size_bytes();
-            wants_local |= self.accepted.get(&id).is_some_and(Accepted::wants_local);
+            wants_local |= self
+                .accepted
+                .get(&id)
+                .is_some_and(AcceptedBatch::wants_local);
             ids.push(id);
             batches.push(batch);
         }
@@ -232,10 +232,9 @@ impl Sequencer {
             let Some(accepted) = self.accepted.get_mut(id) else {
                 return;
             };
-            let placed = Placed { base_offset, epoch };
-            for waiter in accepted.waiters.extract_if(.., |waiter| {
-                waiter.acks == Acks::Leader || floe_model::mutant!("ack-before-quorum")
-            }) {
+            let placed = BatchPlace { base_offset, epoch };
+            let satisfied = |waiter: &mut Waiter| waiter.acks == Acks::Leader;
+            for waiter in accepted.waiters.extract_if(.., satisfied) {
                 // Who left does not want to know.
                 drop(waiter.answer.send(Ok(placed)));
             }
@@ -253,10 +252,8 @@ impl Sequencer {
                 continue;
             };
             self.uncover(accepted.producer, |unapplied| unapplied <= *id);
-            let placed = Placed { base_offset, epoch };
-            if !floe_model::mutant!("offsets-miscounted") {
-                base_offset = base_offset + accepted.offset_count;
-            }
+            let placed = BatchPlace { base_offset, epoch };
+            base_offset = base_offset + accepted.offset_count;
             accepted.answer(&Ok(placed));
         }
     }
@@ -308,9 +305,6 @@ impl Sequencer {
     /// knows. In the same epoch nothing is accepted before all of it is settled.
     pub(crate) fn let_go(&mut self, now: Duration) {
         self.refuse_queue(&ErrorCode::NotLeader.into(), now);
-        if floe_model::mutant!("acked-in-transfer") {
-            return;
-        }
         for accepted in std::mem::take(&mut self.accepted).into_values() {
             accepted.answer(&Err(ErrorCode::Timeout.into()));
         }
@@ -331,7 +325,7 @@ impl Sequencer {
             let unapplied = self.overlay.entry(identity.producer_id).or_default();
             unapplied.push_back(UnappliedBatch { id, identity });
         }
-        let accepted = Accepted {
+        let accepted = AcceptedBatch {
             producer: offer.identity.map(|identity| identity.producer_id),
             offset_count: i64::from(offer.batch.offset_count()),
             waiters: vec![Waiter {
@@ -347,7 +341,7 @@ impl Sequencer {
     }
 
     /// Waits for a batch that is on its way together with whoever sent it first.
-    fn join(&mut self, id: BatchId, acks: Acks) -> Result<Offered, ErrorCode> {
+    fn join(&mut self, id: BatchId, acks: Acks) -> Result<OfferOutcome, ErrorCode> {
         // A batch whose outcome is unknown has closed the epoch; its producer asks again.
         let accepted = self.accepted.get_mut(&id).ok_or(ErrorCode::NotLeader)?;
         let (answer, waiting) = oneshot::channel();
@@ -358,10 +352,10 @@ impl Sequencer {
             Acks::Quorum
         };
         accepted.waiters.push(Waiter { acks, answer });
-        Ok(Offered::Waiting(waiting))
+        Ok(OfferOutcome::Waiting(waiting))
     }
 
-    fn remove(&mut self, id: BatchId) -> Option<Accepted> {
+    fn remove(&mut self, id: BatchId) -> Option<AcceptedBatch> {
         let accepted = self.accepted.remove(&id)?;
         self.uncover(accepted.producer, |unapplied| unapplied == id);
         Some(accepted)
@@ -404,14 +398,14 @@ impl Sequencer {
     }
 }
 
-impl Accepted {
+impl AcceptedBatch {
     fn wants_local(&self) -> bool {
         self.waiters
             .iter()
             .any(|waiter| waiter.acks == Acks::Leader)
     }
 
-    fn answer(self, outcome: &Result<Placed, Failure>) {
+    fn answer(self, outcome: &Result<BatchPlace, Failure>) {
         // Room first: who is answered may send the next at once.
         drop(self.admitted);
         for waiter in self.waiters {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::cluster_clock::DeletionTime;
+use crate::core::DeletionTime;
 
 /// Less is a correction of the clock, or a short rest of the machine.
 const JUMP_MIN_MS: i64 = 3_600_000;

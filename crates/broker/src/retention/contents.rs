@@ -45,10 +45,7 @@ impl Contents {
         let mut bytes: u64 = self.segments.iter().map(|one| one.size_bytes).sum();
         let mut start = self.log_start;
         for segment in closed {
-            let left = match floe_model::mutant!("retention-greedy") {
-                true => bytes,
-                false => bytes - segment.size_bytes,
-            };
+            let left = bytes - segment.size_bytes;
             let is_too_much = keep.bytes.is_some_and(|limit| left >= limit);
             if !keep.is_too_old(segment) && !is_too_much {
                 return (start > self.log_start).then_some(start);

@@ -13,7 +13,7 @@ use floe_model::Level;
 use super::STEP_MAX;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::inventory;
-use crate::metadata::Rejected;
+use crate::metadata::ProposalError;
 
 /// Begins what can be begun now.
 pub(crate) async fn step(core: &Core) {
@@ -66,10 +66,10 @@ async fn begin(core: &Core, one: Move) -> bool {
     };
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
         // An earlier attempt of this call, or somebody else, was first.
-        Ok(_) | Err(Rejected::Refused(Refusal::ReplicasElsewhere { .. })) => true,
+        Ok(_) | Err(ProposalError::Refused(Refusal::ReplicasElsewhere { .. })) => true,
         Err(error) => {
             tracing::info!(%raft_group, %error, "replicas not moved yet");
-            matches!(error, Rejected::Refused(_))
+            matches!(error, ProposalError::Refused(_))
         }
     }
 }

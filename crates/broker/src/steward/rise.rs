@@ -49,7 +49,7 @@ fn is_time(core: &Core, state: &State) -> bool {
     if core.has_just_founded() {
         return !core.config.is_upgrade_manual;
     }
-    let own = crate::peer_facts::own(core);
+    let own = crate::node_facts::own(core);
     let said = core.peer_facts.all();
     let others = state.nodes().map(|node| node.registration.node_id);
     let others = others.filter_map(|node| said.get(&node).map(|said| &said.facts));

@@ -2,15 +2,14 @@
 //! is stale does not pass, and kinds of groups do not mix while there are members.
 
 use floe_broker::Broker;
-use floe_broker::api::classic::{Claim, Refused};
-use floe_broker::api::{Claimant, GroupFailure, GroupState};
+use floe_broker::api::{Claim, Claimant, GroupFailure, GroupState, Refusal};
 use floe_model::{ErrorCode, Generation, GroupKind, LeaderEpoch, Offset};
 use floe_rpc::{Assignor, JoinGroup};
 
 use crate::harness::{Cluster, create_topic, eventually, topic_name};
 use crate::members::{claim, commit, group, join, joined, leave, somewhere, stored, synced};
 
-fn refused(outcome: Result<(), GroupFailure>) -> Refused {
+fn refused(outcome: Result<(), GroupFailure>) -> Refusal {
     match outcome {
         Err(GroupFailure::Refused(why)) => why,
         other => panic!("not refused: {other:?}"),
@@ -79,24 +78,24 @@ async fn a_classic_generation_outlives_its_coordinator_and_stale_commits_do_not_
     let by = |id, generation| Claimant::Member(claim(id, generation));
     assert_eq!(
         refused(commit(&cluster, &topic, by("a", stale), 1).await),
-        Refused::IllegalGeneration
+        Refusal::IllegalGeneration
     );
     assert_eq!(
         refused(commit(&cluster, &topic, by("z", generation), 1).await),
-        Refused::UnknownMember
+        Refusal::UnknownMember
     );
     let outsider = commit(&cluster, &topic, Claimant::Standalone, 1).await;
-    assert_eq!(refused(outsider), Refused::UnknownMember);
+    assert_eq!(refused(outsider), Refusal::UnknownMember);
     commit(&cluster, &topic, by("b", generation), 6)
         .await
         .unwrap();
     let found = stored(&cluster).await;
     assert_eq!(found.len(), 1);
     assert_eq!(
-        (found[0].offset, found[0].leader_epoch),
+        (found[0].1.offset, found[0].1.leader_epoch),
         (Offset(6), Some(LeaderEpoch(3)))
     );
-    assert_eq!(found[0].metadata, "note");
+    assert_eq!(found[0].1.metadata, "note");
     cluster.stop().await;
 }
 
@@ -121,7 +120,7 @@ async fn a_static_member_returns_to_its_assignment_and_fences_its_former_id_for_
     });
     assert_eq!(
         refused(commit(&cluster, &topic, former.clone(), 1).await),
-        Refused::FencedInstance
+        Refusal::FencedInstance
     );
     let coordinator = cluster.broker(1).coordinator_of(group()).await.unwrap();
     cluster.stop_node(coordinator).await;
@@ -131,7 +130,7 @@ async fn a_static_member_returns_to_its_assignment_and_fences_its_former_id_for_
     );
     assert_eq!(
         refused(commit(&cluster, &topic, former.clone(), 1).await),
-        Refused::FencedInstance
+        Refusal::FencedInstance
     );
     let heir = Claimant::Member(claim("b", generation));
     commit(&cluster, &topic, heir, 2).await.unwrap();
@@ -166,7 +165,7 @@ async fn kinds_of_groups_do_not_mix_until_the_group_is_empty_and_share_its_offse
     };
     let clash = broker.join_group(native.clone()).await.unwrap_err();
     assert_eq!(clash.code, ErrorCode::InvalidRequest);
-    let snapshot = broker.group_snapshot(group()).await.unwrap();
+    let snapshot = broker.group_description(group()).await.unwrap();
     assert_eq!(
         (snapshot.kind, snapshot.state),
         (GroupKind::Classic, GroupState::Stable)
@@ -183,7 +182,7 @@ async fn kinds_of_groups_do_not_mix_until_the_group_is_empty_and_share_its_offse
     };
     somewhere(&cluster, ask).await.unwrap();
     assert_eq!(
-        stored(&cluster).await[0].offset,
+        stored(&cluster).await[0].1.offset,
         Offset(5),
         "offsets belong to the name"
     );
@@ -192,7 +191,7 @@ async fn kinds_of_groups_do_not_mix_until_the_group_is_empty_and_share_its_offse
         .await;
     assert_eq!(
         classic,
-        Err(GroupFailure::Refused(Refused::InconsistentProtocol))
+        Err(GroupFailure::Refused(Refusal::InconsistentProtocol))
     );
     cluster.stop().await;
 }

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_broker::Broker;
-use floe_broker::api::classic::Refused as ClassicRefused;
-use floe_broker::api::consumer::{Beaten, Heartbeat, Phase, Refused};
-use floe_broker::api::{Claimant, GroupFailure, GroupState, JoinOutcome};
+use floe_broker::api::consumer::{Heartbeat, HeartbeatReply};
+use floe_broker::api::{Claimant, GroupFailure, GroupState, JoinOutcome, Refusal};
 use floe_model::{ErrorCode, Generation, GroupKind, GroupName, Offset, TopicIdPartition};
 use floe_rpc::Assignor;
 
@@ -34,7 +33,7 @@ pub(crate) fn beat(id: &str, member_epoch: i32, owned: Partitions) -> Heartbeat 
     }
 }
 
-async fn beaten(cluster: &Cluster, beat: Heartbeat) -> Result<Beaten, GroupFailure> {
+async fn beaten(cluster: &Cluster, beat: Heartbeat) -> Result<HeartbeatReply, GroupFailure> {
     beaten_in(cluster, &group(), beat).await
 }
 
@@ -43,7 +42,7 @@ pub(crate) async fn beaten_in(
     cluster: &Cluster,
     group: &GroupName,
     beat: Heartbeat,
-) -> Result<Beaten, GroupFailure> {
+) -> Result<HeartbeatReply, GroupFailure> {
     let ask = |broker: Broker| {
         let (group, beat) = (group.clone(), beat.clone());
         async move { broker.consumer_heartbeat(group, beat).await }
@@ -78,9 +77,9 @@ pub(crate) fn as_member(id: &str, epoch: i32) -> Claimant {
     Claimant::Member(claim(id, Generation(epoch)))
 }
 
-fn refused<T: std::fmt::Debug>(outcome: Result<T, GroupFailure>) -> Refused {
+fn refused<T: std::fmt::Debug>(outcome: Result<T, GroupFailure>) -> Refusal {
     match outcome {
-        Err(GroupFailure::Consumer(why)) => why,
+        Err(GroupFailure::Refused(why)) => why,
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -105,19 +104,16 @@ async fn epochs_and_partitions_outlive_the_coordinator_and_zombies_cannot_commit
     }
     for stale in [epoch - 1, epoch + 1, 0, -1, -2] {
         let outcome = commit(&cluster, &topic, as_member("a", stale), 1).await;
-        assert_eq!(refused(outcome), Refused::StaleMemberEpoch, "{stale}");
+        assert_eq!(refused(outcome), Refusal::StaleMemberEpoch, "{stale}");
     }
     let outcome = commit(&cluster, &topic, as_member("z", epoch), 1).await;
-    assert_eq!(refused(outcome), Refused::UnknownMember);
+    assert_eq!(refused(outcome), Refusal::UnknownMember);
     let outsider = commit(&cluster, &topic, Claimant::Standalone, 1).await;
-    assert_eq!(
-        outsider,
-        Err(GroupFailure::Refused(ClassicRefused::UnknownMember))
-    );
+    assert_eq!(outsider, Err(GroupFailure::Refused(Refusal::UnknownMember)));
     commit(&cluster, &topic, as_member("b", epoch), 6)
         .await
         .unwrap();
-    assert_eq!(stored(&cluster).await[0].offset, Offset(6));
+    assert_eq!(stored(&cluster).await[0].1.offset, Offset(6));
 
     // `a` is a zombie from now on: under its id somebody joined again.
     let back = beaten(&cluster, beat("a", 0, Partitions::new()))
@@ -125,9 +121,9 @@ async fn epochs_and_partitions_outlive_the_coordinator_and_zombies_cannot_commit
         .unwrap();
     assert!(back.member_epoch > epoch);
     let zombie = commit(&cluster, &topic, as_member("a", epoch), 1).await;
-    assert_eq!(refused(zombie), Refused::StaleMemberEpoch);
+    assert_eq!(refused(zombie), Refusal::StaleMemberEpoch);
     let zombie = beaten(&cluster, beat("a", epoch, held_by_a)).await;
-    assert_eq!(refused(zombie), Refused::FencedMemberEpoch);
+    assert_eq!(refused(zombie), Refusal::FencedMemberEpoch);
     commit(&cluster, &topic, as_member("a", back.member_epoch), 7)
         .await
         .unwrap();
@@ -157,11 +153,11 @@ async fn a_silent_member_is_out_and_its_partitions_go_to_the_others() {
     let (of_b, _) = tokio::time::timeout(PATIENCE, all).await.unwrap();
     assert!(of_b > epoch);
     let dead = commit(&cluster, &topic, as_member("a", epoch), 1).await;
-    assert_eq!(refused(dead), Refused::UnknownMember);
+    assert_eq!(refused(dead), Refusal::UnknownMember);
     let gained = of_a.first().unwrap().partition.0 as usize;
     let at = (&topic, gained);
     let stale = commit_to(&cluster, &group(), at, as_member("b", epoch), 1).await;
-    assert_eq!(refused(stale), Refused::StaleMemberEpoch);
+    assert_eq!(refused(stale), Refusal::StaleMemberEpoch);
     cluster.stop().await;
 }
 
@@ -183,7 +179,7 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
     };
     // Classic with members: no such consumer group.
     let clash = beaten(&cluster, beat("a", 0, Partitions::new())).await;
-    assert_eq!(refused(clash), Refused::UnknownGroup);
+    assert_eq!(refused(clash), Refusal::UnknownGroup);
     leave(&cluster, "c").await;
 
     // Until the group is recorded as empty, who comes is told to wait, not to go.
@@ -195,17 +191,12 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
         .await
         .unwrap();
     let clash = classic_joined(&cluster, "c").await;
-    let inconsistent = GroupFailure::Refused(ClassicRefused::InconsistentProtocol);
+    let inconsistent = GroupFailure::Refused(Refusal::InconsistentProtocol);
     assert_eq!(clash, Err(inconsistent));
-    let described = broker.describe_consumer_group(group()).await.unwrap();
+    let described = broker.group_description(group()).await.unwrap();
     assert_eq!(
-        (described.phase, described.epoch),
-        (Phase::Stable, a.member_epoch)
-    );
-    let snapshot = broker.group_snapshot(group()).await.unwrap();
-    assert_eq!(
-        (snapshot.kind, snapshot.state),
-        (GroupKind::Consumer, GroupState::Stable)
+        (described.kind, described.state, described.epoch),
+        (GroupKind::Consumer, GroupState::Stable, a.member_epoch)
     );
     let native = broker.describe_group(group()).await.unwrap();
     assert_eq!(native.assignor, Assignor::StickyCooperative);
@@ -219,7 +210,7 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
         .unwrap();
     assert_eq!((left.member_epoch, left.assignment), (-1, None));
     let gone = beaten(&cluster, beat("a", a.member_epoch, Partitions::new())).await;
-    assert_eq!(refused(gone), Refused::UnknownMember);
+    assert_eq!(refused(gone), Refusal::UnknownMember);
     // Empty: outsiders may commit, and classic members join.
     commit(&cluster, &topic, Claimant::Standalone, 6)
         .await
@@ -228,9 +219,9 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
         panic!("no id was to be required");
     };
     assert!(back.generation.0 > a.member_epoch);
-    assert_eq!(stored(&cluster).await[0].offset, Offset(6));
+    assert_eq!(stored(&cluster).await[0].1.offset, Offset(6));
     let gone = beaten(&cluster, beat("a", a.member_epoch, Partitions::new())).await;
-    assert_eq!(refused(gone), Refused::UnknownGroup);
+    assert_eq!(refused(gone), Refusal::UnknownGroup);
     cluster.stop().await;
 }
 
@@ -247,12 +238,12 @@ async fn epochs_go_on_when_a_group_is_deleted_and_made_again() {
     cluster.broker(1).delete_group(group()).await.unwrap();
     // A client that hears of an unknown group ends; this one is to join again.
     let gone = beaten(&cluster, beat("a", first.member_epoch, Partitions::new())).await;
-    assert_eq!(refused(gone), Refused::UnknownMember);
+    assert_eq!(refused(gone), Refusal::UnknownMember);
     let again = beaten(&cluster, beat("a", 0, Partitions::new()))
         .await
         .unwrap();
     assert!(again.member_epoch > first.member_epoch);
     let zombie = commit(&cluster, &topic, as_member("a", first.member_epoch), 1).await;
-    assert_eq!(refused(zombie), Refused::StaleMemberEpoch);
+    assert_eq!(refused(zombie), Refusal::StaleMemberEpoch);
     cluster.stop().await;
 }

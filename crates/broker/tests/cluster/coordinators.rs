@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use floe_broker::Broker;
-use floe_broker::api::{Claimant, StoredOffset};
+use floe_broker::api::{Claimant, CommittedOffset};
 use floe_metadata::offsets_partition_of;
 use floe_model::{GroupName, NodeId, Offset, TopicIdPartition};
 use futures::future::{join_all, select_all};
@@ -42,7 +42,7 @@ async fn groups_that_share_a_coordinator_leave_each_other_alone() {
     for ((offset, name), (epoch, held)) in (5..).zip(&groups).zip(&epochs) {
         let life = beaten_in(&cluster, name, beat("a", *epoch, held.clone())).await;
         assert_eq!(life.unwrap().member_epoch, *epoch, "{name}");
-        assert_eq!(stored_by(&cluster, name).await[0].offset, Offset(offset));
+        assert_eq!(stored_by(&cluster, name).await[0].1.offset, Offset(offset));
     }
 
     let (first, second) = (&groups[0], &groups[1]);
@@ -53,11 +53,11 @@ async fn groups_that_share_a_coordinator_leave_each_other_alone() {
     let (epoch, held) = epochs.remove(1);
     let life = beaten_in(&cluster, second, beat("a", epoch, held)).await;
     assert_eq!(life.unwrap().member_epoch, epoch);
-    assert_eq!(stored_by(&cluster, second).await[0].offset, Offset(6));
+    assert_eq!(stored_by(&cluster, second).await[0].1.offset, Offset(6));
     let claimant = as_member("a", epoch);
     let stored = commit_to(&cluster, second, (&topic, 0), claimant, 7).await;
     stored.unwrap();
-    assert_eq!(stored_by(&cluster, second).await[0].offset, Offset(7));
+    assert_eq!(stored_by(&cluster, second).await[0].1.offset, Offset(7));
     cluster.stop().await;
 }
 
@@ -66,18 +66,26 @@ async fn groups_that_share_a_coordinator_leave_each_other_alone() {
 async fn a_new_coordinator_answers_with_nothing_older_than_the_last_commit() {
     let mut cluster = Cluster::start(3).await;
     let topic = create_topic(&cluster.broker(1), "orders", 1).await;
-    let coordinator = cluster.broker(1).coordinator_of(group()).await.unwrap();
     for offset in 1..=5 {
         let claimant = Claimant::Standalone;
         let stored = commit_to(&cluster, &group(), (&topic, 0), claimant, offset).await;
         stored.unwrap();
     }
+    let known = async {
+        loop {
+            if let Ok(coordinator) = cluster.broker(1).coordinator_of(group()).await {
+                return coordinator;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let coordinator = tokio::time::timeout(PATIENCE, known).await.unwrap();
     // So that time passes between a coordinator's election and its first entry.
     cluster.slow_disks(Duration::from_millis(30));
     let others = cluster.ids().into_iter().filter(|&id| id != coordinator);
     let first_answer = |broker: Broker| async move {
         loop {
-            match broker.stored_offsets(&group(), None).await {
+            match broker.stored_offsets(&group()).await {
                 Ok(stored) => return stored,
                 Err(failure) => assert!(failure.code.is_retriable(), "{failure}"),
             }
@@ -88,7 +96,7 @@ async fn a_new_coordinator_answers_with_nothing_older_than_the_last_commit() {
     let answered = tokio::time::timeout(PATIENCE, select_all(answers.collect::<Vec<_>>()));
     let (answered, ()) = tokio::join!(answered, cluster.kill_node(coordinator));
     let (stored, ..) = answered.unwrap();
-    assert_eq!(stored[0].offset, Offset(5));
+    assert_eq!(stored.values().next().unwrap().offset, Offset(5));
     cluster.stop().await;
 }
 
@@ -117,16 +125,16 @@ async fn a_group_is_as_it_was_when_its_state_is_read_from_a_file() {
     // A node's services hold its store, which is to be opened again.
     let broker = cluster.broker(1);
     let commit = |offset| {
-        let stored = StoredOffset {
-            partition: TopicIdPartition {
-                topic_id: topic.topic_id,
-                partition: topic.partitions[0].partition,
-            },
+        let id = TopicIdPartition {
+            topic_id: topic.topic_id,
+            partition: topic.partitions[0].partition,
+        };
+        let stored = CommittedOffset {
             offset: Offset(offset),
             leader_epoch: None,
             metadata: String::new(),
         };
-        broker.store_offsets(busy.clone(), Claimant::Standalone, vec![stored])
+        broker.store_offsets(busy.clone(), Claimant::Standalone, vec![(id, stored)])
     };
     for offsets in (1..COMMITS).collect::<Vec<_>>().chunks(100) {
         let stored = join_all(offsets.iter().copied().map(commit)).await;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use floe_broker::Broker;
 use floe_model::{ErrorCode, GroupName, NodeId, Offset};
 use floe_rpc::{
-    AssignedPartition, Assignor, CommitOffsets, Failure, FetchOffsets, GroupHeartbeat,
-    GroupHeartbeatReply, GroupPhase, JoinGroup, LeaveGroup, OffsetToCommit, Ownership,
+    AssignedPartition, Assignor, CommitOffsets, CommittedOffset, Failure, FetchOffsets,
+    GroupHeartbeat, GroupHeartbeatReply, GroupPhase, JoinGroup, LeaveGroup, Ownership,
     PartitionKey, TopicInfo,
 };
 
@@ -83,11 +83,15 @@ impl Member {
     }
 
     fn commit(&self, offset: i64) -> CommitOffsets {
-        let commit = |one: &AssignedPartition| OffsetToCommit {
-            key: one.key,
-            offset: Offset(offset),
-            leader_epoch: no_epoch(),
-            token: Some(one.token),
+        let commit = |one: &AssignedPartition| {
+            (
+                CommittedOffset {
+                    key: one.key,
+                    offset: Offset(offset),
+                    leader_epoch: no_epoch(),
+                },
+                Some(one.token),
+            )
         };
         CommitOffsets {
             group: self.group.clone(),
@@ -369,12 +373,14 @@ async fn a_group_takes_commits_from_outside_after_a_deletion_that_nobody_waited_
         group: GroupName::new("billing").unwrap(),
         member_id: String::new(),
         number: 0,
-        offsets: vec![OffsetToCommit {
-            key: key_of(&topic, 0),
-            offset: Offset(0),
-            leader_epoch: no_epoch(),
-            token: None,
-        }],
+        offsets: vec![(
+            CommittedOffset {
+                key: key_of(&topic, 0),
+                offset: Offset(0),
+                leader_epoch: no_epoch(),
+            },
+            None,
+        )],
     };
     // At every moment of the deletion.
     for steps in 1.. {
@@ -410,12 +416,14 @@ async fn offsets_go_with_their_topic() {
         group: GroupName::new("billing").unwrap(),
         member_id: String::new(),
         number: 0,
-        offsets: vec![OffsetToCommit {
-            key,
-            offset: Offset(3),
-            leader_epoch: no_epoch(),
-            token: None,
-        }],
+        offsets: vec![(
+            CommittedOffset {
+                key,
+                offset: Offset(3),
+                leader_epoch: no_epoch(),
+            },
+            None,
+        )],
     };
     commit(&cluster, outsider).await.unwrap();
     assert_eq!(committed(&cluster, key).await, Some(Offset(3)));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use floe_access::{AccessEdit, Asker, Phase, UserName};
 use floe_broker::api::{ConfigEdit, Intent};
 use floe_broker::{NodeConfig, NodeFailure, NotReady};
 use floe_model::{ErrorCode, Level, NodeId, Offset};
@@ -121,9 +122,65 @@ async fn a_dead_node_is_left_behind_only_when_it_is_named() {
     cluster.stop().await;
 }
 
-/// A build that reads up to the level before the newest one.
+/// A build that reads up to the level before topics had the newest settings.
 fn former(config: &mut NodeConfig) {
-    config.level_newest = Level(Level::NEWEST.0 - 1);
+    config.level_newest = Level::OPERATIONS;
+}
+
+/// A build that reads up to the level before there were users.
+fn without_users(config: &mut NodeConfig) {
+    config.level_newest = Level::THIRD;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_level_3_open_and_take_users_once_the_level_rises() {
+    let mut cluster = Cluster::start_with(3, without_users).await;
+    eventually("the level before", || async {
+        cluster.broker(1).metadata_state().level() == Level::THIRD
+    })
+    .await;
+    let topic = create_topic(&cluster.broker(1), "orders", 1).await;
+    cluster
+        .produce(key_of(&topic, 0), &batch(&["x"], None))
+        .await;
+    cluster.tune(new);
+    for id in 1..=3 {
+        cluster.stop_node(NodeId(id)).await;
+        cluster.start_node(NodeId(id)).await;
+        cluster.ready().await;
+    }
+    let administrator = Asker {
+        is_local_administrator: true,
+        ..Asker::stranger([127, 0, 0, 1].into())
+    };
+    let edits = || {
+        let user = UserName::new("admin").unwrap();
+        let is_superuser = true;
+        vec![AccessEdit::SetSuperuser { user, is_superuser }]
+    };
+    let broker = cluster.broker(2);
+    let refused = broker.alter_access(&administrator, edits()).await;
+    let refused = refused.unwrap_err();
+    assert!(
+        refused.to_string().contains("floe cluster upgrade"),
+        "{refused}"
+    );
+    upgrade(&cluster, 1, &[]).await.unwrap();
+    let stranger = Asker::stranger([127, 0, 0, 1].into());
+    let refused = cluster.broker(2).alter_access(&stranger, edits()).await;
+    assert_eq!(refused.unwrap_err().code, ErrorCode::AccessDenied);
+    broker.alter_access(&administrator, edits()).await.unwrap();
+    assert_eq!(broker.access_phase(), Some(Phase::Prepared));
+    drop(broker);
+    // They are there in the next life of the nodes, too.
+    for id in 1..=3 {
+        cluster.stop_node(NodeId(id)).await;
+        cluster.start_node(NodeId(id)).await;
+        cluster.ready().await;
+    }
+    assert_eq!(cluster.broker(3).access().users().count(), 1);
+    assert_eq!(read_all(&cluster, key_of(&topic, 0)).await.len(), 1);
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

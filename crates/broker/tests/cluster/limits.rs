@@ -6,7 +6,7 @@ use std::time::Duration;
 use floe_env::Env;
 use floe_model::{ErrorCode, GroupName, NodeId, Offset};
 use floe_rpc::{
-    CommitOffsets, FailureDetail, OffsetToCommit, Produce, ProducePart, connect_client,
+    CommitOffsets, CommittedOffset, FailureDetail, Produce, ProducePart, connect_client,
 };
 use tokio::task::JoinSet;
 
@@ -196,12 +196,14 @@ async fn metrics_have_these_names() {
         group: GroupName::new("billing").unwrap(),
         member_id: String::new(),
         number: 0,
-        offsets: vec![OffsetToCommit {
-            key,
-            offset: Offset(1),
-            leader_epoch: no_epoch(),
-            token: None,
-        }],
+        offsets: vec![(
+            CommittedOffset {
+                key,
+                offset: Offset(1),
+                leader_epoch: no_epoch(),
+            },
+            None,
+        )],
     };
     commit_outside(&cluster, &commit).await;
     let client = cluster.connect(NodeId(1)).await;

@@ -14,6 +14,7 @@ mod harness;
 mod leaders;
 mod levels;
 mod limits;
+mod lone_node;
 mod members;
 mod moves;
 mod nodes;

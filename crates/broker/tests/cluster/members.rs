@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use floe_broker::Broker;
-use floe_broker::api::classic::{Claim, Join, Joined, Leaving, Protocol, Refused, Sync};
-use floe_broker::api::consumer::Refused as ConsumerRefused;
-use floe_broker::api::{Claimant, GroupFailure, JoinOutcome, StoredOffset};
+use floe_broker::api::classic::{Join, JoinReply, Protocol, Sync};
+use floe_broker::api::{
+    Claim, Claimant, Client, CommittedOffset, Departure, GroupFailure, JoinOutcome, Refusal,
+};
 use floe_model::{Generation, GroupName, LeaderEpoch, MemberId, Offset, TopicIdPartition};
 use floe_rpc::TopicInfo;
 
@@ -24,16 +25,18 @@ pub(crate) fn join(id: Option<&str>, new_id: &str, instance_id: Option<&str>) ->
     Join {
         member_id: id.map(member),
         new_member_id: member(new_id),
-        instance_id: instance_id.map(str::to_owned),
-        client_id: "client".to_owned(),
-        client_host: "/127.0.0.1".to_owned(),
+        client: Client {
+            instance_id: instance_id.map(str::to_owned),
+            client_id: "client".to_owned(),
+            client_host: "/127.0.0.1".to_owned(),
+            session_timeout_ms: 30_000,
+            rebalance_timeout_ms: 30_000,
+        },
         protocol_type: "consumer".to_owned(),
         protocols: vec![Protocol {
             name: "range".to_owned(),
             metadata: b"\0\0\0\0\0\x01\0\x06orders\xff\xff\xff\xff".to_vec(),
         }],
-        session_timeout_ms: 30_000,
-        rebalance_timeout_ms: 30_000,
         is_id_required: false,
         may_skip_assignment: true,
     }
@@ -60,12 +63,7 @@ where
             for broker in cluster.brokers() {
                 match ask(broker).await {
                     Err(GroupFailure::Failed(failure)) if failure.code.is_retriable() => {}
-                    Err(
-                        GroupFailure::Refused(Refused::Loading | Refused::NotCoordinator)
-                        | GroupFailure::Consumer(
-                            ConsumerRefused::Loading | ConsumerRefused::NotCoordinator,
-                        ),
-                    ) => {}
+                    Err(GroupFailure::Refused(Refusal::Loading | Refusal::NotCoordinator)) => {}
                     answer => return answer,
                 }
             }
@@ -75,7 +73,7 @@ where
     tokio::time::timeout(PATIENCE, patience).await.unwrap()
 }
 
-pub(crate) async fn joined(cluster: &Cluster, join: &Join) -> Joined {
+pub(crate) async fn joined(cluster: &Cluster, join: &Join) -> JoinReply {
     let ask = |broker: Broker| async move {
         match broker.join_classic_group(group(), join.clone()).await? {
             JoinOutcome::Joined(joined) => Ok(joined),
@@ -114,11 +112,11 @@ pub(crate) async fn commit_to(
     claimant: Claimant,
     offset: i64,
 ) -> Result<(), GroupFailure> {
-    let stored = StoredOffset {
-        partition: TopicIdPartition {
-            topic_id: topic.topic_id,
-            partition: topic.partitions[partition].partition,
-        },
+    let id = TopicIdPartition {
+        topic_id: topic.topic_id,
+        partition: topic.partitions[partition].partition,
+    };
+    let stored = CommittedOffset {
         offset: Offset(offset),
         leader_epoch: Some(LeaderEpoch(3)),
         metadata: "note".to_owned(),
@@ -127,7 +125,7 @@ pub(crate) async fn commit_to(
         let (claimant, stored) = (claimant.clone(), stored.clone());
         async move {
             broker
-                .store_offsets(group.clone(), claimant, vec![stored])
+                .store_offsets(group.clone(), claimant, vec![(id, stored)])
                 .await
         }
     };
@@ -144,24 +142,27 @@ pub(crate) async fn commit(
     commit_to(cluster, &group(), (topic, 0), claimant, offset).await
 }
 
-pub(crate) async fn stored_by(cluster: &Cluster, group: &GroupName) -> Vec<StoredOffset> {
-    let ask = |broker: Broker| async move { Ok(broker.stored_offsets(group, None).await?) };
-    somewhere(cluster, ask).await.unwrap()
+pub(crate) type StoredOffsets = Vec<(TopicIdPartition, CommittedOffset)>;
+
+pub(crate) async fn stored_by(cluster: &Cluster, group: &GroupName) -> StoredOffsets {
+    let ask = |broker: Broker| async move { Ok(broker.stored_offsets(group).await?) };
+    let stored = somewhere(cluster, ask).await.unwrap();
+    stored.into_iter().collect()
 }
 
-pub(crate) async fn stored(cluster: &Cluster) -> Vec<StoredOffset> {
+pub(crate) async fn stored(cluster: &Cluster) -> StoredOffsets {
     stored_by(cluster, &group()).await
 }
 
 /// A classic member leaves.
 pub(crate) async fn leave(cluster: &Cluster, id: &str) {
-    let leaving = Leaving {
+    let departure = Departure {
         member_id: Some(member(id)),
         instance_id: None,
     };
     let ask = |broker: Broker| {
-        let leaving = leaving.clone();
-        async move { broker.leave_classic_group(group(), vec![leaving]).await }
+        let departure = departure.clone();
+        async move { broker.leave_kafka_group(group(), vec![departure]).await }
     };
     assert_eq!(somewhere(cluster, ask).await.unwrap(), [Ok(())]);
 }

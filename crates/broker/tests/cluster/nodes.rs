@@ -181,12 +181,18 @@ async fn copies_are_spread_over_racks_once_when_that_is_ordered() {
     made.unwrap();
     ordered(&broker, NodeId(1), NodeOrder::Stay).await;
     assert_eq!(placed(&broker), [[NodeId(1), NodeId(2)]]);
-    let request = OrderMoves {
+    let request = |is_question| OrderMoves {
         what: MoveOrder::Balance { is_on: true },
-        is_question: false,
+        is_question,
         request_id: RequestId([0xba; 16]),
     };
-    let plan = broker.order_moves(request).await.unwrap();
+    // Nothing is planned for nodes that have not said how they are.
+    eventually("a plan", async || {
+        let plan = broker.order_moves(request(true)).await;
+        plan.is_ok_and(|plan| plan.moves_total == 1)
+    })
+    .await;
+    let plan = broker.order_moves(request(false)).await.unwrap();
     assert_eq!((plan.is_ordered, plan.moves_total), (true, 1));
     eventually(
         "one copy in each rack and the end of the order",

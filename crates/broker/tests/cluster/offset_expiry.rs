@@ -54,7 +54,7 @@ async fn offsets_of_a_simple_consumer_go_half_an_hour_after_their_commit_each() 
     .await;
     let kept = stored(&cluster).await;
     assert_eq!(kept.len(), 1);
-    assert_eq!(kept[0].partition.partition, PartitionIndex(1));
+    assert_eq!(kept[0].0.partition, PartitionIndex(1));
     cluster.stop().await;
 }
 

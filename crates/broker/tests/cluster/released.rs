@@ -1,18 +1,21 @@
 //! Data directories that released builds wrote: each opens whole in every later one.
 
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use floe_broker::NodeConfig;
 use floe_model::{GroupName, Level, Offset};
 use floe_rpc::{FetchOffsets, PartitionKey};
 
-use crate::harness::{Cluster, read_all, topic_name};
+use crate::harness::{Cluster, PATIENCE, read_all, topic_name};
 
 /// Three nodes of commit 0ba6233 that were stopped: three topics, and a group of each kind.
 const FORMAT_1: &[u8] = include_bytes!("format-1.tar.zst");
+/// Three nodes of commit 9a2401f that were stopped: a topic with a setting of level 3, and a native group.
+const FORMAT_3: &[u8] = include_bytes!("format-3.tar.zst");
 
 /// As the nodes were configured.
-fn of_format_1(config: &mut NodeConfig) {
+fn as_they_were(config: &mut NodeConfig) {
     config.cluster_name = "local-25000".to_owned();
     config.journal.journal_bytes = 256 << 20;
     config.journal.journal_segment_bytes = 64 << 20;
@@ -56,9 +59,48 @@ async fn digest(cluster: &Cluster, topic: &str) -> (usize, u64) {
     (count, hash)
 }
 
+/// What a native group committed in each partition of `orders`.
+async fn committed(cluster: &Cluster, group: &str) -> Vec<Offset> {
+    let state = cluster.broker(1).metadata_state();
+    let orders = state.topic_named(&topic_name("orders")).unwrap();
+    let keys = orders.partitions.iter().map(|partition| PartitionKey {
+        topic_id: orders.topic_id,
+        partition: partition.index,
+    });
+    let asked = FetchOffsets {
+        group: GroupName::new(group).unwrap(),
+        partitions: Some(keys.collect()),
+    };
+    // One of them coordinates the group, once it has read what is committed.
+    let answered = async {
+        loop {
+            for broker in cluster.brokers() {
+                if let Ok(committed) = broker.fetch_offsets(asked.clone()).await {
+                    return committed;
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let committed = tokio::time::timeout(PATIENCE, answered).await.unwrap();
+    committed.iter().map(|one| one.offset).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_3_open_whole() {
+    let cluster = Cluster::start_on(unpacked(FORMAT_3), 3, as_they_were).await;
+    let state = cluster.broker(1).metadata_state();
+    assert_eq!(state.level(), Level::THIRD, "nodes can still go back");
+    let found = digest(&cluster, "orders").await;
+    assert_eq!(found, (600, 0x8df8_ef24_b86e_1165));
+    let expected = [0, 0, 600].map(Offset);
+    assert_eq!(committed(&cluster, "readers").await, expected);
+    cluster.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_of_format_1_open_whole() {
-    let cluster = Cluster::start_on(unpacked(FORMAT_1), 3, of_format_1).await;
+    let cluster = Cluster::start_on(unpacked(FORMAT_1), 3, as_they_were).await;
     let state = cluster.broker(1).metadata_state();
     assert_eq!(state.level(), Level::FIRST, "nodes can still go back");
     for (topic, records, hash) in [
@@ -68,22 +110,7 @@ async fn directories_of_format_1_open_whole() {
     ] {
         assert_eq!(digest(&cluster, topic).await, (records, hash), "{topic}");
     }
-    let orders = state.topic_named(&topic_name("orders")).unwrap();
-    let keys = orders.partitions.iter().map(|partition| PartitionKey {
-        topic_id: orders.topic_id,
-        partition: partition.index,
-    });
-    let asked = FetchOffsets {
-        group: GroupName::new("native-readers").unwrap(),
-        partitions: Some(keys.collect()),
-    };
-    let mut committed = None;
-    for broker in cluster.brokers() {
-        committed = committed.or(broker.fetch_offsets(asked.clone()).await.ok());
-    }
-    let committed = committed.expect("one of them coordinates the group");
-    let offsets = committed.iter().map(|one| one.offset);
     let expected = [0, 161, 129, 0, 216, 194].map(Offset);
-    assert_eq!(offsets.collect::<Vec<_>>(), expected);
+    assert_eq!(committed(&cluster, "native-readers").await, expected);
     cluster.stop().await;
 }

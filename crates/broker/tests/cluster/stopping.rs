@@ -1,11 +1,13 @@
 //! Who may stop: one node at a time, and only while the others have everything.
 
+use std::time::Duration;
+
 use floe_broker::NodeConfig;
 use floe_model::{Level, NodeId};
 use floe_rpc::StopVerdict;
 use futures::future::join_all;
 
-use crate::harness::{Cluster, batch, create_topic, eventually, key_of};
+use crate::harness::{Cluster, PATIENCE, batch, create_topic, eventually, key_of};
 
 async fn asks(cluster: &Cluster, node: u32, takes_turn: bool) -> Option<StopVerdict> {
     cluster.broker(node).may_stop(takes_turn).await.ok()
@@ -25,8 +27,18 @@ async fn of_three_nodes_that_want_to_stop_one_may_until_it_is_back() {
         join_all(all).await.into_iter().all(|may| may)
     })
     .await;
-    let asked = [1, 2, 3].map(|node| may_stop(&cluster, node, true));
-    let answers = join_all(asked).await;
+    // Nobody may for as long as a node is slow to answer the others.
+    let somebody_may = async {
+        loop {
+            let asked = [1, 2, 3].map(|node| may_stop(&cluster, node, true));
+            let answers = join_all(asked).await;
+            if answers.contains(&true) {
+                return answers;
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    let answers = tokio::time::timeout(PATIENCE, somebody_may).await.unwrap();
     assert_eq!(answers.iter().filter(|may| **may).count(), 1, "{answers:?}");
     let chosen = 1 + answers.iter().position(|may| *may).unwrap() as u32;
     let others: Vec<u32> = (1..=3).filter(|node| *node != chosen).collect();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use floe_env::{Env, Rng};
 use floe_jepsen::live::{
-    Book, FOLLOWERS, Pulse, Workload, all_acknowledge, come_back, coverage_min, drain,
+    Book, FOLLOWERS, Pulse, Workload, all_acknowledge, come_back, coverage_min,
 };
 use floe_jepsen::{Header, Plan, SCHEMA};
 use tokio::task::JoinSet;
@@ -210,7 +210,7 @@ async fn finish(workload: &Workload, nodes: &TestedNodes, clients: &mut JoinSet<
     drop(tokio::time::timeout(STOP_LIMIT, ended).await);
     clients.abort_all();
     pulse.doing("reading everything");
-    if !drain(workload, DRAIN_LIMIT).await {
+    if !workload.drain(DRAIN_LIMIT).await {
         pulse.doing("not everything could be read");
     }
 }

@@ -117,15 +117,26 @@ keys! {
         "Its private key.";
     TLS_PEER_CA = "tls.peer_ca", Kind::OptionalText, "",
         "Who signs the certificates of the nodes, if not tls.ca.";
+    TLS_PRINCIPAL = "tls.principal", Kind::Text, "DEFAULT",
+        "The user whom a client's certificate stands for: CN, the common name, or rules as in Kafka's \
+         ssl.principal.mapping.rules. DEFAULT is the whole name, as Java writes it.";
     TLS_KAFKA = "tls.kafka", Kind::Choice(TLS_MODES), "auto",
         "TLS for Kafka clients. optional serves those without it on the same port; auto is optional with a \
-         certificate, else off.";
+         certificate, and required once the cluster is closed; without one it is off.";
     TLS_CLIENT = "tls.client", Kind::Choice(TLS_MODES), "auto",
         "The same for native clients.";
     TLS_HTTP = "tls.http", Kind::Choice(TLS_MODES), "auto",
-        "The same for browsers, health checks and metrics.";
+        "The same for browsers, health checks and metrics; auto stays optional, since probes speak plain HTTP.";
     TLS_PEER = "tls.peer", Kind::Choice(TLS_MODES), "auto",
         "The same among nodes, each of which must show a certificate that names it; auto needs tls.ca, too.";
+    ACCESS_CLOSED = "access.closed", Kind::Bool, "false",
+        "Whether a new cluster is closed from its first moment: nothing without a login. Set it on all nodes that \
+         found it. It neither closes nor opens one that exists; `floe access` does.";
+    FIRST_USER_FILE = "access.first_user_file", Kind::OptionalText, "",
+        "A file with NAME:PASSWORD of the first superuser. It counts once, if the cluster never had a user.";
+    SESSION_LIFETIME = "access.session_lifetime", Kind::Time(0, 365 * DAY), "0ms",
+        "How long the login of a client counts. Then it has to log in again, which clients do by themselves. 0: for ever. \
+         Kafka's connections.max.reauth.ms.";
     DATA_DIR = "storage.data_dir", Kind::Text, "./floe-data",
         "Where the node keeps everything. Relative to the working directory. Must be set where \
          cluster.name or cluster.seeds is, and in a file that sets node.id.";
@@ -147,6 +158,8 @@ keys! {
         "Accepted but not yet committed bytes of one partition; more is refused as busy.";
     PRODUCE_MEMORY = "limits.produce_memory", Kind::Bytes(16 * MIB, TIB), "64 MiB",
         "Produce requests in progress on this node; more is refused as busy.";
+    CONNECTIONS_PER_ADDRESS = "limits.connections_per_address", Kind::Integer(0, 1_000_000), "0",
+        "Open connections of Kafka clients from one address; more are closed at once. 0: any number.";
     AUTO_CREATE = "topics.auto_create", Kind::OptionalBool, "",
         "Whether asking for an unknown topic creates it. Empty: for Kafka clients, as on Kafka, and not \
          for native ones. floe dev creates it for both.";

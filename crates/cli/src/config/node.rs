@@ -9,7 +9,7 @@ use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
 
 use super::keys::{self, Key};
-use super::{Settings, combinations};
+use super::{Settings, combinations, tls};
 use crate::failure::CommandError;
 use crate::version;
 
@@ -28,6 +28,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
     let http = settings.optional(&keys::HTTP_ADVERTISED);
     let kafka = settings.optional(&keys::KAFKA_ADVERTISED);
     Ok(NodeConfig {
+        is_console_exposed: false,
         node_id,
         cluster_name: settings.text(&keys::CLUSTER_NAME).to_owned(),
         data_dir: settings.text(&keys::DATA_DIR).into(),
@@ -62,9 +63,19 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         produce_bytes_max: settings.number(&keys::PRODUCE_MEMORY) as usize,
         answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,
         client_connections_max: NodeConfig::CLIENT_CONNECTIONS_MAX,
+        connections_per_address: match settings.number(&keys::CONNECTIONS_PER_ADDRESS) {
+            0 => None,
+            max => Some(max as usize),
+        },
         steward: StewardTimings::default(),
         level_newest: Level::NEWEST,
         is_upgrade_manual: settings.text(&keys::UPGRADE) == "manual",
+        peer_guard: tls::peer_guard(settings)?,
+        starts_closed: settings.flag(&keys::ACCESS_CLOSED),
+        // Hashing its password takes random numbers.
+        first_user: Vec::new(),
+        session_lifetime: Some(time(settings, &keys::SESSION_LIFETIME))
+            .filter(|lifetime| !lifetime.is_zero()),
         faults: None,
     })
 }

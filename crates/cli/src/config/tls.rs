@@ -1,11 +1,15 @@
 //! Turns the settings of TLS into what the ports of a node use, and refuses those that cannot work.
 
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
+use floe_broker::PeerGuard;
 use floe_env::{Env, Port, node_uri};
 use floe_model::NodeId;
-use floe_tls::{ClientPorts, FileFault, Mode, NodeTls, NodeTlsSettings, PeerPort, TlsFiles};
+use floe_tls::{
+    ClientPorts, FileFault, Mode, NodeTls, NodeTlsSettings, PeerPort, PrincipalRules, TlsFiles,
+};
 
 use super::Settings;
 use super::keys::{self, Key};
@@ -74,12 +78,19 @@ fn client_ports(settings: &Settings) -> Result<Option<ClientPorts>, CommandError
     }
     hosts.sort();
     hosts.dedup();
+    let rules = settings.setting(&keys::TLS_PRINCIPAL);
+    let principals = PrincipalRules::parse(&rules.text).map_err(|fault| {
+        CommandError::usage(format!("{}: {fault}", keys::TLS_PRINCIPAL.path))
+            .at(format!("set by {}", rules.source))
+            .next("see every value:  floe config show")
+    })?;
     Ok(files
         .filter(|_| !ports.is_empty())
         .map(|files| ClientPorts {
             files,
             ports,
             hosts,
+            principals,
         }))
 }
 
@@ -103,6 +114,21 @@ fn peer_port(settings: &Settings) -> Result<Option<PeerPort>, CommandError> {
         mode,
         node_uri: node_uri(settings.text(&keys::CLUSTER_NAME), NodeId(node)),
     }))
+}
+
+/// What keeps others than nodes from the port for nodes: certificates, or that nobody else reaches it.
+pub(crate) fn peer_guard(settings: &Settings) -> Result<PeerGuard, CommandError> {
+    let is_loopback = |host: &str| {
+        let host = host.trim_matches(['[', ']']);
+        host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    };
+    let host = split_address(settings.text(&keys::PEER)).map(|(host, _)| host);
+    let is_off = settings.text(&keys::TLS_PEER) == "off";
+    Ok(match peer_port(settings)? {
+        Some(_) => PeerGuard::Certificates,
+        None if is_off || host.is_some_and(is_loopback) => PeerGuard::Network,
+        None => PeerGuard::Nothing,
+    })
 }
 
 fn files(settings: &Settings, cert: &Key, key: &Key) -> Result<Option<TlsFiles>, CommandError> {
@@ -134,7 +160,9 @@ fn mode(
         "off" => return Ok(None),
         "required" => Mode::Required,
         "optional" => Mode::Optional,
-        _ => return Ok(has_files.then_some(Mode::Optional)),
+        // Probes speak plain HTTP.
+        _ if key == &keys::TLS_HTTP => return Ok(has_files.then_some(Mode::Optional)),
+        _ => return Ok(has_files.then_some(Mode::UntilClosed)),
     };
     if has_files {
         return Ok(Some(mode));

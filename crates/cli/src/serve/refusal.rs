@@ -133,6 +133,9 @@ pub(crate) fn explain_failure(failure: &NodeFailure, home: &Home) -> CommandErro
                 "to add a node, begin empty:  {} --set node.id=N",
                 home.elsewhere
             )),
+        NodeFailure::Unguarded => failed
+            .at("set tls.cert, tls.key and tls.ca, or tls.peer = 'off' if only nodes reach that port")
+            .next("make a certificate:  floe cert node --help"),
         NodeFailure::Removed { .. } => failed
             .at(format!("the others have what was in {dir}"))
             .next(format!(

@@ -93,12 +93,12 @@ struct Life {
     hears: bool,
     /// Runs while the node is paused.
     pause: Option<Pin<Box<Sleep>>>,
-    asked: Asked,
+    asked: Orders,
 }
 
 /// What was asked of the node, or by it, in one life.
 #[derive(Clone, Copy, Debug, Default)]
-struct Asked {
+struct Orders {
     /// To be killed and started again after this time.
     down: Option<Duration>,
     /// To be started again if it stops by itself.
@@ -134,7 +134,7 @@ impl Life {
             requests: BufReader::new(stdout).lines(),
             hears: true,
             pause: None,
-            asked: Asked::default(),
+            asked: Orders::default(),
         })
     }
 
@@ -207,7 +207,7 @@ impl Life {
 }
 
 /// What the end of the process means.
-fn judge(status: ExitStatus, asked: Asked) -> Result<End, CommandError> {
+fn judge(status: ExitStatus, asked: Orders) -> Result<End, CommandError> {
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(End::Stopped),
         (Some(_), _) if asked.may_fail && !asked.stop => Ok(End::Failed),
@@ -237,19 +237,19 @@ mod tests {
 
     #[test]
     fn only_a_kill_or_a_broken_disk_leads_to_another_start() {
-        let asked = Asked::default();
+        let asked = Orders::default();
         let down = Some(Duration::from_secs(1));
         let killed = ExitStatus::from_raw(SIGKILL);
         assert!(matches!(
             judge(killed, asked),
             Ok(End::Killed { down: None })
         ));
-        let asked_to_die = Asked { down, ..asked };
+        let asked_to_die = Orders { down, ..asked };
         assert!(matches!(
             judge(killed, asked_to_die),
             Ok(End::Killed { down: Some(_) })
         ));
-        let may_fail = Asked {
+        let may_fail = Orders {
             may_fail: true,
             ..asked
         };
@@ -261,14 +261,14 @@ mod tests {
             (ExitStatus::from_raw(SIGABRT), may_fail),
             (
                 killed,
-                Asked {
+                Orders {
                     stop: true,
                     ..asked
                 },
             ),
             (
                 exited(1),
-                Asked {
+                Orders {
                     stop: true,
                     ..may_fail
                 },
@@ -280,9 +280,9 @@ mod tests {
 
     #[test]
     fn a_node_that_stops_as_asked_has_stopped() {
-        let stop = Asked {
+        let stop = Orders {
             stop: true,
-            ..Asked::default()
+            ..Orders::default()
         };
         assert!(matches!(judge(exited(0), stop), Ok(End::Stopped)));
         assert!(matches!(
@@ -290,7 +290,7 @@ mod tests {
             Ok(End::Stopped)
         ));
         assert!(matches!(
-            judge(exited(0), Asked::default()),
+            judge(exited(0), Orders::default()),
             Ok(End::Stopped)
         ));
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
-use floe_rpc::{CommitOffsets, CommittedOffset, GroupDescription, GroupListing, OffsetToCommit};
+use floe_rpc::{CommitOffsets, CommittedOffset, GroupDescription, GroupListing};
 
 use super::Admin;
 use crate::routing::{Call, Coordinator, stored_group};
@@ -151,12 +151,14 @@ impl Admin {
                 .client
                 .fresh_layout_of(&place.topic, false, self.timeout)
                 .await?;
-            to_commit.push(OffsetToCommit {
-                key: layout.key(place.partition)?,
-                offset: *offset,
-                leader_epoch: LeaderEpoch(-1),
-                token: None,
-            });
+            to_commit.push((
+                CommittedOffset {
+                    key: layout.key(place.partition)?,
+                    offset: *offset,
+                    leader_epoch: LeaderEpoch(-1),
+                },
+                None,
+            ));
         }
         let request = CommitOffsets {
             group: group.clone(),

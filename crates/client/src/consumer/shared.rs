@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use floe_model::{ErrorCode, TopicId, TopicName};
-use floe_rpc::{Assignor, CommitOffsets, OffsetToCommit, PartitionKey};
+use floe_rpc::{Assignor, CommitOffsets, CommittedOffset, PartitionKey};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
@@ -172,11 +172,15 @@ impl Shared {
     }
 
     fn commit_request(&self, group: &Group, commit: &Commit) -> CommitOffsets {
-        let offsets = commit.progress.iter().map(|progress| OffsetToCommit {
-            key: progress.key,
-            offset: progress.offset,
-            leader_epoch: progress.epoch,
-            token: progress.token,
+        let offsets = commit.progress.iter().map(|progress| {
+            (
+                CommittedOffset {
+                    key: progress.key,
+                    offset: progress.offset,
+                    leader_epoch: progress.epoch,
+                },
+                progress.token,
+            )
         });
         CommitOffsets {
             group: group.coordinator.group.clone(),

@@ -24,7 +24,7 @@ pub(super) const ORDERS: PartitionKey = PartitionKey {
 /// A member of a group of which no node has heard.
 pub(super) fn member(auto_commit: Option<Duration>) -> Arc<Shared> {
     let env = Env::real().unwrap();
-    let dialler = Arc::new(Dialler::new(env.clone()));
+    let dialler = Arc::new(Dialler::new(env.clone(), None));
     let core = Core {
         control: Connections::new(Arc::clone(&dialler)),
         newer: NewerQuestions::new(Arc::clone(&dialler)),

@@ -22,7 +22,7 @@ use crate::partitioner::partition_for_key;
 use crate::{Error, Record};
 
 /// A batch that gathers records.
-pub(super) struct Gathered {
+pub(super) struct OpenBatch {
     pub(super) builder: BatchBuilder,
     pub(super) slot: Arc<BatchSlot>,
     /// Grows with every batch of the producer.
@@ -39,7 +39,7 @@ pub(super) struct Gathered {
 
 #[derive(Default)]
 struct Queue {
-    batches: VecDeque<Gathered>,
+    batches: VecDeque<OpenBatch>,
     /// The sender has batches of this partition.
     is_held: bool,
 }
@@ -110,7 +110,7 @@ impl Buffers {
 
     /// Follows the topic's partition count, which falls when the topic is made again. Returns the
     /// batches of partitions that are gone.
-    pub(super) fn resize(&mut self, partition_count: u32) -> Vec<Gathered> {
+    pub(super) fn resize(&mut self, partition_count: u32) -> Vec<OpenBatch> {
         let mut stranded = Vec::new();
         for partition in partition_count..self.partition_count() {
             self.unlist(partition);
@@ -183,7 +183,7 @@ impl Buffers {
         partition: PartitionIndex,
         count_max: usize,
         bytes_max: usize,
-    ) -> Vec<Gathered> {
+    ) -> Vec<OpenBatch> {
         self.unlist(partition.0);
         let Some(queue) = self.queues.get_mut(place_of(partition.0)) else {
             return Vec::new();
@@ -214,7 +214,7 @@ impl Buffers {
     }
 
     /// Takes every batch that was called for at `called_by` or earlier, held or not.
-    pub(super) fn take_called_by(&mut self, called_by: Duration) -> Vec<Gathered> {
+    pub(super) fn take_called_by(&mut self, called_by: Duration) -> Vec<OpenBatch> {
         let mut taken = Vec::new();
         for partition in 0..self.partition_count() {
             self.unlist(partition);
@@ -281,7 +281,7 @@ impl Buffers {
         if let Some(previous) = queue.batches.back_mut() {
             previous.is_full = true;
         }
-        queue.batches.push_back(Gathered {
+        queue.batches.push_back(OpenBatch {
             builder: BatchBuilder::new(self.compression),
             slot: BatchSlot::new(PartitionIndex(partition)),
             number: self.next_number,

@@ -21,7 +21,7 @@ use floe_record::Compression;
 use floe_rpc::{Payload, Produced, ProducerIdentity};
 
 use self::sequence::after;
-use super::buffers::Gathered;
+use super::buffers::OpenBatch;
 use super::delivery::BatchSlot;
 use crate::Error;
 use crate::backoff::Backoff;
@@ -31,7 +31,7 @@ const PAUSE_LONGEST: Duration = Duration::from_millis(250);
 
 /// A batch ready to travel.
 #[derive(Debug)]
-pub(super) struct Sealed {
+pub(super) struct SealedBatch {
     pub(super) partition: PartitionIndex,
     pub(super) batch: Bytes,
     pub(super) slot: Arc<BatchSlot>,
@@ -44,8 +44,8 @@ pub(super) struct Sealed {
     is_doubted: bool,
 }
 
-impl From<Gathered> for Sealed {
-    fn from(gathered: Gathered) -> Self {
+impl From<OpenBatch> for SealedBatch {
+    fn from(gathered: OpenBatch) -> Self {
         Self {
             record_count: gathered.builder.record_count(),
             batch: gathered.builder.build(),
@@ -61,8 +61,8 @@ impl From<Gathered> for Sealed {
 }
 
 /// A batch that is through, one way or the other.
-pub(super) struct Settled {
-    pub(super) sealed: Sealed,
+pub(super) struct SettledBatch {
+    pub(super) sealed: SealedBatch,
     pub(super) outcome: Result<Offset, Error>,
 }
 
@@ -83,7 +83,7 @@ pub(super) struct Lane {
     /// The identity that must not be taken again: its sequence is lost.
     retired: Option<ProducerIdentity>,
     next_sequence: Sequence,
-    unacked: VecDeque<Sealed>,
+    unacked: VecDeque<SealedBatch>,
     /// How many of `unacked` the request in flight carries.
     sent_count: usize,
     in_flight: Option<u64>,
@@ -147,7 +147,7 @@ impl Lane {
     }
 
     /// Takes a batch over from the buffer and gives it its sequence.
-    pub(super) fn seal(&mut self, mut gathered: Gathered) {
+    pub(super) fn seal(&mut self, mut gathered: OpenBatch) {
         let base_sequence = self.next_sequence;
         if let Some(identity) = self.identity {
             let ProducerIdentity {
@@ -158,9 +158,9 @@ impl Lane {
             builder.producer(producer_id, producer_epoch, base_sequence);
             self.next_sequence = after(base_sequence, builder.record_count());
         }
-        let sealed = Sealed {
+        let sealed = SealedBatch {
             base_sequence,
-            ..Sealed::from(gathered)
+            ..SealedBatch::from(gathered)
         };
         self.unacked.push_back(sealed);
     }
@@ -245,14 +245,14 @@ impl Lane {
     }
 
     /// Every batch sent is appended, at these offsets.
-    pub(super) fn acknowledged(&mut self, base_offsets: &[Offset]) -> Vec<Settled> {
+    pub(super) fn acknowledged(&mut self, base_offsets: &[Offset]) -> Vec<SettledBatch> {
         self.backoff.reset();
         self.disorder = 0;
-        let sent: Vec<Sealed> = self.unacked.drain(..self.sent_count).collect();
+        let sent: Vec<SealedBatch> = self.unacked.drain(..self.sent_count).collect();
         self.sent_count = 0;
         self.rest();
         let unknown = Offset(-1);
-        let settle = |(place, sealed)| Settled {
+        let settle = |(place, sealed)| SettledBatch {
             sealed,
             outcome: Ok(base_offsets.get(place).copied().unwrap_or(unknown)),
         };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use floe_model::limits;
 use floe_record::{Limits, StampedBatch, records};
 
-use super::lane::Sealed;
+use super::lane::SealedBatch;
 use crate::{Error, Record};
 
 /// Records that could not be delivered and whose senders were not told.
@@ -51,13 +51,13 @@ pub(super) struct FailedBatches {
 
 #[derive(Debug)]
 struct FailedBatch {
-    sealed: Sealed,
+    sealed: SealedBatch,
     error: Error,
 }
 
 impl FailedBatches {
     /// Keeps a batch, and forgets older ones if there is no room for all.
-    pub(super) fn keep(&mut self, sealed: Sealed, error: Error, bytes_max: usize) {
+    pub(super) fn keep(&mut self, sealed: SealedBatch, error: Error, bytes_max: usize) {
         self.bytes += sealed.batch.len();
         self.batches.push_back(FailedBatch { sealed, error });
         while self.bytes > bytes_max

@@ -8,6 +8,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_model::ErrorCode;
 use floe_rpc::Failure;
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
@@ -71,7 +72,11 @@ impl Client {
                 outcome => return outcome,
             }
             let stats = |call: Call| async move { call.api.node_stats(call.context).await };
-            self.ask_addr(addr, timeout, stats).await?;
+            match self.ask_addr(addr, timeout, stats).await {
+                // That this client may not know is an answer, too.
+                Err(error) if error.code() != Some(ErrorCode::AccessDenied) => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
         }
         let until = connections.now() + OLDER_FOR;
         older_until.lock().insert(known, until);

@@ -15,7 +15,9 @@ use floe_client::{
 };
 use floe_env::{Connection, Env, Listener};
 use floe_model::{ClusterId, Incarnation, NodeUuid};
-use floe_rpc::{ClientApi as _, PeerIdentity, Serve as _, ServerLimits, Topics, serve_client};
+use floe_rpc::{
+    ClientApi as _, ClientPort, PeerIdentity, Serve as _, ServerLimits, Topics, serve_client,
+};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -49,7 +51,7 @@ pub(crate) enum Fault {
 
 /// One produce request as a node saw it.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct SeenRequest {
     /// Of each batch: partition, base sequence, record count.
     pub(crate) batches: Vec<(PartitionIndex, i32, i32)>,
 }
@@ -67,7 +69,7 @@ pub(crate) struct State {
     pub(crate) next_producer: i64,
     pub(crate) next_topic: u8,
     pub(crate) faults: BTreeMap<NodeId, VecDeque<Fault>>,
-    pub(crate) seen: Vec<Seen>,
+    pub(crate) seen: Vec<SeenRequest>,
     pub(crate) gives_hints: bool,
     /// While set, produce requests wait.
     pub(crate) holds_produce: bool,
@@ -249,7 +251,7 @@ impl Cluster {
         .await;
     }
 
-    pub(crate) fn seen(&self) -> Vec<Seen> {
+    pub(crate) fn seen(&self) -> Vec<SeenRequest> {
         self.shared.state.lock().seen.clone()
     }
 
@@ -359,7 +361,12 @@ async fn serve(
     };
     // A client that goes is no failure of the test.
     let limits = ServerLimits::default();
-    drop(serve_client(connection, None, &me, limits, handler, pending::<()>, cut).await);
+    let port = ClientPort {
+        me: &me,
+        tls: None,
+        gate: None,
+    };
+    drop(serve_client(connection, port, limits, |_| handler, pending::<()>, cut).await);
 }
 
 /// Waits until `condition` holds; fails the test when it does not within ten seconds.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use floe_client::{Admin, ClusterInfo, NodeInfo, NodeStats, StoreHealth, TopicInfo};
+use floe_client::{Admin, ClusterInfo, NodeInfo, NodeStats, Phase, StoreHealth, TopicInfo};
 use serde::Serialize;
 
 use super::{Diagnosis, PartitionRow, Summary};
@@ -45,6 +45,19 @@ pub struct StatusDocument {
     pub errors: usize,
     /// Findings that the next failure would do that.
     pub warnings: usize,
+    /// `open`, `prepared` or `closed`, where somebody asked: see `docs/security.md`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub access: Option<&'static str>,
+}
+
+/// How far a cluster has come with users and rules, in a word.
+#[must_use]
+pub fn access_word(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Open => "open",
+        Phase::Prepared => "prepared",
+        Phase::Closed => "closed",
+    }
 }
 
 impl StatusDocument {
@@ -80,6 +93,7 @@ impl StatusDocument {
             metadata_version: cluster.metadata_version,
             errors: diagnosis.errors,
             warnings: diagnosis.warnings,
+            access: None,
         };
         document.healthy = document.is_healthy() && !diagnosis.lacks_replicas();
         document
@@ -188,6 +202,7 @@ mod tests {
             metadata_version: 7,
             errors: 0,
             warnings: 1,
+            access: None,
         };
         assert!(all_is_there().is_healthy());
         let changes: [fn(&mut StatusDocument); 6] = [

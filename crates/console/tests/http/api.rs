@@ -21,7 +21,7 @@ fn encoded(name: &str) -> String {
 }
 
 /// Asks until `is_so`, since a look may be some seconds old.
-async fn until(served: &Served, path: &str, is_so: impl Fn(&Value) -> bool) -> Value {
+async fn until(served: &TestServer, path: &str, is_so: impl Fn(&Value) -> bool) -> Value {
     let asking = async {
         loop {
             let document = served.get(path).await;

@@ -3,7 +3,7 @@
 use super::*;
 
 /// The paths as `GET /api/v1` lists them, with names filled in.
-async fn paths(served: &Served) -> Vec<(String, String)> {
+async fn paths(served: &TestServer) -> Vec<(String, String)> {
     let listed = served.get("/api/v1").await;
     let listed = listed["paths"].as_array().unwrap().iter();
     let path = |line: &Value| {

@@ -3,6 +3,7 @@
 
 mod api;
 mod changes;
+mod closed;
 mod guards;
 mod records;
 
@@ -20,19 +21,22 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-struct Served {
+struct TestServer {
     env: Env,
     node: Node,
     console: Console,
     _dir: tempfile::TempDir,
 }
 
-async fn serve() -> Served {
+async fn serve() -> TestServer {
     serve_with(true, true).await
 }
 
-async fn serve_with(records: bool, changes: bool) -> Served {
-    let env = Env::real().unwrap();
+async fn serve_with(records: bool, changes: bool) -> TestServer {
+    serve_in(Env::real().unwrap(), records, changes).await
+}
+
+async fn serve_in(env: Env, records: bool, changes: bool) -> TestServer {
     let dir = tempfile::tempdir().unwrap();
     let mut config = NodeConfig::single(NodeId(1), dir.path().to_owned());
     config.journal.journal_bytes = 8 << 20;
@@ -47,7 +51,7 @@ async fn serve_with(records: bool, changes: bool) -> Served {
         hosts: vec!["floe.example".to_owned()],
     };
     let console = Console::start(listener, node.broker(), options, &env);
-    Served {
+    TestServer {
         env,
         node,
         console,
@@ -55,7 +59,7 @@ async fn serve_with(records: bool, changes: bool) -> Served {
     }
 }
 
-impl Served {
+impl TestServer {
     async fn connect(&self) -> Stream {
         connect(&self.env, self.console.local_addr()).await
     }

@@ -3,7 +3,7 @@
 use super::*;
 
 /// A topic of three partitions with `count` records: key `k-0` to `k-4` in turn, a second apart.
-async fn fill(served: &Served, count: i64) -> i64 {
+async fn fill(served: &TestServer, count: i64) -> i64 {
     let client = served.client().await;
     let topic = client.admin().create_topic("orders").partitions(3);
     topic.send().await.unwrap();
@@ -21,7 +21,7 @@ async fn fill(served: &Served, count: i64) -> i64 {
 }
 
 /// The timestamps of all pages, in seconds after the first record.
-async fn read_all(served: &Served, query: &str, begin_ms: i64) -> Vec<i64> {
+async fn read_all(served: &TestServer, query: &str, begin_ms: i64) -> Vec<i64> {
     let (mut seconds, mut after) = (Vec::new(), String::new());
     loop {
         let path = format!("/api/v1/topics/orders/records?{query}{after}");
@@ -88,7 +88,7 @@ async fn long_numbers_stay_as_they_are_and_long_values_are_cut() {
 }
 
 /// An open stream of records.
-async fn listen(served: &Served) -> Stream {
+async fn listen(served: &TestServer) -> Stream {
     let mut stream = served.connect().await;
     let request = format!(
         "GET /api/v1/topics/orders/records HTTP/1.1\r\nHost: {}\r\nAccept: text/event-stream\r\n\r\n",

@@ -10,11 +10,11 @@ const RECKONED_SPEED: f64 = 5.0;
 /// Last position and ETA per order.
 #[derive(Debug, Default)]
 pub(crate) struct CustomerUi {
-    orders: BTreeMap<u64, Shown>,
+    orders: BTreeMap<u64, OrderView>,
 }
 
 #[derive(Debug, PartialEq)]
-struct Shown {
+struct OrderView {
     seq: u64,
     lat: f64,
     lon: f64,
@@ -26,7 +26,7 @@ impl CustomerUi {
     /// Takes one position.
     pub(crate) fn on(&mut self, position: &Position) {
         let on_the_way = position.phase == Phase::ToCustomer;
-        let shown = Shown {
+        let shown = OrderView {
             seq: position.seq,
             lat: position.lat,
             lon: position.lon,

@@ -1,97 +1,78 @@
 //! JoinGroup: who becomes a member of the next generation.
 //!
-//! Invariant: an instance id belongs to one member. Who brings one under another id replaces
-//! the member that had it, which is out from then on.
+//! Invariant: who brings an instance id under another id replaces the member that had it, which is
+//! out from then on.
 
 use floe_model::MemberId;
-use floe_model::limits::GROUP_MEMBERS_MAX;
 
 use super::group::{ClassicGroup, Phase, refuse};
-use super::member::{FIXED_BYTES, Member, protocols_bytes};
-use super::{Action, Answer, Join, Joined, Proposal, Refused, Ticket, vote};
+use super::member::Member;
+use super::milestones::fence_former;
+use super::{Join, JoinReply, Protocol, vote};
+use crate::client::{self, Member as _};
+use crate::{Action, Answer, CONSUMER, Proposal, Refusal, Ticket};
 
-/// Most that the members of one group may say of themselves, bytes: the record of a group fits
-/// a message between two nodes.
-pub(crate) const GROUP_BYTES_MAX: usize = 512 << 10;
 /// Protocols that one member may support.
 const PROTOCOLS_MAX: usize = 64;
 
 impl ClassicGroup {
+    /// The answer, unless it comes with the generation.
     pub(super) fn join(
         &mut self,
         now_ms: u64,
         ticket: Ticket,
         join: Join,
         actions: &mut Vec<Action>,
-    ) {
-        if let Err(refused) = self.join_checked(now_ms, ticket, join, actions) {
-            refuse(actions, ticket, refused);
-        }
-    }
-
-    fn join_checked(
-        &mut self,
-        now_ms: u64,
-        ticket: Ticket,
-        join: Join,
-        actions: &mut Vec<Action>,
-    ) -> Result<(), Refused> {
+    ) -> Result<Option<Answer>, Refusal> {
         let allowed = self.limits.session_timeout_ms_min..=self.limits.session_timeout_ms_max;
-        if !allowed.contains(&join.session_timeout_ms) {
-            return Err(Refused::InvalidSessionTimeout);
+        if !allowed.contains(&join.client.session_timeout_ms) {
+            return Err(Refusal::InvalidSessionTimeout);
         }
-        match (join.member_id.clone(), join.instance_id.clone()) {
-            (None, Some(instance_id)) => match self.instance(&instance_id).cloned() {
-                Some(former) => self.replace(now_ms, ticket, &former, join, actions),
-                None => self.add(now_ms, ticket, join.new_member_id.clone(), join, actions),
-            },
-            (None, None) if join.is_id_required => {
-                self.check_room(None, &join)?;
-                self.check_protocols(None, &join)?;
-                let session = u64::from(join.session_timeout_ms);
-                let until_ms = now_ms.saturating_add(session);
-                self.promised.insert(join.new_member_id.clone(), until_ms);
-                let answer = Answer::MemberIdRequired(join.new_member_id);
-                actions.push(Action::Answer(ticket, answer));
-                Ok(())
+        let member = Member::new(join.client, join.protocols, now_ms);
+        let instance_id = member.client.instance_id.as_deref();
+        let is_anonymous = join.member_id.is_none();
+        let known = match &join.member_id {
+            None => instance_id.and_then(|one| client::instance(&self.members, one).cloned()),
+            Some(id) if instance_id.is_none() && self.promised.contains_key(id) => None,
+            Some(id) => {
+                client::check_instance(&self.members, Some(id), instance_id)?;
+                let (id, _) = self
+                    .members
+                    .get_key_value(id)
+                    .ok_or(Refusal::UnknownMember)?;
+                Some(id.clone())
             }
-            (None, None) => self.add(now_ms, ticket, join.new_member_id.clone(), join, actions),
-            (Some(member_id), None) if self.promised.contains_key(&member_id) => {
-                self.add(now_ms, ticket, member_id, join, actions)
+        };
+        let must_return = join.is_id_required && is_anonymous && instance_id.is_none();
+        let member_id = join.member_id.unwrap_or(join.new_member_id);
+        let is_new = known.is_none() && !self.promised.contains_key(&member_id);
+        let count = self.members.len() + self.promised.len() + usize::from(is_new);
+        client::check_room(&self.members, known.as_ref(), count, member.size_bytes())?;
+        self.check_protocols(known.as_ref(), &join.protocol_type, &member.protocols)?;
+        match known {
+            Some(former) if is_anonymous => {
+                self.returning = Some((ticket, join.may_skip_assignment));
+                self.replace(now_ms, &former, member_id, member, actions);
             }
-            (Some(member_id), instance_id) => {
-                self.check_instance(Some(&member_id), instance_id.as_deref())?;
-                if !self.members.contains_key(&member_id) {
-                    return Err(Refused::UnknownMember);
+            Some(_) => return Ok(self.rejoin(now_ms, ticket, &member_id, member, actions)),
+            None if must_return => {
+                let session_ms = u64::from(member.client.session_timeout_ms);
+                let until_ms = now_ms.saturating_add(session_ms);
+                self.promised.insert(member_id.clone(), until_ms);
+                return Ok(Some(Answer::MemberIdRequired(member_id)));
+            }
+            None => {
+                self.promised.remove(&member_id);
+                self.protocol_type = join.protocol_type;
+                let joining = Some(ticket);
+                self.members.insert(member_id, Member { joining, ..member });
+                if let Some(gathering) = &mut self.gathering {
+                    gathering.is_grown = true;
                 }
-                self.rejoin(now_ms, ticket, &member_id, join, actions)
+                self.prepare_with(now_ms, actions);
             }
         }
-    }
-
-    /// A new member.
-    fn add(
-        &mut self,
-        now_ms: u64,
-        ticket: Ticket,
-        member_id: MemberId,
-        join: Join,
-        actions: &mut Vec<Action>,
-    ) -> Result<(), Refused> {
-        self.check_room(Some(&member_id), &join)?;
-        self.check_protocols(None, &join)?;
-        self.promised.remove(&member_id);
-        self.protocol_type.clone_from(&join.protocol_type);
-        let mut member = Member::joined(join, now_ms);
-        member.joining = Some(ticket);
-        self.members.insert(member_id, member);
-        if let Some(gathering) = &mut self.gathering {
-            gathering.is_grown = true;
-        }
-        if self.phase != Phase::Preparing {
-            self.prepare(now_ms, actions);
-        }
-        Ok(())
+        Ok(None)
     }
 
     /// A member that this coordinator knows.
@@ -100,16 +81,12 @@ impl ClassicGroup {
         now_ms: u64,
         ticket: Ticket,
         member_id: &MemberId,
-        join: Join,
+        now: Member,
         actions: &mut Vec<Action>,
-    ) -> Result<(), Refused> {
-        self.check_room(Some(member_id), &join)?;
-        self.check_protocols(Some(member_id), &join)?;
+    ) -> Option<Answer> {
         let is_leader = self.leader.as_ref() == Some(member_id);
-        let Some(member) = self.members.get_mut(member_id) else {
-            return Err(Refused::UnknownMember);
-        };
-        let is_same = member.protocols == join.protocols;
+        let member = self.members.get_mut(member_id)?;
+        let is_same = member.protocols == now.protocols;
         let stays = match self.phase {
             Phase::Preparing | Phase::Empty => false,
             // Its answer got lost.
@@ -119,128 +96,99 @@ impl ClassicGroup {
         };
         if stays {
             member.last_seen_ms = now_ms;
-            let answer = Answer::Joined(self.joined(member_id));
-            actions.push(Action::Answer(ticket, answer));
-            return Ok(());
+            return Some(Answer::Join(self.join_reply(member_id)));
         }
-        member.update(join, now_ms);
+        member.update(now);
         if let Some(former) = member.joining.replace(ticket) {
-            refuse(actions, former, Refused::RebalanceInProgress);
+            refuse(actions, former, Refusal::RebalanceInProgress);
         }
-        if self.phase != Phase::Preparing {
-            self.prepare(now_ms, actions);
-        }
-        Ok(())
+        self.prepare_with(now_ms, actions);
+        None
     }
 
-    /// A static member that comes back without its id.
+    /// A static member that comes back without its id: the one in `returning`.
     fn replace(
         &mut self,
         now_ms: u64,
-        ticket: Ticket,
         former: &MemberId,
-        join: Join,
+        heir: MemberId,
+        now: Member,
         actions: &mut Vec<Action>,
-    ) -> Result<(), Refused> {
-        self.check_room(Some(former), &join)?;
-        self.check_protocols(Some(former), &join)?;
-        let heir = join.new_member_id.clone();
-        if self.phase == Phase::Stable && self.is_unchanged_by(former, &join) {
-            let skips = join.may_skip_assignment;
-            let is_leader = self.leader.as_ref() == Some(former);
-            let record = Member::joined(join, now_ms).record(&self.protocol_type, is_leader);
+    ) {
+        let is_leader = self.leader.as_ref() == Some(former);
+        if self.phase == Phase::Stable && self.is_unchanged_by(former, &now.protocols) {
             let proposal = Proposal::Replacement {
-                generation: self.generation,
+                generation: self.replication.generation(),
                 former: former.clone(),
                 heir,
-                record,
+                record: now.record(&self.protocol_type, is_leader),
             };
-            self.propose(proposal, Some((ticket, skips)), actions);
-            return Ok(());
+            return self.replication.propose(proposal, actions);
         }
-        let Some(mut member) = self.members.remove(former) else {
-            return Err(Refused::UnknownMember);
-        };
-        self.fence_former(&mut member, actions);
-        if self.leader.as_ref() == Some(former) {
-            self.leader = Some(heir.clone());
+        if let Some(mut member) = self.members.remove(former) {
+            fence_former(&mut member, actions);
+            member.update(now);
+            member.joining = self.returning.take().map(|(ticket, _)| ticket);
+            if is_leader {
+                self.leader = Some(heir.clone());
+            }
+            self.members.insert(heir, member);
+            self.prepare_with(now_ms, actions);
         }
-        member.update(join, now_ms);
-        member.joining = Some(ticket);
-        self.members.insert(heir, member);
+    }
+
+    /// Calls the others after somebody joined, if that is not done already.
+    fn prepare_with(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         if self.phase != Phase::Preparing {
             self.prepare(now_ms, actions);
         }
-        Ok(())
     }
 
-    /// Answers what the former holder of an instance id still waits for.
-    pub(super) fn fence_former(&self, member: &mut Member, actions: &mut Vec<Action>) {
-        let waiting = [member.joining.take(), member.syncing.take()];
-        for ticket in waiting.into_iter().flatten() {
-            refuse(actions, ticket, Refused::FencedInstance);
-        }
-    }
-
-    /// Whether the assignment stands if `join` takes the place of `former`.
-    fn is_unchanged_by(&self, former: &MemberId, join: &Join) -> bool {
+    /// Whether the assignment stands if a member with `protocols` takes the place of `former`.
+    fn is_unchanged_by(&self, former: &MemberId, protocols: &[Protocol]) -> bool {
         let others = self.members.iter().filter(|(id, _)| *id != former);
-        let mut protocols: Vec<_> = others.map(|(_, one)| one.protocols.as_slice()).collect();
-        protocols.push(&join.protocols);
-        let is_consumer = self.protocol_type == super::group::CONSUMER;
-        vote::choose(&protocols) == Some(self.protocol.as_str())
-            && self.members.get(former).is_some_and(|member| {
-                member.wants_same(&join.protocols, &self.protocol, is_consumer)
-            })
+        let mut all: Vec<_> = others.map(|(_, one)| one.protocols.as_slice()).collect();
+        all.push(protocols);
+        let is_consumer = self.protocol_type == CONSUMER;
+        let wants_same = |one: &Member| one.wants_same(protocols, &self.protocol, is_consumer);
+        vote::choose(&all) == Some(self.protocol.as_str())
+            && self.members.get(former).is_some_and(wants_same)
     }
 
-    fn check_room(&self, known: Option<&MemberId>, join: &Join) -> Result<(), Refused> {
-        let is_here =
-            known.is_some_and(|id| self.members.contains_key(id) || self.promised.contains_key(id));
-        let count = self.members.len() + self.promised.len() + usize::from(!is_here);
+    fn check_protocols(
+        &self,
+        known: Option<&MemberId>,
+        protocol_type: &str,
+        protocols: &[Protocol],
+    ) -> Result<(), Refusal> {
+        let is_sane = !protocol_type.is_empty()
+            && (1..=PROTOCOLS_MAX).contains(&protocols.len())
+            && protocols.iter().all(|one| !one.name.is_empty());
         let others = self.members.iter().filter(|(id, _)| Some(*id) != known);
-        let others_bytes: usize = others.map(|(_, member)| member.size_bytes()).sum();
-        let text_bytes = join.client_id.len() + join.client_host.len();
-        let instance_bytes = join.instance_id.as_ref().map_or(0, String::len);
-        let bytes = protocols_bytes(&join.protocols) + text_bytes + instance_bytes + FIXED_BYTES;
-        match count <= GROUP_MEMBERS_MAX && others_bytes + bytes <= GROUP_BYTES_MAX {
-            true => Ok(()),
-            false => Err(Refused::GroupFull),
-        }
-    }
-
-    fn check_protocols(&self, known: Option<&MemberId>, join: &Join) -> Result<(), Refused> {
-        let is_sane = !join.protocol_type.is_empty()
-            && (1..=PROTOCOLS_MAX).contains(&join.protocols.len())
-            && join.protocols.iter().all(|one| !one.name.is_empty());
-        let mut others = self.members.iter().filter(|(id, _)| Some(*id) != known);
-        let agrees = if others.clone().next().is_none() {
-            true
-        } else {
-            let others = others.by_ref().map(|(_, one)| one.protocols.as_slice());
+        let mut others = others.map(|(_, one)| one.protocols.as_slice()).peekable();
+        let agrees = others.peek().is_none() || {
             let common = vote::supported_by_all(others);
-            let supports = |name: &str| common.contains(name);
-            self.protocol_type == join.protocol_type
-                && join.protocols.iter().any(|one| supports(&one.name))
+            let is_common = |one: &Protocol| common.contains(one.name.as_str());
+            self.protocol_type == protocol_type && protocols.iter().any(is_common)
         };
         match is_sane && agrees {
             true => Ok(()),
-            false => Err(Refused::InconsistentProtocol),
+            false => Err(Refusal::InconsistentProtocol),
         }
     }
 
     /// What a member hears of the generation it is in.
-    pub(super) fn joined(&self, member_id: &MemberId) -> Joined {
+    pub(super) fn join_reply(&self, member_id: &MemberId) -> JoinReply {
         let is_leader = self.leader.as_ref() == Some(member_id);
         let members = self.members.iter().filter(|_| is_leader);
-        Joined {
-            generation: self.generation,
+        JoinReply {
+            generation: self.replication.generation(),
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
             leader: self.leader.clone().unwrap_or_else(|| member_id.clone()),
             member_id: member_id.clone(),
             members: members
-                .map(|(id, member)| member.as_joined(id, &self.protocol))
+                .map(|(id, member)| member.as_seen_by_leader(id, &self.protocol))
                 .collect(),
             skips_assignment: false,
         }

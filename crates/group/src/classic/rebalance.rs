@@ -5,18 +5,19 @@
 
 use std::collections::BTreeMap;
 
-use floe_model::MemberId;
+use floe_model::{GroupKind, MemberId};
 
 use super::group::{ClassicGroup, Gathering, Phase, refuse};
 use super::member::Member;
-use super::{Action, Proposal, Refused, vote};
+use super::vote;
+use crate::{Action, Proposal, Refusal};
 
 impl ClassicGroup {
     /// Calls everybody into the next generation.
     pub(super) fn prepare(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         for member in self.members.values_mut() {
             if let Some(ticket) = member.syncing.take() {
-                refuse(actions, ticket, Refused::RebalanceInProgress);
+                refuse(actions, ticket, Refusal::RebalanceInProgress);
             }
         }
         let timeout_ms = self.rebalance_timeout_ms();
@@ -42,7 +43,7 @@ impl ClassicGroup {
 
     /// Does what is due, if no step is on its way.
     pub(super) fn advance(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
-        if !self.step.is_idle() {
+        if !self.replication.is_idle() {
             return;
         }
         match self.phase {
@@ -51,16 +52,16 @@ impl ClassicGroup {
                     self.end_preparing(now_ms, actions);
                 }
             }
-            Phase::Empty if self.wants_standalone && !self.is_fenced => {
+            Phase::Empty if self.replication.must_fence_empty() => {
                 self.propose_generation(String::new(), actions);
             }
             Phase::Empty | Phase::Completing | Phase::Stable => {}
         }
     }
 
-    pub(super) fn tick(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
-        self.retry(now_ms, actions);
-        if !self.step.is_idle() {
+    /// Puts out whose time is up, if no step is on its way.
+    pub(super) fn expire(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
+        if !self.replication.is_idle() {
             return;
         }
         self.promised.retain(|_, until_ms| *until_ms > now_ms);
@@ -112,7 +113,8 @@ impl ClassicGroup {
 
     fn end_preparing(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         self.gathering = None;
-        let is_out = |member: &Member| member.joining.is_none() && member.instance_id.is_none();
+        let is_out =
+            |member: &Member| member.joining.is_none() && member.client.instance_id.is_none();
         self.remove_those(is_out, actions);
         let has_joined = |id: &MemberId| {
             let member = self.members.get(id);
@@ -143,13 +145,14 @@ impl ClassicGroup {
             (id.clone(), member.record(&self.protocol_type, is_leader))
         };
         let members: BTreeMap<_, _> = self.members.iter().map(record).collect();
-        let expected = self.generation;
         let proposal = Proposal::Rebalance {
-            expected,
+            expected: self.replication.generation(),
+            kind: GroupKind::Classic,
             protocol,
             members,
+            owners: BTreeMap::new(),
         };
-        self.propose(proposal, None, actions);
+        self.replication.propose(proposal, actions);
     }
 
     /// Time for all members to join or to sync.
@@ -157,7 +160,7 @@ impl ClassicGroup {
         let timeouts = self
             .members
             .values()
-            .map(|member| member.rebalance_timeout_ms);
+            .map(|member| member.client.rebalance_timeout_ms);
         timeouts.max().unwrap_or_default().into()
     }
 }

@@ -6,41 +6,33 @@ use std::collections::BTreeMap;
 use floe_model::MemberId;
 
 use super::group::{ClassicGroup, Phase, refuse};
-use super::join::GROUP_BYTES_MAX;
-use super::{Action, Answer, Claim, Leaving, Proposal, Refused, Sync, Synced, Ticket};
+use super::{Sync, SyncReply};
+use crate::client::{self, GROUP_BYTES_MAX};
+use crate::offsets::Committer;
+use crate::{Action, Answer, Claim, Departure, Proposal, Refusal, Ticket};
 
 impl ClassicGroup {
+    /// The answer, unless it comes with the leader's assignment.
     pub(super) fn sync(
         &mut self,
         now_ms: u64,
         ticket: Ticket,
         sync: Sync,
         actions: &mut Vec<Action>,
-    ) {
-        if let Err(refused) = self.sync_checked(now_ms, ticket, sync, actions) {
-            refuse(actions, ticket, refused);
-        }
-    }
-
-    fn sync_checked(
-        &mut self,
-        now_ms: u64,
-        ticket: Ticket,
-        sync: Sync,
-        actions: &mut Vec<Action>,
-    ) -> Result<(), Refused> {
-        let member_id = self.in_generation(&sync.claim)?;
+    ) -> Result<Option<Answer>, Refusal> {
+        self.check_generation(&sync.claim)?;
+        let member_id = sync.claim.member_id;
         let differs = |given: Option<String>, own: &str| given.is_some_and(|given| given != own);
         if differs(sync.protocol_type, &self.protocol_type) {
-            return Err(Refused::InconsistentProtocol);
+            return Err(Refusal::InconsistentProtocol);
         }
         match self.phase {
-            Phase::Empty => return Err(Refused::UnknownMember),
-            Phase::Preparing => return Err(Refused::RebalanceInProgress),
+            Phase::Empty => return Err(Refusal::UnknownMember),
+            Phase::Preparing => return Err(Refusal::RebalanceInProgress),
             Phase::Completing | Phase::Stable => {}
         }
         if differs(sync.protocol, &self.protocol) {
-            return Err(Refused::InconsistentProtocol);
+            return Err(Refusal::InconsistentProtocol);
         }
         let is_stable = self.phase == Phase::Stable;
         let is_leader = self.leader.as_ref() == Some(&member_id);
@@ -48,34 +40,31 @@ impl ClassicGroup {
             true => Some(self.assignments(sync.assignments)?),
             false => None,
         };
-        let synced = self.synced(&member_id);
-        let Some(member) = self.members.get_mut(&member_id) else {
-            return Err(Refused::UnknownMember);
-        };
+        let member = self.members.get_mut(&member_id);
+        let member = member.ok_or(Refusal::UnknownMember)?;
         member.last_seen_ms = now_ms;
         if is_stable {
-            actions.push(Action::Answer(ticket, Answer::Synced(synced)));
-            return Ok(());
+            return Ok(Some(Answer::Sync(self.sync_reply(&member_id))));
         }
         if let Some(former) = member.syncing.replace(ticket) {
-            refuse(actions, former, Refused::RebalanceInProgress);
+            refuse(actions, former, Refusal::RebalanceInProgress);
         }
         if let Some(assignments) = assignments {
-            let generation = self.generation;
+            let generation = self.replication.generation();
             let proposal = Proposal::Assignments {
                 generation,
                 assignments,
             };
-            self.propose(proposal, None, actions);
+            self.replication.propose(proposal, actions);
         }
-        Ok(())
+        Ok(None)
     }
 
     /// One assignment for each member, empty for those that the leader left out.
     fn assignments(
         &self,
         given: Vec<(MemberId, Vec<u8>)>,
-    ) -> Result<BTreeMap<MemberId, Vec<u8>>, Refused> {
+    ) -> Result<BTreeMap<MemberId, Vec<u8>>, Refusal> {
         let mut given: BTreeMap<_, _> = given.into_iter().collect();
         let members = self.members.keys();
         let assignments: BTreeMap<_, _> = members
@@ -84,85 +73,81 @@ impl ClassicGroup {
         let bytes: usize = assignments.values().map(Vec::len).sum();
         match bytes <= GROUP_BYTES_MAX {
             true => Ok(assignments),
-            false => Err(Refused::Invalid),
+            false => Err(Refusal::Invalid),
         }
     }
 
-    pub(super) fn synced(&self, member_id: &MemberId) -> Synced {
+    pub(super) fn sync_reply(&self, member_id: &MemberId) -> SyncReply {
         let member = self.members.get(member_id);
-        Synced {
+        SyncReply {
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
-            assignment: member
-                .map(|member| member.assignment.clone())
-                .unwrap_or_default(),
+            assignment: member.map_or_else(Vec::new, |member| member.assignment.clone()),
         }
     }
 
-    pub(super) fn heartbeat(&mut self, now_ms: u64, claim: &Claim) -> Answer {
-        match self.seen(now_ms, claim) {
-            Err(refused) => Answer::Refused(refused),
-            Ok(Phase::Preparing) => Answer::Refused(Refused::RebalanceInProgress),
-            Ok(Phase::Empty | Phase::Completing | Phase::Stable) => Answer::Alive,
+    pub(super) fn heartbeat(&mut self, now_ms: u64, claim: &Claim) -> Result<Answer, Refusal> {
+        match self.see(now_ms, claim)? {
+            Phase::Preparing => Err(Refusal::RebalanceInProgress),
+            Phase::Empty | Phase::Completing | Phase::Stable => Ok(Answer::Done),
         }
     }
 
     /// While members join, they still commit what they did in the generation that ends. Once it
     /// ended, those who have not synced join again first.
-    pub(super) fn commit(&mut self, now_ms: u64, claim: &Claim) -> Answer {
-        match self.seen(now_ms, claim) {
-            Err(refused) => Answer::Refused(refused),
-            Ok(Phase::Completing) => Answer::Refused(Refused::RebalanceInProgress),
-            Ok(Phase::Empty | Phase::Preparing | Phase::Stable) => Answer::MayCommit,
+    pub(super) fn commit(&mut self, now_ms: u64, claim: Claim) -> Result<Answer, Refusal> {
+        match self.see(now_ms, &claim)? {
+            Phase::Completing => Err(Refusal::RebalanceInProgress),
+            Phase::Empty | Phase::Preparing | Phase::Stable => {
+                Ok(Answer::Commit(Committer::Classic {
+                    member_id: claim.member_id,
+                    generation: claim.generation,
+                }))
+            }
         }
     }
 
     /// A member of the generation gave a sign of life.
-    fn seen(&mut self, now_ms: u64, claim: &Claim) -> Result<Phase, Refused> {
-        let member_id = self.in_generation(claim)?;
-        if let Some(member) = self.members.get_mut(&member_id) {
+    fn see(&mut self, now_ms: u64, claim: &Claim) -> Result<Phase, Refusal> {
+        self.check_generation(claim)?;
+        if let Some(member) = self.members.get_mut(&claim.member_id) {
             member.last_seen_ms = now_ms;
         }
         Ok(self.phase)
     }
 
-    fn in_generation(&self, claim: &Claim) -> Result<MemberId, Refused> {
-        let member_id = self.known(claim)?;
-        match claim.generation == self.generation || floe_model::mutant!("generation-unchecked") {
-            true => Ok(member_id),
-            false => Err(Refused::IllegalGeneration),
+    /// Refuses who is no member, or not one of the generation in force.
+    fn check_generation(&self, claim: &Claim) -> Result<(), Refusal> {
+        let (id, instance_id) = (&claim.member_id, claim.instance_id.as_deref());
+        client::check_instance(&self.members, Some(id), instance_id)?;
+        let is_current = claim.generation == self.replication.generation();
+        match self.members.contains_key(id) {
+            true if is_current => Ok(()),
+            true => Err(Refusal::IllegalGeneration),
+            false => Err(Refusal::UnknownMember),
         }
     }
 
     pub(super) fn leave(
         &mut self,
         now_ms: u64,
-        ticket: Ticket,
-        leaving: &[Leaving],
+        departures: &[Departure],
         actions: &mut Vec<Action>,
-    ) {
+    ) -> Answer {
         let count = self.members.len();
-        let outcomes = leaving.iter().map(|one| self.leave_one(one, actions));
+        let outcomes = departures.iter().map(|one| {
+            let member_id = client::departing(&self.members, one)?;
+            let was_promised = self.promised.remove(&member_id).is_some();
+            match was_promised || self.remove(&member_id, actions) {
+                true => Ok(()),
+                false => Err(Refusal::UnknownMember),
+            }
+        });
         let outcomes = outcomes.collect();
-        actions.push(Action::Answer(ticket, Answer::Left(outcomes)));
         if self.members.len() < count {
             self.prepare_without(now_ms, actions);
         }
-    }
-
-    fn leave_one(&mut self, leaving: &Leaving, actions: &mut Vec<Action>) -> Result<(), Refused> {
-        let instance_id = leaving.instance_id.as_deref();
-        self.check_instance(leaving.member_id.as_ref(), instance_id)?;
-        let member_id = match (&leaving.member_id, instance_id) {
-            (Some(member_id), _) => Some(member_id.clone()),
-            (None, Some(instance_id)) => self.instance(instance_id).cloned(),
-            (None, None) => None,
-        };
-        let member_id = member_id.ok_or(Refused::UnknownMember)?;
-        if self.promised.remove(&member_id).is_some() || self.remove(&member_id, actions) {
-            return Ok(());
-        }
-        Err(Refused::UnknownMember)
+        Answer::Leave(outcomes)
     }
 
     /// Takes a member out; tells whether it was one.
@@ -171,7 +156,7 @@ impl ClassicGroup {
             return false;
         };
         for ticket in [member.joining, member.syncing].into_iter().flatten() {
-            refuse(actions, ticket, Refused::UnknownMember);
+            refuse(actions, ticket, Refusal::UnknownMember);
         }
         if self.leader.as_ref() == Some(member_id) {
             self.leader = None;

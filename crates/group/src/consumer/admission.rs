@@ -1,15 +1,15 @@
-//! Who is a member: joining, coming back, leaving, and whose epoch is the current one.
+//! Who of Kafka's members is in: joining, coming back, leaving, and whose epoch is the current one.
 //!
 //! Invariant: a member that joins again holds nothing, and gets an epoch that nobody had: what
 //! it sent in its former epochs is stale.
 
 use floe_model::MemberId;
-use floe_model::limits::GROUP_MEMBERS_MAX;
 
 use super::group::ConsumerGroup;
-use super::member::{Changed, Member};
-use super::{Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, Refused, STATIC_LEAVE_EPOCH};
-use crate::classic::GROUP_BYTES_MAX;
+use super::member::{Member, ProfileChange};
+use super::{Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
+use crate::client::{self, Member as _};
+use crate::{Client, Refusal};
 
 /// What follows from a heartbeat that is not refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,29 +22,35 @@ pub(super) enum Stay {
 
 impl ConsumerGroup {
     /// Lets a heartbeat have its effect on who is a member and wants what.
-    pub(super) fn admit(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refused> {
+    pub(super) fn admit(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refusal> {
         match beat.member_epoch {
             JOIN_EPOCH => self.join(now_ms, beat),
             LEAVE_EPOCH | STATIC_LEAVE_EPOCH => self.leave(now_ms, beat),
             epoch if epoch > 0 => self.go_on(now_ms, beat),
-            _ => Err(Refused::Invalid),
+            _ => Err(Refusal::Invalid),
         }
     }
 
-    fn join(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refused> {
-        let instance = beat.instance_id.as_deref();
-        let namesake = instance.and_then(|instance| self.instance(instance).cloned());
+    fn join(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refusal> {
+        let instance_id = beat.instance_id.as_deref();
+        let namesake = instance_id.and_then(|one| client::instance(&self.members, one).cloned());
         let former = namesake.filter(|id| *id != beat.member_id);
         let known = former.as_ref().unwrap_or(&beat.member_id);
         let mut member = match self.members.get(known) {
             Some(other) if former.is_some() && !other.is_away() => {
-                return Err(Refused::UnreleasedInstance);
+                return Err(Refusal::UnreleasedInstance);
             }
             Some(member) => member.clone(),
-            None => Member::new(now_ms),
+            None => Member {
+                client: Client {
+                    session_timeout_ms: self.limits.session_timeout_ms,
+                    ..Client::default()
+                },
+                ..Member::new(now_ms)
+            },
         };
         let is_new = !self.members.contains_key(known);
-        let changed = member.update(beat).map_err(|_| Refused::InvalidPattern)?;
+        let changed = member.update(beat).map_err(|_| Refusal::InvalidPattern)?;
         self.check_room(known, is_new, &member)?;
         member.last_seen_ms = now_ms;
         // A join whose answer was lost: nothing happened since.
@@ -55,7 +61,7 @@ impl ConsumerGroup {
         if former.is_some() {
             // It takes over what its predecessor left, under an id that commits can tell apart.
             (member.epoch, member.previous_epoch) = (0, 0);
-            self.is_stale |= changed == Changed::Subscription;
+            self.is_stale |= changed == ProfileChange::Subscription;
         } else if !is_retry {
             (member.epoch, member.previous_epoch) = (0, 0);
             member.revoking.clear();
@@ -65,9 +71,9 @@ impl ConsumerGroup {
             }
             self.is_stale = true;
         } else {
-            self.is_stale |= changed == Changed::Subscription;
+            self.is_stale |= changed == ProfileChange::Subscription;
         }
-        self.is_changed |= !is_retry || changed != Changed::Nothing;
+        self.is_changed |= !is_retry || changed != ProfileChange::Nothing;
         if let Some(former) = former {
             self.members.remove(&former);
         }
@@ -75,10 +81,10 @@ impl ConsumerGroup {
         Ok(Stay::Member { must_tell: true })
     }
 
-    fn go_on(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refused> {
+    fn go_on(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refusal> {
         self.check_instance(beat)?;
         let known = self.members.get(&beat.member_id);
-        let known = known.ok_or(Refused::UnknownMember)?;
+        let known = known.ok_or(Refusal::UnknownMember)?;
         let mut must_tell = beat.is_full();
         if beat.member_epoch != known.epoch {
             // The answer with its epoch was lost, and it has nothing that others may have now.
@@ -86,29 +92,29 @@ impl ConsumerGroup {
             let is_late = beat.member_epoch == known.previous_epoch
                 && owned.is_some_and(|owned| owned.is_subset(&known.assigned));
             if !is_late {
-                return Err(Refused::FencedMemberEpoch);
+                return Err(Refusal::FencedMemberEpoch);
             }
             must_tell = true;
         }
         let mut member = known.clone();
-        let changed = member.update(beat).map_err(|_| Refused::InvalidPattern)?;
-        if changed != Changed::Nothing {
+        let changed = member.update(beat).map_err(|_| Refusal::InvalidPattern)?;
+        if changed != ProfileChange::Nothing {
             self.check_room(&beat.member_id, false, &member)?;
         }
-        self.is_stale |= changed == Changed::Subscription;
-        self.is_changed |= changed != Changed::Nothing;
+        self.is_stale |= changed == ProfileChange::Subscription;
+        self.is_changed |= changed != ProfileChange::Nothing;
         member.last_seen_ms = now_ms;
         self.members.insert(beat.member_id.clone(), member);
         Ok(Stay::Member { must_tell })
     }
 
-    fn leave(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refused> {
+    fn leave(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refusal> {
         self.check_instance(beat)?;
         let known = self.members.get_mut(&beat.member_id);
-        let member = known.ok_or(Refused::UnknownMember)?;
+        let member = known.ok_or(Refusal::UnknownMember)?;
         if beat.member_epoch == STATIC_LEAVE_EPOCH {
-            if member.instance_id.is_none() {
-                return Err(Refused::Invalid);
+            if member.client.instance_id.is_none() {
+                return Err(Refusal::Invalid);
             }
             member.epoch = STATIC_LEAVE_EPOCH;
             member.revoking.clear();
@@ -121,32 +127,14 @@ impl ConsumerGroup {
         Ok(Stay::Left(beat.member_epoch))
     }
 
-    /// Refuses an instance id that is not a member's, or another member's.
-    fn check_instance(&self, beat: &Heartbeat) -> Result<(), Refused> {
-        let Some(instance_id) = beat.instance_id.as_deref() else {
-            return Ok(());
-        };
-        let current = self.instance(instance_id).ok_or(Refused::UnknownMember)?;
-        match *current == beat.member_id {
-            true => Ok(()),
-            false => Err(Refused::FencedInstance),
-        }
-    }
-
-    fn instance(&self, instance_id: &str) -> Option<&MemberId> {
-        let has = |member: &Member| member.instance_id.as_deref() == Some(instance_id);
-        let found = self.members.iter().find(|(_, member)| has(member));
-        found.map(|(member_id, _)| member_id)
+    fn check_instance(&self, beat: &Heartbeat) -> Result<(), Refusal> {
+        let instance_id = beat.instance_id.as_deref();
+        client::check_instance(&self.members, Some(&beat.member_id), instance_id)
     }
 
     /// Refuses more members, or more of their words, than the group's record has room for.
-    fn check_room(&self, id: &MemberId, is_new: bool, member: &Member) -> Result<(), Refused> {
-        let others = self.members.iter().filter(|(other, _)| *other != id);
-        let bytes: usize = others.map(|(_, other)| other.words_bytes()).sum();
+    fn check_room(&self, id: &MemberId, is_new: bool, member: &Member) -> Result<(), Refusal> {
         let count = self.members.len() + usize::from(is_new);
-        match count <= GROUP_MEMBERS_MAX && bytes + member.words_bytes() <= GROUP_BYTES_MAX {
-            true => Ok(()),
-            false => Err(Refused::GroupFull),
-        }
+        client::check_room(&self.members, Some(id), count, member.size_bytes())
     }
 }

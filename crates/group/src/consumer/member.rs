@@ -1,29 +1,27 @@
-//! One member of a consumer group as its coordinator knows it.
+//! One member of a group whose partitions the broker assigns, as its coordinator knows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_model::{TopicIdPartition, TopicName};
+use floe_model::{MemberRecord, TopicIdPartition, TopicName};
 
 use super::profile::Profile;
-use super::{Assignor, Heartbeat, InvalidPattern, STATIC_LEAVE_EPOCH, TopicPattern, Topics};
-use crate::RecordedMember;
+use super::{Heartbeat, InvalidPattern, STATIC_LEAVE_EPOCH, TopicPattern};
+use crate::{Assignor, Client, Topics, client};
+
+/// Ids, epochs, timeouts and lengths of a member's record, at most nearly.
+const FIXED_BYTES: usize = 160;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member {
-    pub(super) instance_id: Option<String>,
+    pub(super) client: Client,
     pub(super) rack: Option<String>,
-    pub(super) client_id: String,
-    pub(super) client_host: String,
-    pub(super) rebalance_timeout_ms: u32,
     pub(super) topics: BTreeSet<TopicName>,
     pub(super) pattern: Option<TopicPattern>,
     pub(super) assignor: Option<Assignor>,
     pub(super) epoch: i32,
     /// The one before: an answer that was lost leaves the member there.
     pub(super) previous_epoch: i32,
-    /// The epoch in the fence in force.
-    pub(super) fenced_epoch: i32,
-    /// What it is told to hold.
+    /// What it is told to hold; of a native member all that it owns.
     pub(super) assigned: BTreeSet<TopicIdPartition>,
     /// In which epoch it got each partition that it has not given up. After a change of the coordinator
     /// that is the epoch in which it was found.
@@ -41,17 +39,13 @@ impl Member {
     /// One that holds nothing and wants nothing yet.
     pub(super) fn new(now_ms: u64) -> Self {
         Self {
-            instance_id: None,
+            client: Client::default(),
             rack: None,
-            client_id: String::new(),
-            client_host: String::new(),
-            rebalance_timeout_ms: 0,
             topics: BTreeSet::new(),
             pattern: None,
             assignor: None,
             epoch: 0,
             previous_epoch: 0,
-            fenced_epoch: 0,
             assigned: BTreeSet::new(),
             since: BTreeMap::new(),
             revoking: BTreeSet::new(),
@@ -63,27 +57,28 @@ impl Member {
 
     /// A member of a former coordinator, and the epoch of its target; `None` if its profile
     /// cannot be read, in which case it has to join again.
-    pub(super) fn restored(record: &RecordedMember, now_ms: u64) -> Option<(Self, i32)> {
+    pub(super) fn restored(
+        record: &MemberRecord,
+        session_timeout_ms: u32,
+        now_ms: u64,
+    ) -> Option<(Self, i32)> {
         let profile = Profile::decode(&record.subscription).ok()?;
         let pattern = profile.pattern.as_deref().map(TopicPattern::new);
         let mut member = Self {
-            instance_id: record.instance_id.clone(),
+            client: Client {
+                session_timeout_ms,
+                ..Client::restored(record, profile.client_id, profile.client_host)
+            },
             rack: profile.rack,
-            client_id: profile.client_id,
-            client_host: profile.client_host,
-            rebalance_timeout_ms: record.rebalance_timeout_ms,
             topics: profile.topics,
             pattern: pattern.transpose().ok()?,
             assignor: profile.assignor,
             epoch: record.member_epoch,
             previous_epoch: profile.previous_epoch,
-            fenced_epoch: record.member_epoch,
             assigned: profile.assigned.partitions(),
-            since: BTreeMap::new(),
             revoking: profile.revoking.partitions(),
             target: profile.target.partitions(),
-            last_seen_ms: now_ms,
-            revoking_since_ms: now_ms,
+            ..Self::new(now_ms)
         };
         member.date_partitions();
         Some((member, profile.target_epoch))
@@ -105,10 +100,10 @@ impl Member {
         since.all(|since| since.is_some_and(|since| since <= epoch))
     }
 
-    pub(super) fn record(&self, target_epoch: i32, session_timeout_ms: u32) -> RecordedMember {
+    pub(super) fn record(&self, target_epoch: i32) -> MemberRecord {
         let profile = Profile {
-            client_id: self.client_id.clone(),
-            client_host: self.client_host.clone(),
+            client_id: self.client.client_id.clone(),
+            client_host: self.client.client_host.clone(),
             rack: self.rack.clone(),
             topics: self.topics.clone(),
             pattern: self.pattern.as_ref().map(|one| one.as_str().to_owned()),
@@ -119,18 +114,12 @@ impl Member {
             revoking: (&self.revoking).into(),
             target: (&self.target).into(),
         };
-        RecordedMember {
-            instance_id: self.instance_id.clone(),
-            session_timeout_ms,
-            rebalance_timeout_ms: self.rebalance_timeout_ms,
-            subscription: profile.encode(),
-            member_epoch: self.epoch,
-        }
+        self.client.record(profile.encode(), self.epoch)
     }
 
     /// Takes over what the member says of itself now. The subscription has changed if its
     /// topics, its pattern or the way to assign that it prefers did.
-    pub(super) fn update(&mut self, beat: &Heartbeat) -> Result<Changed, InvalidPattern> {
+    pub(super) fn update(&mut self, beat: &Heartbeat) -> Result<ProfileChange, InvalidPattern> {
         let before = self.clone();
         match beat.pattern.as_deref() {
             None => {}
@@ -146,22 +135,23 @@ impl Member {
             self.topics.clone_from(topics);
         }
         self.assignor = beat.assignor.or(self.assignor);
-        self.rebalance_timeout_ms = beat
-            .rebalance_timeout_ms
-            .unwrap_or(self.rebalance_timeout_ms);
-        if beat.instance_id.is_some() {
-            self.instance_id.clone_from(&beat.instance_id);
+        let client = &mut self.client;
+        if let Some(rebalance_timeout_ms) = beat.rebalance_timeout_ms {
+            client.rebalance_timeout_ms = rebalance_timeout_ms;
         }
+        if beat.instance_id.is_some() {
+            client.instance_id.clone_from(&beat.instance_id);
+        }
+        client.client_id.clone_from(&beat.client_id);
+        client.client_host.clone_from(&beat.client_host);
         if beat.rack.is_some() {
             self.rack.clone_from(&beat.rack);
         }
-        self.client_id.clone_from(&beat.client_id);
-        self.client_host.clone_from(&beat.client_host);
         let subscribes_as = |one: &Self| (one.topics.clone(), one.pattern.clone(), one.assignor);
         Ok(match () {
-            () if subscribes_as(self) != subscribes_as(&before) => Changed::Subscription,
-            () if *self != before => Changed::Description,
-            () => Changed::Nothing,
+            () if subscribes_as(self) != subscribes_as(&before) => ProfileChange::Subscription,
+            () if *self != before => ProfileChange::Description,
+            () => ProfileChange::Nothing,
         })
     }
 
@@ -193,32 +183,33 @@ impl Member {
     }
 
     /// When the member is out unless it acts.
-    pub(super) fn deadline_ms(&self, session_timeout_ms: u32) -> u64 {
-        let session = self.last_seen_ms.saturating_add(session_timeout_ms.into());
+    pub(super) fn deadline_ms(&self) -> u64 {
+        let session_ms = u64::from(self.client.session_timeout_ms);
+        let session = self.last_seen_ms.saturating_add(session_ms);
         if self.revoking.is_empty() {
             return session;
         }
         let owed = self.revoking_since_ms;
-        session.min(owed.saturating_add(self.rebalance_timeout_ms.into()))
-    }
-
-    /// What it says of itself takes in the group's record, bytes.
-    pub(super) fn words_bytes(&self) -> usize {
-        let texts = [&self.instance_id, &self.rack].into_iter().flatten();
-        let texts: usize = texts.map(String::len).sum();
-        let pattern = self.pattern.as_ref().map_or(0, |one| one.as_str().len());
-        let topics = self.topics.iter().map(|one| one.as_str().len() + 8);
-        let names = self.client_id.len() + self.client_host.len();
-        texts + pattern + topics.sum::<usize>() + names + FIXED_BYTES
+        session.min(owed.saturating_add(self.client.rebalance_timeout_ms.into()))
     }
 }
 
-/// Ids, epochs, timeouts and lengths of a member's record, at most nearly.
-const FIXED_BYTES: usize = 160;
+impl client::Member for Member {
+    fn client(&self) -> &Client {
+        &self.client
+    }
+
+    fn size_bytes(&self) -> usize {
+        let rack = self.rack.as_ref().map_or(0, String::len);
+        let pattern = self.pattern.as_ref().map_or(0, |one| one.as_str().len());
+        let topics = self.topics.iter().map(|one| one.as_str().len() + 8);
+        self.client.size_bytes() + rack + pattern + topics.sum::<usize>() + FIXED_BYTES
+    }
+}
 
 /// What a heartbeat changed of its member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Changed {
+pub(super) enum ProfileChange {
     Nothing,
     Description,
     Subscription,

@@ -10,7 +10,7 @@ use floe_model::limits::ENTRY_BYTES_MAX;
 use floe_model::{PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use serde::{Deserialize, Serialize};
 
-use super::Assignor;
+use crate::Assignor;
 use crate::versioned::{self, DecodeError};
 
 /// A member as it described itself, and as the group decided.

@@ -1,97 +1,39 @@
-//! What each member is to hold, and its next step there.
+//! The way of one of Kafka's members to its target: a step with each heartbeat.
 //!
 //! Invariant: no partition is assigned to two members, and none to one while another was told to
-//! give it up and has not said that it did, left, or was put out.
+//! give it up and has not said that it did, left, or was put out. Who gave something up is in a new
+//! epoch: what it committed in the one before is stale.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use floe_model::{MemberId, TopicIdPartition, TopicName};
+use floe_model::TopicIdPartition;
 
 use super::admission::Stay;
 use super::group::ConsumerGroup;
 use super::member::Member;
-use super::{Answer, Assignor, Beaten, Heartbeat, Refused};
-use crate::native::{Subscriber, assign};
-
-/// Partitions of each member.
-type Targets = BTreeMap<MemberId, BTreeSet<TopicIdPartition>>;
+use super::{Heartbeat, HeartbeatReply};
+use crate::Refusal;
 
 impl ConsumerGroup {
-    /// The way to assign that most members prefer; the uniform one where it counts as much.
-    pub(super) fn assignor(&self) -> Assignor {
-        let votes = |wanted: Assignor| {
-            let members = self.members.values();
-            members.filter(|one| one.assignor == Some(wanted)).count()
-        };
-        match votes(Assignor::Range) > votes(Assignor::StickyCooperative) {
-            true => Assignor::Range,
-            false => Assignor::StickyCooperative,
-        }
-    }
-
-    /// Gives every member its target anew, in a new epoch, if the members changed or the topics
-    /// ask for it. The epoch is the generation that is about to be proposed.
-    pub(super) fn retarget(&mut self) {
-        if !self.is_stale && !std::mem::take(&mut self.is_unsure) {
-            return;
-        }
-        let targets = self.targets();
-        let is_other = |(id, member): (&MemberId, &Member)| targets.get(id) != Some(&member.target);
-        if !self.is_stale && !self.members.iter().any(is_other) {
-            return;
-        }
-        self.epoch = self.generation.0.saturating_add(1);
-        for (member_id, member) in &mut self.members {
-            member.target = targets.get(member_id).cloned().unwrap_or_default();
-        }
-        (self.is_stale, self.is_changed) = (false, true);
-    }
-
-    fn targets(&self) -> Targets {
-        let reads: BTreeMap<&MemberId, BTreeSet<TopicName>> = self
-            .members
-            .iter()
-            .map(|(id, member)| (id, member.reads(&self.topics)))
-            .collect();
-        let subscriber = |(&id, topics)| {
-            let member = self.members.get(id);
-            let instance_id = member.and_then(|member| member.instance_id.as_deref());
-            let subscriber = Subscriber {
-                topics,
-                instance_id,
-            };
-            (id, subscriber)
-        };
-        let subscribers: BTreeMap<&MemberId, Subscriber<'_>> =
-            reads.iter().map(subscriber).collect();
-        let mut present = BTreeMap::new();
-        for (member_id, member) in &self.members {
-            present.extend(member.target.iter().map(|&id| (id, member_id.clone())));
-        }
-        let owners = assign(self.assignor(), &subscribers, &self.topics, &present);
-        let nothing = self.members.keys().map(|id| (id.clone(), BTreeSet::new()));
-        let mut targets: Targets = nothing.collect();
-        for (partition, member_id) in owners {
-            targets.entry(member_id).or_default().insert(partition);
-        }
-        targets
-    }
-
     /// Takes the member of an admitted heartbeat a step to its target.
-    pub(super) fn answer(&mut self, now_ms: u64, beat: &Heartbeat, stay: Stay) -> Answer {
+    pub(super) fn answer(
+        &mut self,
+        now_ms: u64,
+        beat: &Heartbeat,
+        stay: Stay,
+    ) -> Result<HeartbeatReply, Refusal> {
         let must_tell = match stay {
             Stay::Member { must_tell } => must_tell,
             Stay::Left(member_epoch) => {
-                return Ok(Beaten {
+                return Ok(HeartbeatReply {
                     member_epoch,
                     assignment: None,
                 });
             }
         };
-        // A later heartbeat of the same batch may have taken it out.
-        let Some(mut member) = self.members.remove(&beat.member_id) else {
-            return Err(Refused::UnknownMember);
-        };
+        // What else came with it may have taken it out.
+        let member = self.members.remove(&beat.member_id);
+        let mut member = member.ok_or(Refusal::UnknownMember)?;
         let before = (member.epoch, member.assigned.clone(), member.revoking.len());
         if !member.is_away() {
             self.reconcile(now_ms, &mut member, beat.owned.as_ref());
@@ -100,12 +42,12 @@ impl ConsumerGroup {
         let is_told = !must_tell && member.assigned == before.1;
         self.is_changed |= (member.epoch, member.revoking.len()) != (before.0, before.2)
             || member.assigned != before.1;
-        let beaten = Beaten {
+        let reply = HeartbeatReply {
             member_epoch: member.epoch,
             assignment: (!is_told).then(|| member.assigned.clone()),
         };
         self.members.insert(beat.member_id.clone(), member);
-        Ok(beaten)
+        Ok(reply)
     }
 
     /// One step of a member that is not among `members` at the moment: first it gives up, then

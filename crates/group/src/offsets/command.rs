@@ -103,17 +103,24 @@ pub enum Committer {
     },
 }
 
-/// One offset to store.
+/// How far a group is in a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OffsetCommit {
-    /// The partition.
-    pub partition: TopicIdPartition,
+pub struct CommittedOffset {
     /// The next offset to read.
     pub offset: Offset,
     /// Epoch of the last record read, if known.
     pub leader_epoch: Option<LeaderEpoch>,
     /// Free text.
     pub metadata: String,
+}
+
+/// One offset to store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OffsetCommit {
+    /// The partition.
+    pub partition: TopicIdPartition,
+    /// How far the group is in it.
+    pub committed: CommittedOffset,
     /// Native groups: the owner's proof.
     pub token: Option<FencingToken>,
 }

@@ -44,7 +44,7 @@ impl Fence {
             ) => {
                 listed(member_id)?;
                 let (current, given) = (self.generation, *generation);
-                if current == given || floe_model::mutant!("generation-unchecked") {
+                if current == given {
                     Ok(())
                 } else {
                     Err(Refusal::StaleGeneration { current, given })
@@ -59,7 +59,7 @@ impl Fence {
             ) => {
                 let (current, given) = (listed(member_id)?, *member_epoch);
                 // A static member that is away is listed under a negative one.
-                if current == given && given > 0 || floe_model::mutant!("member-epoch-unchecked") {
+                if current == given && given > 0 {
                     Ok(())
                 } else {
                     Err(Refusal::StaleMemberEpoch { current, given })
@@ -90,7 +90,7 @@ impl Fence {
     pub(super) fn owned(&self, commit: &OffsetCommit) -> Result<(), Refusal> {
         let (partition, given) = (commit.partition, commit.token);
         let owner = self.tokens.get(&partition).copied();
-        if owner.is_some() && owner == given || floe_model::mutant!("zombie-commit-accepted") {
+        if owner.is_some() && owner == given {
             return Ok(());
         }
         Err(Refusal::FencedToken {

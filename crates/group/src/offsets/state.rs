@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use floe_model::limits::OFFSET_METADATA_BYTES_MAX;
-use floe_model::{Generation, GroupName, LeaderEpoch, Offset, TopicIdPartition};
+use floe_model::{Generation, GroupName, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 
-use super::{Applied, Command, Committer, Fence, OffsetCommit, Outcome, Refusal};
+use super::{Applied, Command, CommittedOffset, Committer, Fence, OffsetCommit, Outcome, Refusal};
 use crate::versioned::{self, DecodeError};
 
 /// Largest snapshot, bytes.
@@ -33,21 +33,15 @@ type CommitNumbers = BTreeMap<TopicIdPartition, u64>;
 struct GroupOffsets {
     generation: Generation,
     fence: Option<Arc<Fence>>,
-    committed: BTreeMap<TopicIdPartition, CommittedOffset>,
+    committed: BTreeMap<TopicIdPartition, StoredOffset>,
 }
 
-/// A stored offset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CommittedOffset {
-    /// The next offset to read.
-    pub offset: Offset,
-    /// Epoch of the last record read, if known.
-    pub leader_epoch: Option<LeaderEpoch>,
-    /// Free text.
-    pub metadata: String,
+struct StoredOffset {
+    committed: CommittedOffset,
     /// From when on its age counts: the time of the commit, or when the last member left the
     /// group, if that was later.
-    pub aging_since_ms: i64,
+    aging_since_ms: i64,
 }
 
 /// Applies one command. `at_ms` is the log time of its entry.
@@ -70,9 +64,7 @@ pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome 
         Command::DeleteGroup { group, generation } => state.delete_group(&group, generation),
         Command::ForgetTopics { topic_ids } => {
             for group in state.groups.values_mut() {
-                let gone = |id: &TopicIdPartition| {
-                    topic_ids.contains(&id.topic_id) || floe_model::mutant!("live-offsets-dropped")
-                };
+                let gone = |id: &TopicIdPartition| topic_ids.contains(&id.topic_id);
                 if group.committed.keys().any(gone) {
                     Arc::make_mut(group)
                         .committed
@@ -113,7 +105,8 @@ impl OffsetsState {
         group: &GroupName,
         partition: &TopicIdPartition,
     ) -> Option<&CommittedOffset> {
-        self.groups.get(group)?.committed.get(partition)
+        let stored = self.groups.get(group)?.committed.get(partition);
+        stored.map(|stored| &stored.committed)
     }
 
     /// All that a group committed.
@@ -121,10 +114,16 @@ impl OffsetsState {
         &self,
         group: &GroupName,
     ) -> impl Iterator<Item = (&TopicIdPartition, &CommittedOffset)> {
-        self.groups
-            .get(group)
-            .into_iter()
-            .flat_map(|group| &group.committed)
+        let stored = self.groups.get(group).into_iter();
+        let stored = stored.flat_map(|group| &group.committed);
+        stored.map(|(partition, stored)| (partition, &stored.committed))
+    }
+
+    /// From when on the age of a group's newest offset counts.
+    #[must_use]
+    pub fn aging_since_ms(&self, group: &GroupName) -> Option<i64> {
+        let stored = self.groups.get(group)?.committed.values();
+        stored.map(|stored| stored.aging_since_ms).max()
     }
 
     /// The fence in force; `None` for a group never fenced or deleted since.
@@ -143,7 +142,7 @@ impl OffsetsState {
 
     /// Groups without members that have an offset whose age counts from before `before_ms`.
     pub fn aged(&self, before_ms: i64) -> impl Iterator<Item = &GroupName> {
-        let is_old = move |stored: &CommittedOffset| stored.aging_since_ms < before_ms;
+        let is_old = move |stored: &StoredOffset| stored.aging_since_ms < before_ms;
         let is_aged = move |group: &GroupOffsets| {
             let fence = group.fence.as_ref();
             fence.is_some_and(|fence| fence.members.is_empty())
@@ -195,9 +194,10 @@ impl OffsetsState {
         let known = self.groups.get_mut(group).ok_or(Refusal::NotFenced)?;
         let fence = known.fence.clone().ok_or(Refusal::NotFenced)?;
         fence.admits(committer)?;
-        let too_long = |commit: &&OffsetCommit| commit.metadata.len() > OFFSET_METADATA_BYTES_MAX;
+        let too_long =
+            |commit: &&OffsetCommit| commit.committed.metadata.len() > OFFSET_METADATA_BYTES_MAX;
         if let Some(commit) = offsets.iter().find(too_long) {
-            let length = u32::try_from(commit.metadata.len()).unwrap_or(u32::MAX);
+            let length = u32::try_from(commit.committed.metadata.len()).unwrap_or(u32::MAX);
             let limit = OFFSET_METADATA_BYTES_MAX as u32;
             return Err(Refusal::MetadataTooLong { length, limit });
         }
@@ -216,20 +216,11 @@ impl OffsetsState {
         }
         let committed = &mut Arc::make_mut(known).committed;
         for commit in offsets {
-            let OffsetCommit {
-                partition,
-                offset,
-                leader_epoch,
-                metadata,
-                token: _,
-            } = commit;
-            let stored = CommittedOffset {
-                offset,
-                leader_epoch,
-                metadata,
+            let stored = StoredOffset {
+                committed: commit.committed,
                 aging_since_ms: at_ms,
             };
-            committed.insert(partition, stored);
+            committed.insert(commit.partition, stored);
         }
         Ok(Applied::Done)
     }
@@ -274,7 +265,7 @@ impl OffsetsState {
     fn forget_unused(
         &mut self,
         group: &GroupName,
-        is_gone: impl Fn(&TopicIdPartition, &CommittedOffset) -> bool,
+        is_gone: impl Fn(&TopicIdPartition, &StoredOffset) -> bool,
     ) -> Outcome {
         let known = self.groups.get_mut(group).ok_or(Refusal::NotFenced)?;
         let fence = known.fence.as_ref().ok_or(Refusal::NotFenced)?;

@@ -62,9 +62,11 @@ fn fence(
 fn commit(committer: Committer, commits: &[(u32, i64, Option<u64>)]) -> Command {
     let offset = |&(index, offset, token): &(u32, i64, Option<u64>)| OffsetCommit {
         partition: id(index),
-        offset: Offset(offset),
-        leader_epoch: Some(LeaderEpoch(3)),
-        metadata: "note".to_owned(),
+        committed: CommittedOffset {
+            offset: Offset(offset),
+            leader_epoch: Some(LeaderEpoch(3)),
+            metadata: "note".to_owned(),
+        },
         token: token.map(FencingToken),
     };
     let offsets = commits.iter().map(offset).collect();

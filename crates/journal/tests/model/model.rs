@@ -44,7 +44,7 @@ pub(crate) struct ModelGroup {
     pub(crate) history: Vec<LogFacts>,
     pub(crate) votes: Vec<Option<Bytes>>,
     /// Places in `history` and `votes` that were answered.
-    pub(crate) acked: Arc<Mutex<Acked>>,
+    pub(crate) acked: Arc<Mutex<AckedCounts>>,
     pub(crate) applied: Option<LogId>,
     pub(crate) created: bool,
     pub(crate) deleting: bool,
@@ -53,7 +53,7 @@ pub(crate) struct ModelGroup {
 }
 
 #[derive(Default)]
-pub(crate) struct Acked {
+pub(crate) struct AckedCounts {
     pub(crate) log: usize,
     pub(crate) vote: usize,
 }

@@ -1,4 +1,4 @@
-//! Limits of clients: DescribeClientQuotas.
+//! Limits of clients: DescribeClientQuotas, AlterClientQuotas.
 
 use std::fmt;
 
@@ -9,9 +9,23 @@ use crate::describe::messages;
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Float64(pub u64);
 
+impl Float64 {
+    /// The number.
+    #[must_use]
+    pub fn get(self) -> f64 {
+        f64::from_bits(self.0)
+    }
+}
+
+impl From<f64> for Float64 {
+    fn from(number: f64) -> Self {
+        Self(number.to_bits())
+    }
+}
+
 impl fmt::Debug for Float64 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f64::from_bits(self.0).fmt(f)
+        self.get().fmt(f)
     }
 }
 
@@ -49,5 +63,34 @@ messages! {
     struct ClientQuotaValue {
         key: String,
         value: Float64,
+    }
+
+    /// Sets quotas, and takes them away.
+    struct AlterClientQuotasRequest {
+        entries: Vec<AlteredClientQuota>,
+        validate_only: bool,
+    }
+
+    struct AlteredClientQuota {
+        entity: Vec<ClientQuotaEntity>,
+        ops: Vec<ClientQuotaOp>,
+    }
+
+    struct ClientQuotaOp {
+        key: String,
+        value: Float64,
+        remove: bool,
+    }
+
+    /// The outcome per entity.
+    struct AlterClientQuotasResponse {
+        throttle_time_ms: i32,
+        entries: Vec<AlteredClientQuotaResult>,
+    }
+
+    struct AlteredClientQuotaResult {
+        error_code: KafkaError,
+        error_message: Option<String>,
+        entity: Vec<ClientQuotaEntity>,
     }
 }

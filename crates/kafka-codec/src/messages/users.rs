@@ -1,7 +1,7 @@
-//! Users and their passwords: DescribeUserScramCredentials.
+//! Users and their passwords: DescribeUserScramCredentials, AlterUserScramCredentials.
 
-use crate::KafkaError;
 use crate::describe::messages;
+use crate::{KafkaError, SecretBytes};
 
 messages! {
     /// Asks how passwords of users are kept; null for all users.
@@ -31,5 +31,36 @@ messages! {
     struct ScramCredentialInfo {
         mechanism: i8,
         iterations: i32,
+    }
+
+    /// Takes passwords away, and sets others.
+    struct AlterUserScramCredentialsRequest {
+        deletions: Vec<ScramCredentialDeletion>,
+        upsertions: Vec<ScramCredentialUpsertion>,
+    }
+
+    struct ScramCredentialDeletion {
+        name: String,
+        mechanism: i8,
+    }
+
+    struct ScramCredentialUpsertion {
+        name: String,
+        mechanism: i8,
+        iterations: i32,
+        salt: SecretBytes,
+        salted_password: SecretBytes,
+    }
+
+    /// The outcome per user.
+    struct AlterUserScramCredentialsResponse {
+        throttle_time_ms: i32,
+        results: Vec<AlterUserScramCredentialsResult>,
+    }
+
+    struct AlterUserScramCredentialsResult {
+        user: String,
+        error_code: KafkaError,
+        error_message: Option<String>,
     }
 }

@@ -58,6 +58,9 @@ fn agrees<Ours, Theirs>(
 /// Fields of versions that theirs no longer has.
 const FORMER_FIELDS: [&str; 2] = [".is_default", ".commit_timestamp"];
 
+/// What is not printed; the bytes are compared all the same.
+const SECRET_FIELDS: [&str; 3] = [".auth_bytes", ".salt", ".salted_password"];
+
 /// Theirs also has the fields of versions that are not served. Records, which are slices here and
 /// not there, are compared as bytes.
 fn assert_same_fields(ours: &impl Debug, theirs: &impl Debug, context: &str) {
@@ -65,6 +68,7 @@ fn assert_same_fields(ours: &impl Debug, theirs: &impl Debug, context: &str) {
     let missing: Vec<_> = ours
         .difference(&theirs)
         .filter(|line| !line.contains(".records.slices"))
+        .filter(|line| !SECRET_FIELDS.iter().any(|field| line.contains(field)))
         .filter(|line| !FORMER_FIELDS.iter().any(|field| line.contains(field)))
         .collect();
     assert!(missing.is_empty(), "not read: {missing:?}, {context}");

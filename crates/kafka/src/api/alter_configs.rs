@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use floe_broker::api::ConfigEdit;
+use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
@@ -52,6 +53,8 @@ async fn alter(
     validate_only: bool,
 ) -> Result<(), AdminError> {
     let kind = ConfigResourceKind::of(resource.resource_type)?;
+    let name = resource.resource_name.as_str();
+    cx.may_configure(ApiKey::AlterConfigs, kind, name).await?;
     if kind == ConfigResourceKind::Broker && resource.configs.is_empty() {
         return copy_rates::reset(cx, &resource.resource_name, validate_only).await;
     }

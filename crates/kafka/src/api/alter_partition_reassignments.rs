@@ -3,17 +3,18 @@
 
 use std::time::Duration;
 
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{PartitionIndex, TopicName};
 use futures::stream::{self, StreamExt as _};
 
 use super::create_topics::node_ids;
 use crate::admin_error::{AdminError, code_and_text, partition_index, topic_name};
 use crate::context::RequestContext;
+use crate::needs::denied;
 
 /// Moves decided at once.
 const CONCURRENT: usize = 64;
@@ -23,6 +24,14 @@ pub(crate) async fn handle(
     _version: i16,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
+    if let Err(error) = cx.may_use(ApiKey::AlterPartitionReassignments).await {
+        let AdminError { code, message } = denied(error);
+        return AlterPartitionReassignmentsResponse {
+            error_code: code,
+            error_message: Some(message),
+            ..AlterPartitionReassignmentsResponse::default()
+        };
+    }
     let limit = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let may_change_count = request.allow_replication_factor_change;
     let mut responses = Vec::with_capacity(request.topics.len());

@@ -3,19 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_broker::api::consumer::{Described, DescribedMember, Phase};
-use floe_kafka_codec::KafkaError;
+use floe_broker::api::{Description, MemberDescription};
 use floe_kafka_codec::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedAssignment,
     DescribedConsumerGroup, DescribedConsumerGroupMember, DescribedTopicPartitions,
 };
-use floe_model::TopicIdPartition;
+use floe_kafka_codec::{ApiKey, KafkaError};
+use floe_model::{GroupKind, TopicIdPartition};
 
-use super::consumer_group_heartbeat::assignor_name;
+use super::consumer_group_heartbeat::UNIFORM;
 use super::describe_groups::state_name;
 use crate::authorized_operations;
 use crate::context::RequestContext;
-use crate::errors::{Asked, kafka_error};
+use crate::errors::{RequestFamily, kafka_error};
 use crate::group_error::joined_group;
 
 /// Member type: speaks the protocol of consumer groups.
@@ -26,23 +26,20 @@ pub(crate) async fn handle(
     _version: i16,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let operations = authorized_operations::on_group(request.include_authorized_operations);
+    let with_operations = request.include_authorized_operations;
     let mut groups = Vec::with_capacity(request.group_ids.len());
     for group_id in request.group_ids {
         let described = match describe(cx, &group_id).await {
-            Ok(group) => group_of(cx, group),
-            Err(error_code) => DescribedConsumerGroup {
+            Ok(group) => hide_members(cx, group_of(cx, group)).await,
+            Err((error_code, error_message)) => DescribedConsumerGroup {
                 error_code,
-                error_message: match error_code {
-                    KafkaError::GROUP_ID_NOT_FOUND => Some(not_found(cx, &group_id).await),
-                    _ => None,
-                },
+                error_message,
                 ..DescribedConsumerGroup::default()
             },
         };
         groups.push(DescribedConsumerGroup {
+            authorized_operations: authorized_operations::on_group(cx, &group_id, with_operations),
             group_id,
-            authorized_operations: operations,
             ..described
         });
     }
@@ -52,31 +49,66 @@ pub(crate) async fn handle(
     }
 }
 
-async fn describe(cx: &RequestContext, group_id: &str) -> Result<Described, KafkaError> {
-    let described = cx.broker().describe_consumer_group(joined_group(group_id)?);
-    let described = described.await;
-    described.map_err(|failure| kafka_error(failure.code, Asked::Group))
-}
-
-/// The tools of Kafka show this text.
-async fn not_found(cx: &RequestContext, group_id: &str) -> String {
-    let is_there = match joined_group(group_id) {
-        Ok(group) => cx.broker().group_snapshot(group).await.is_ok(),
-        Err(_) => false,
-    };
-    match is_there {
-        true => format!("Group {group_id} is not a consumer group."),
-        false => format!("Group {group_id} not found."),
+/// Members tell of topics: they are shown to those who may know of all of them.
+async fn hide_members(
+    cx: &RequestContext,
+    group: DescribedConsumerGroup,
+) -> DescribedConsumerGroup {
+    let named = group.members.iter().flat_map(|member| {
+        let assigned = [&member.assignment, &member.target_assignment];
+        let assigned = assigned.into_iter().flat_map(|one| &one.topic_partitions);
+        let assigned = assigned.map(|topic| &topic.topic_name);
+        assigned.chain(&member.subscribed_topic_names)
+    });
+    let api = ApiKey::ConsumerGroupDescribe;
+    let allowed = cx.may_use_topics(api, named.map(String::as_str)).await;
+    match allowed.are_all() {
+        Ok(()) => group,
+        Err(error_code) => DescribedConsumerGroup {
+            error_code,
+            error_message: Some("its members read topics that you may not know of".to_owned()),
+            ..DescribedConsumerGroup::default()
+        },
     }
 }
 
-fn group_of(cx: &RequestContext, group: Described) -> DescribedConsumerGroup {
+/// The group, or why not and in which words: the tools of Kafka show them.
+async fn describe(
+    cx: &RequestContext,
+    group_id: &str,
+) -> Result<Description, (KafkaError, Option<String>)> {
+    let may = cx
+        .may_use_group(ApiKey::ConsumerGroupDescribe, group_id)
+        .await;
+    let group = may.and_then(|()| joined_group(group_id));
+    let group = group.map_err(|error| (error, None))?;
+    let not_found = |why| {
+        (
+            KafkaError::GROUP_ID_NOT_FOUND,
+            Some(format!("Group {group_id} {why}.")),
+        )
+    };
+    match cx.broker().group_description(group).await {
+        Ok(description) if description.kind == GroupKind::Consumer => Ok(description),
+        Ok(_) => Err(not_found("is not a consumer group")),
+        Err(failure) => match kafka_error(failure.code, RequestFamily::Group) {
+            KafkaError::GROUP_ID_NOT_FOUND => Err(not_found("not found")),
+            error => Err((error, None)),
+        },
+    }
+}
+
+fn group_of(cx: &RequestContext, group: Description) -> DescribedConsumerGroup {
     DescribedConsumerGroup {
-        group_state: state_name(Phase::into(group.phase)).to_owned(),
+        group_state: state_name(group.state).to_owned(),
         group_epoch: group.epoch,
         // Targets are computed with the epoch.
         assignment_epoch: group.epoch,
-        assignor_name: assignor_name(group.assignor).to_owned(),
+        assignor_name: match group.protocol {
+            // Without members.
+            none if none.is_empty() => UNIFORM.to_owned(),
+            name => name,
+        },
         members: group
             .members
             .into_iter()
@@ -86,14 +118,14 @@ fn group_of(cx: &RequestContext, group: Described) -> DescribedConsumerGroup {
     }
 }
 
-fn member_of(cx: &RequestContext, member: DescribedMember) -> DescribedConsumerGroupMember {
+fn member_of(cx: &RequestContext, member: MemberDescription) -> DescribedConsumerGroupMember {
     DescribedConsumerGroupMember {
-        member_id: member.member_id.into(),
-        instance_id: member.instance_id,
+        member_id: member.member_id,
+        instance_id: member.client.instance_id,
         rack_id: member.rack,
         member_epoch: member.epoch,
-        client_id: member.client_id,
-        client_host: member.client_host,
+        client_id: member.client.client_id,
+        client_host: member.client.client_host,
         subscribed_topic_names: member.topics.into_iter().map(String::from).collect(),
         subscribed_topic_regex: member.pattern,
         assignment: assignment(cx, &member.assigned),

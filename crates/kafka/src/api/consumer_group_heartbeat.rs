@@ -5,14 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_broker::api::consumer::{
-    Assignor, Beaten, Heartbeat, JOIN_EPOCH, Refused, STATIC_LEAVE_EPOCH,
-};
-use floe_kafka_codec::KafkaError;
+use floe_broker::api::consumer::{Heartbeat, HeartbeatReply, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
+use floe_broker::api::{Assignor, GroupFailure, Refusal};
 use floe_kafka_codec::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, MemberAssignment,
     TopicIdPartitions,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{PartitionIndex, TopicIdPartition, TopicName};
 
 use crate::context::RequestContext;
@@ -26,12 +25,12 @@ const ASSIGNORS: [(&str, Assignor); 2] = [
     (RANGE, Assignor::Range),
 ];
 /// Even over all topics, with as few moves as possible.
-const UNIFORM: &str = "uniform";
+pub(super) const UNIFORM: &str = "uniform";
 /// Neighbouring partitions of each topic to one member.
 const RANGE: &str = "range";
 
 /// What is answered instead, and why in words.
-type Refusal = (KafkaError, Option<&'static str>);
+type ErrorReply = (KafkaError, Option<&'static str>);
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -45,11 +44,11 @@ pub(crate) async fn handle(
     }
     let member_id = request.member_id.clone();
     match beat(cx, request).await {
-        Ok(beaten) => ConsumerGroupHeartbeatResponse {
+        Ok(reply) => ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id),
-            member_epoch: beaten.member_epoch,
+            member_epoch: reply.member_epoch,
             heartbeat_interval_ms: interval_ms(cx),
-            assignment: beaten.assignment.map(|partitions| MemberAssignment {
+            assignment: reply.assignment.map(|partitions| MemberAssignment {
                 topic_partitions: by_topic(&partitions),
             }),
             ..ConsumerGroupHeartbeatResponse::default()
@@ -65,17 +64,25 @@ pub(crate) async fn handle(
 async fn beat(
     cx: &RequestContext,
     request: ConsumerGroupHeartbeatRequest,
-) -> Result<Beaten, Refusal> {
+) -> Result<HeartbeatReply, ErrorReply> {
+    let api = ApiKey::ConsumerGroupHeartbeat;
+    let denied = |error| (error, None);
+    let may = cx.may_use_group(api, &request.group_id).await;
+    may.map_err(denied)?;
+    let named = request.subscribed_topic_names.iter().flatten();
+    let allowed = cx.may_use_topics(api, named.map(String::as_str)).await;
+    allowed.are_all().map_err(denied)?;
     if let Some(why) = nonsense(&request) {
         return Err((KafkaError::INVALID_REQUEST, Some(why)));
     }
     let group = joined_group(&request.group_id).map_err(|error| (error, None))?;
-    let beat = heartbeat(cx, request)?;
-    let beaten = cx.broker().consumer_heartbeat(group, beat).await;
-    beaten.map_err(|failure| {
+    let mut beat = heartbeat(cx, request)?;
+    cx.name_topics(&mut beat);
+    let reply = cx.broker().consumer_heartbeat(group, beat).await;
+    reply.map_err(|failure| {
         let why = match failure {
-            floe_broker::api::GroupFailure::Consumer(refused) => words(refused),
-            _ => None,
+            GroupFailure::Refused(refusal) => words(refusal),
+            GroupFailure::Failed(_) => None,
         };
         (group_error(&failure), why)
     })
@@ -112,7 +119,7 @@ fn nonsense(request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
 fn heartbeat(
     cx: &RequestContext,
     request: ConsumerGroupHeartbeatRequest,
-) -> Result<Heartbeat, Refusal> {
+) -> Result<Heartbeat, ErrorReply> {
     let assignor = match request.server_assignor.as_deref() {
         None => None,
         Some(name) => {
@@ -149,7 +156,7 @@ fn heartbeat(
     })
 }
 
-fn identities(topics: Vec<TopicIdPartitions>) -> Result<BTreeSet<TopicIdPartition>, Refusal> {
+fn identities(topics: Vec<TopicIdPartitions>) -> Result<BTreeSet<TopicIdPartition>, ErrorReply> {
     let mut identities = BTreeSet::new();
     for topic in topics {
         for index in topic.partitions {
@@ -182,31 +189,20 @@ fn interval_ms(cx: &RequestContext) -> i32 {
 }
 
 /// What a person who reads the client's log is told.
-fn words(refused: Refused) -> Option<&'static str> {
-    match refused {
-        Refused::UnknownGroup => Some("The group is not a consumer group."),
-        Refused::UnknownMember => Some("The group has no such member."),
-        Refused::FencedMemberEpoch => {
+fn words(refusal: Refusal) -> Option<&'static str> {
+    match refusal {
+        Refusal::UnknownGroup => Some("The group is not a consumer group."),
+        Refusal::UnknownMember => Some("The group has no such member."),
+        Refusal::FencedMemberEpoch => {
             Some("The member epoch is not the current one; the member must rejoin.")
         }
-        Refused::UnreleasedInstance => Some("Another member has this instance id."),
-        Refused::FencedInstance => Some("Another member took this instance id over."),
-        Refused::InvalidPattern => {
+        Refusal::UnreleasedInstance => Some("Another member has this instance id."),
+        Refusal::FencedInstance => Some("Another member took this instance id over."),
+        Refusal::InvalidPattern => {
             Some("SubscribedTopicRegex is not a valid regular expression, or too large.")
         }
-        Refused::GroupFull => Some("The group has reached its maximum size."),
-        Refused::StaleMemberEpoch
-        | Refused::Invalid
-        | Refused::Loading
-        | Refused::NotCoordinator => None,
-    }
-}
-
-/// Kafka's name of a way to assign.
-pub(super) fn assignor_name(assignor: Assignor) -> &'static str {
-    match assignor {
-        Assignor::StickyCooperative => UNIFORM,
-        Assignor::Range => RANGE,
+        Refusal::GroupFull => Some("The group has reached its maximum size."),
+        _ => None,
     }
 }
 

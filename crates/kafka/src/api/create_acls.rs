@@ -1,21 +1,55 @@
-//! CreateAcls: refuses every rule, since none would be kept to.
+//! CreateAcls: adds rules. An open cluster refuses them, since nobody would keep to them.
 
+use floe_access::AccessEdit;
+use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 
+use crate::acl;
+use crate::admin_error::{AdminError, code_and_text};
 use crate::context::RequestContext;
 use crate::errors::{NO_ACLS, NO_ACLS_TEXT};
+use crate::needs::denied;
 
 pub(crate) async fn handle(
-    _cx: &RequestContext,
+    cx: &RequestContext,
     _version: i16,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
-    let refused = AclCreationResult {
-        error_code: NO_ACLS,
-        error_message: Some(NO_ACLS_TEXT.to_owned()),
+    let outcomes = match may_change_rules(cx, ApiKey::CreateAcls).await {
+        Ok(()) => create(cx, &request).await,
+        Err(error) => vec![Err(error); request.creations.len()],
+    };
+    let result = |outcome| {
+        let (error_code, error_message) = code_and_text(&outcome);
+        AclCreationResult {
+            error_code,
+            error_message,
+        }
     };
     CreateAclsResponse {
-        results: vec![refused; request.creations.len()],
+        results: outcomes.into_iter().map(result).collect(),
         ..CreateAclsResponse::default()
     }
+}
+
+/// Whether the client may touch rules at all.
+pub(super) async fn may_change_rules(cx: &RequestContext, api: ApiKey) -> Result<(), AdminError> {
+    if cx.is_open() {
+        return Err(AdminError::new(NO_ACLS, NO_ACLS_TEXT));
+    }
+    cx.may_use(api).await.map_err(denied)
+}
+
+/// All that make sense, or none of them.
+async fn create(cx: &RequestContext, request: &CreateAclsRequest) -> Vec<Result<(), AdminError>> {
+    let rules: Vec<_> = request.creations.iter().map(acl::rule).collect();
+    let good = rules.iter().flatten().cloned();
+    let edits: Vec<_> = good.map(AccessEdit::AddRule).collect();
+    let added = match edits.is_empty() {
+        true => Ok(()),
+        false => cx.broker().alter_access(&cx.asker, edits).await,
+    };
+    let added = added.map_err(AdminError::from);
+    let outcomes = rules.into_iter();
+    outcomes.map(|rule| rule.and(added.clone())).collect()
 }

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use floe_broker::api::Intent;
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 
 use super::create_topics::node_ids;
 use crate::admin_error::{AdminError, code_and_text, intent, topic_name};
 use crate::context::RequestContext;
+use crate::needs::denied;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -19,13 +20,17 @@ pub(crate) async fn handle(
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let intent = intent(request.validate_only, request.timeout_ms);
+    let names = request.topics.iter().map(|topic| topic.name.as_str());
+    let allowed = cx.may_use_topics(ApiKey::CreatePartitions, names).await;
     let mut named = BTreeMap::new();
     for topic in &request.topics {
         *named.entry(topic.name.as_str()).or_insert(0) += 1;
     }
     let mut results = Vec::with_capacity(named.len());
     for topic in &request.topics {
+        let may = allowed.check(&topic.name).map_err(denied);
         let outcome = match named.remove(topic.name.as_str()) {
+            Some(_) if may.is_err() => may,
             Some(1) => add(cx, topic, intent).await,
             Some(_) => Err(AdminError::duplicate("the topic")),
             // Answered with the first of its name.

@@ -5,18 +5,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use floe_access::{Operation, Resource};
 use floe_broker::api::{Intent, PlannedTopic, TopicPlan};
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfigs, CreatableTopicResult,
     CreateTopicsRequest, CreateTopicsResponse,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{NodeId, TopicId};
 use futures::stream::{self, StreamExt as _};
 
 use crate::admin_error::{AdminError, code_and_text, intent, repeated, topic_name};
 use crate::config_entries::topic_entries;
 use crate::context::RequestContext;
+use crate::needs::denied;
 
 /// Topics made at once: each waits for the metadata log, which they share.
 const CONCURRENT: usize = 32;
@@ -29,6 +31,8 @@ pub(crate) async fn handle(
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let intent = intent(request.validate_only, request.timeout_ms);
+    let names = request.topics.iter().map(|topic| topic.name.as_str());
+    let allowed = &cx.may_use_topics(ApiKey::CreateTopics, names).await;
     let repeated = repeated(request.topics.iter().map(|topic| topic.name.as_str()));
     let mut answered = BTreeSet::new();
     let once = request
@@ -38,10 +42,10 @@ pub(crate) async fn handle(
     let results = once.map(|topic| {
         let is_duplicate = repeated.contains(topic.name.as_str());
         async move {
-            let outcome = if is_duplicate {
-                Err(AdminError::duplicate("the topic"))
-            } else {
-                create(cx, topic, intent).await
+            let outcome = match allowed.check(&topic.name) {
+                Err(error) => Err(denied(error)),
+                Ok(()) if is_duplicate => Err(AdminError::duplicate("the topic")),
+                Ok(()) => create(cx, topic, intent).await,
             };
             result(cx, &topic.name, intent, &outcome)
         }
@@ -165,6 +169,21 @@ fn result(
         ..CreatableTopicResult::default()
     };
     let Ok(topic) = outcome else { return base };
+    let topic_id = match intent {
+        Intent::CarryOut { .. } => topic.topic_id,
+        Intent::Check => TopicId([0; 16]),
+    };
+    let made = Resource::Topic(name);
+    if !cx
+        .broker()
+        .sees(&cx.asker, Operation::DescribeConfigs, made)
+    {
+        return CreatableTopicResult {
+            topic_id,
+            topic_config_error_code: KafkaError::TOPIC_AUTHORIZATION_FAILED,
+            ..base
+        };
+    }
     let entries = topic_entries(cx, &topic.config);
     let configs = entries.into_iter().map(|entry| CreatableTopicConfigs {
         name: entry.name.to_owned(),
@@ -174,10 +193,7 @@ fn result(
         is_sensitive: false,
     });
     CreatableTopicResult {
-        topic_id: match intent {
-            Intent::CarryOut { .. } => topic.topic_id,
-            Intent::Check => TopicId([0; 16]),
-        },
+        topic_id,
         num_partitions: i32::try_from(topic.partitions).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(topic.replication).unwrap_or(i16::MAX),
         configs: Some(configs.collect()),

@@ -1,22 +1,83 @@
-//! DeleteAcls: refuses every filter, since there is nothing to delete.
+//! DeleteAcls: takes the rules away that match filters, and tells which.
 
-use floe_kafka_codec::messages::{DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse};
+use std::collections::BTreeSet;
 
+use floe_access::{Access, AccessEdit, Rule};
+use floe_kafka_codec::messages::{
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest, DeleteAclsResponse,
+};
+use floe_kafka_codec::{ApiKey, KafkaError};
+
+use super::create_acls::may_change_rules;
+use crate::acl::{RuleFilter, WireRule};
+use crate::admin_error::AdminError;
 use crate::context::RequestContext;
-use crate::errors::{NO_ACLS, NO_ACLS_TEXT};
 
 pub(crate) async fn handle(
-    _cx: &RequestContext,
+    cx: &RequestContext,
     _version: i16,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
-    let refused = DeleteAclsFilterResult {
-        error_code: NO_ACLS,
-        error_message: Some(NO_ACLS_TEXT.to_owned()),
-        ..DeleteAclsFilterResult::default()
+    let count = request.filters.len();
+    let filters = request.filters.into_iter().map(RuleFilter::from).collect();
+    let filter_results = match delete(cx, filters).await {
+        Ok(results) => results,
+        Err(error) => vec![refused(error); count],
     };
     DeleteAclsResponse {
-        filter_results: vec![refused; request.filters.len()],
+        filter_results,
         ..DeleteAclsResponse::default()
+    }
+}
+
+fn refused(error: AdminError) -> DeleteAclsFilterResult {
+    DeleteAclsFilterResult {
+        error_code: error.code,
+        error_message: Some(error.message),
+        ..DeleteAclsFilterResult::default()
+    }
+}
+
+async fn delete(
+    cx: &RequestContext,
+    filters: Vec<RuleFilter>,
+) -> Result<Vec<DeleteAclsFilterResult>, AdminError> {
+    may_change_rules(cx, ApiKey::DeleteAcls).await?;
+    let access = cx.broker().newest_access().await?;
+    let matching = filters.iter().map(|filter| matching(&access, filter));
+    let matching: Vec<_> = matching.collect();
+    let rules: BTreeSet<Rule> = matching.iter().flatten().flatten().cloned().collect();
+    if !rules.is_empty() {
+        let edits = rules.into_iter().map(AccessEdit::RemoveRule).collect();
+        cx.broker().alter_access(&cx.asker, edits).await?;
+    }
+    let result = |matching: Result<Vec<Rule>, AdminError>| match matching {
+        Ok(rules) => DeleteAclsFilterResult {
+            matching_acls: rules.iter().map(deleted).collect(),
+            ..DeleteAclsFilterResult::default()
+        },
+        Err(error) => refused(error),
+    };
+    Ok(matching.into_iter().map(result).collect())
+}
+
+fn matching(access: &Access, filter: &RuleFilter) -> Result<Vec<Rule>, AdminError> {
+    filter.check()?;
+    let rules = access.rules();
+    Ok(rules.filter(|rule| filter.fits(&rule.into())).collect())
+}
+
+fn deleted(rule: &Rule) -> DeleteAclsMatchingAcl {
+    let rule = WireRule::from(rule);
+    DeleteAclsMatchingAcl {
+        error_code: KafkaError::NONE,
+        error_message: None,
+        resource_type: rule.resource_type,
+        resource_name: rule.resource_name,
+        pattern_type: rule.pattern_type,
+        principal: rule.principal,
+        host: rule.host,
+        operation: rule.operation,
+        permission_type: rule.permission_type,
     }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
+use floe_kafka_codec::{ApiKey, KafkaError};
 
 use crate::context::RequestContext;
-use crate::errors::{Asked, kafka_error};
+use crate::errors::{RequestFamily, kafka_error};
 use crate::group_error::group_name;
 
 pub(crate) async fn handle(
@@ -33,6 +33,7 @@ pub(crate) async fn handle(
 }
 
 async fn delete(cx: &RequestContext, group_id: &str) -> Result<(), KafkaError> {
+    cx.may_use_group(ApiKey::DeleteGroups, group_id).await?;
     let deleted = cx.broker().delete_group(group_name(group_id)?).await;
-    deleted.map_err(|failure| kafka_error(failure.code, Asked::Group))
+    deleted.map_err(|failure| kafka_error(failure.code, RequestFamily::Group))
 }

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use floe_broker::api::PartitionKey;
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopic, DeleteRecordsTopicResult,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{Offset, TopicId};
 use futures::stream::{self, StreamExt as _};
 
 use crate::admin_error::{AdminError, partition_error, partition_index, topic_name};
 use crate::context::RequestContext;
+use crate::needs::denied;
 
 /// Partitions trimmed at once.
 const CONCURRENT: usize = 32;
@@ -32,9 +33,12 @@ pub(crate) async fn handle(
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
     let limit = Duration::from_millis(timeout_ms).clamp(LIMIT_MIN, LIMIT_MAX);
     let end = cx.env().clock.now() + limit;
+    let names = request.topics.iter().map(|topic| topic.name.as_str());
+    let allowed = cx.may_use_topics(ApiKey::DeleteRecords, names).await;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        topics.push(delete_in(cx, topic, end).await);
+        let may = allowed.check(&topic.name).map_err(denied);
+        topics.push(delete_in(cx, topic, may, end).await);
     }
     DeleteRecordsResponse {
         topics,
@@ -45,9 +49,13 @@ pub(crate) async fn handle(
 async fn delete_in(
     cx: &RequestContext,
     topic: DeleteRecordsTopic,
+    may: Result<(), AdminError>,
     end: Duration,
 ) -> DeleteRecordsTopicResult {
-    let topic_id = prepare(cx, &topic.name).await;
+    let topic_id = match may {
+        Ok(()) => prepare(cx, &topic.name).await,
+        Err(denied) => Err(denied),
+    };
     let (topic_id, name) = (&topic_id, topic.name.as_str());
     let deleting = topic.partitions.iter().map(|partition| async move {
         let outcome = match topic_id {

@@ -1,16 +1,17 @@
 //! DeleteTopics: deletes topics and their records, by name or by id.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::TopicId;
 use futures::stream::{self, StreamExt as _};
 
 use crate::admin_error::{AdminError, code_and_text, is_unknown, repeated, topic_name};
 use crate::context::RequestContext;
+use crate::needs::denied;
 
 /// Topics deleted at once.
 const CONCURRENT: usize = 32;
@@ -34,6 +35,7 @@ pub(crate) async fn handle(
             })
             .collect();
     }
+    let refusals = refusals(cx, &topics).await;
     let named = |topic: &DeleteTopicState| (topic.name.clone(), topic.topic_id);
     let repeated = repeated(topics.iter().map(named));
     let mut answered = BTreeSet::new();
@@ -42,8 +44,11 @@ pub(crate) async fn handle(
         .filter(|topic| answered.insert(named(topic)));
     let results = once.map(|topic| {
         let is_duplicate = repeated.contains(&named(&topic));
+        let refused = refusals.get(&named(&topic)).cloned();
         async move {
-            if is_duplicate {
+            if let Some(refused) = refused {
+                result::<()>(topic.name, topic.topic_id, &Err(refused))
+            } else if is_duplicate {
                 let duplicate: Result<(), _> = Err(AdminError::duplicate("the topic"));
                 result(topic.name, topic.topic_id, &duplicate)
             } else {
@@ -56,6 +61,38 @@ pub(crate) async fn handle(
         responses: stream::iter(results).buffered(CONCURRENT).collect().await,
         ..DeleteTopicsResponse::default()
     }
+}
+
+/// What the client may not delete, by the name or the id that it says.
+async fn refusals(
+    cx: &RequestContext,
+    topics: &[DeleteTopicState],
+) -> BTreeMap<(Option<String>, TopicId), AdminError> {
+    let mut refusals = BTreeMap::new();
+    if cx.is_open() {
+        return refusals;
+    }
+    let mut named = Vec::with_capacity(topics.len());
+    for topic in topics {
+        let key = (topic.name.clone(), topic.topic_id);
+        match &topic.name {
+            Some(name) => named.push((key, name.clone())),
+            None => match cx.broker().known_topic_name(&topic.topic_id).await {
+                Ok(name) => named.push((key, name.into())),
+                // Nobody has to ask for what does not exist.
+                Err(failure) if is_unknown(&failure) => {}
+                Err(failure) => drop(refusals.insert(key, failure.into())),
+            },
+        }
+    }
+    let names = named.iter().map(|(_, name)| name.as_str());
+    let allowed = cx.may_use_topics(ApiKey::DeleteTopics, names).await;
+    for (key, name) in named {
+        if let Err(error) = allowed.check(&name) {
+            refusals.insert(key, denied(error));
+        }
+    }
+    refusals
 }
 
 async fn delete(cx: &RequestContext, topic: DeleteTopicState) -> DeletableTopicResult {

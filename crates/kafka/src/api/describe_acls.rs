@@ -1,19 +1,63 @@
-//! DescribeAcls: there are no rules of access, and clients are told so as by a Kafka broker without
-//! an authorizer. Tools such as MirrorMaker then go on without them.
+//! DescribeAcls: the rules that match a filter. An open cluster has none, and says so as a Kafka broker without
+//! an authorizer does: tools such as MirrorMaker then go on without them.
 
-use floe_kafka_codec::messages::{DescribeAclsRequest, DescribeAclsResponse};
+use std::collections::BTreeMap;
 
+use floe_kafka_codec::ApiKey;
+use floe_kafka_codec::messages::{
+    AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
+};
+
+use crate::acl::{RuleFilter, WireRule};
+use crate::admin_error::AdminError;
 use crate::context::RequestContext;
 use crate::errors::{NO_ACLS, NO_ACLS_TEXT};
+use crate::needs::denied;
 
 pub(crate) async fn handle(
-    _cx: &RequestContext,
+    cx: &RequestContext,
     _version: i16,
-    _request: DescribeAclsRequest,
+    request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
-    DescribeAclsResponse {
-        error_code: NO_ACLS,
-        error_message: Some(NO_ACLS_TEXT.to_owned()),
-        ..DescribeAclsResponse::default()
+    match find(cx, request.into()).await {
+        Ok(resources) => DescribeAclsResponse {
+            resources,
+            ..DescribeAclsResponse::default()
+        },
+        Err(AdminError { code, message }) => DescribeAclsResponse {
+            error_code: code,
+            error_message: Some(message),
+            ..DescribeAclsResponse::default()
+        },
     }
+}
+
+async fn find(
+    cx: &RequestContext,
+    filter: RuleFilter,
+) -> Result<Vec<DescribeAclsResource>, AdminError> {
+    if cx.is_open() {
+        return Err(AdminError::new(NO_ACLS, NO_ACLS_TEXT));
+    }
+    cx.may_use(ApiKey::DescribeAcls).await.map_err(denied)?;
+    filter.check()?;
+    let access = cx.broker().newest_access().await?;
+    let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
+    let rules = access.rules().map(|rule| WireRule::from(&rule));
+    for rule in rules.filter(|rule| filter.fits(rule)) {
+        let resource = (rule.resource_type, rule.resource_name, rule.pattern_type);
+        resources.entry(resource).or_default().push(AclDescription {
+            principal: rule.principal,
+            host: rule.host,
+            operation: rule.operation,
+            permission_type: rule.permission_type,
+        });
+    }
+    let resource = |((resource_type, resource_name, pattern_type), acls)| DescribeAclsResource {
+        resource_type,
+        resource_name,
+        pattern_type,
+        acls,
+    };
+    Ok(resources.into_iter().map(resource).collect())
 }

@@ -49,7 +49,7 @@ pub(crate) async fn handle(
         cluster_id: cluster_id.to_string(),
         controller_id: super::metadata::controller(cx, &Endpoints::of(&nodes)),
         brokers: shown.filter_map(broker).collect(),
-        cluster_authorized_operations: authorized_operations::on_cluster(asked),
+        cluster_authorized_operations: authorized_operations::on_cluster(cx, asked),
         ..DescribeClusterResponse::default()
     }
 }

@@ -1,6 +1,7 @@
 //! DescribeConfigs: the settings of topics, of this node and of its groups.
 
 use floe_broker::api::TopicConfig;
+use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse, DescribeConfigsResult,
 };
@@ -57,7 +58,10 @@ async fn entries(
     resource: &DescribeConfigsResource,
 ) -> Result<Vec<ConfigEntry>, AdminError> {
     let name = resource.resource_name.as_str();
-    match ConfigResourceKind::of(resource.resource_type)? {
+    let kind = ConfigResourceKind::of(resource.resource_type)?;
+    cx.may_configure(ApiKey::DescribeConfigs, kind, name)
+        .await?;
+    match kind {
         ConfigResourceKind::Topic => Ok(topic_entries(cx, &topic_config(cx, name).await?)),
         ConfigResourceKind::Broker if is_this_node(cx, name)? => Ok(node_entries(cx)),
         ConfigResourceKind::Group => Ok(group_entries(cx)),

@@ -4,19 +4,19 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use floe_broker::api::{GroupMember, GroupSnapshot, GroupState};
+use floe_broker::api::{Description, GroupState, MemberDescription};
 use floe_kafka_codec::messages::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
 };
 use floe_kafka_codec::{
-    ConsumerProtocol, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
+    ApiKey, ConsumerProtocol, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
     ConsumerProtocolTopic, KafkaError,
 };
-use floe_model::{ErrorCode, GroupKind, GroupName, TopicName};
+use floe_model::{GroupKind, TopicName};
 
 use crate::authorized_operations;
 use crate::context::RequestContext;
-use crate::errors::{Asked, kafka_error};
+use crate::errors::{RequestFamily, kafka_error};
 use crate::group_error::group_name;
 use crate::topic_lookup::TopicNames;
 
@@ -24,15 +24,13 @@ use crate::topic_lookup::TopicNames;
 const NOT_FOUND_FROM: i16 = 6;
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
-/// What native groups are to Kafka's tools.
-pub(super) const CONSUMER: &str = "consumer";
 
 pub(crate) async fn handle(
     cx: &RequestContext,
     version: i16,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    let operations = authorized_operations::on_group(request.include_authorized_operations);
+    let with_operations = request.include_authorized_operations;
     let mut groups = Vec::with_capacity(request.groups.len());
     for group_id in request.groups {
         let described = match describe(cx, &group_id).await {
@@ -40,8 +38,8 @@ pub(crate) async fn handle(
             Err(error) => undescribed(version, error),
         };
         groups.push(DescribedGroup {
+            authorized_operations: authorized_operations::on_group(cx, &group_id, with_operations),
             group_id,
-            authorized_operations: operations,
             ..described
         });
     }
@@ -68,65 +66,50 @@ fn undescribed(version: i16, error: KafkaError) -> DescribedGroup {
 }
 
 async fn describe(cx: &RequestContext, group_id: &str) -> Result<DescribedGroup, KafkaError> {
-    let group = group_name(group_id)?;
-    let snapshot = cx.broker().group_snapshot(group.clone()).await;
-    let snapshot = snapshot.map_err(|failure| code(failure.code))?;
-    match snapshot.kind {
-        GroupKind::Native => native(cx, group, snapshot).await,
+    cx.may_use_group(ApiKey::DescribeGroups, group_id).await?;
+    let description = cx.broker().group_description(group_name(group_id)?).await;
+    let description =
+        description.map_err(|failure| kafka_error(failure.code, RequestFamily::Group))?;
+    if description.kind == GroupKind::Consumer {
         // Kafka's own answer for groups of the new protocol: ConsumerGroupDescribe has them.
-        GroupKind::Consumer => Err(KafkaError::GROUP_ID_NOT_FOUND),
-        GroupKind::Classic => Ok(classic(snapshot)),
+        return Err(KafkaError::GROUP_ID_NOT_FOUND);
     }
+    Ok(group_of(cx, description))
 }
 
-fn classic(snapshot: GroupSnapshot) -> DescribedGroup {
-    let members = snapshot.members.into_iter();
-    DescribedGroup {
-        group_state: state_name(snapshot.state).to_owned(),
-        protocol_type: snapshot.protocol_type,
-        protocol_data: snapshot.protocol,
-        members: members
-            .map(|member| DescribedGroupMember {
-                member_id: member.member_id.into(),
-                group_instance_id: member.instance_id,
-                client_id: member.client_id,
-                client_host: member.client_host,
-                member_metadata: member.metadata.into(),
-                member_assignment: member.assignment.into(),
-            })
-            .collect(),
-        ..DescribedGroup::default()
-    }
-}
-
-async fn native(
-    cx: &RequestContext,
-    group: GroupName,
-    snapshot: GroupSnapshot,
-) -> Result<DescribedGroup, KafkaError> {
-    let described = cx.broker().describe_group(group).await;
-    let described = described.map_err(|failure| code(failure.code))?;
-    let members = described.members.into_iter();
+fn group_of(cx: &RequestContext, group: Description) -> DescribedGroup {
     let mut names = TopicNames::new(cx);
-    Ok(DescribedGroup {
-        group_state: state_name(snapshot.state).to_owned(),
-        protocol_type: CONSUMER.to_owned(),
-        protocol_data: snapshot.protocol,
-        members: members
-            .map(|member| DescribedGroupMember {
-                member_metadata: subscription(&member),
-                member_assignment: assignment(&mut names, &member),
-                client_id: member.member_id.clone(),
-                client_host: String::new(),
-                member_id: member.member_id,
-                group_instance_id: member.instance_id,
-            })
-            .collect(),
+    let is_native = group.kind == GroupKind::Native;
+    let member_of = |member: MemberDescription| {
+        let (member_metadata, member_assignment, client_id) = match is_native {
+            true => {
+                let assignment = assignment(&mut names, &member);
+                (subscription(&member), assignment, member.member_id.clone())
+            }
+            false => {
+                let (metadata, assignment) = (member.metadata, member.assignment);
+                (metadata.into(), assignment.into(), member.client.client_id)
+            }
+        };
+        DescribedGroupMember {
+            member_id: member.member_id,
+            group_instance_id: member.client.instance_id,
+            client_id,
+            client_host: member.client.client_host,
+            member_metadata,
+            member_assignment,
+        }
+    };
+    DescribedGroup {
+        group_state: state_name(group.state).to_owned(),
+        protocol_type: group.protocol_type,
+        protocol_data: group.protocol,
+        members: group.members.into_iter().map(member_of).collect(),
         ..DescribedGroup::default()
-    })
+    }
 }
 
-fn subscription(member: &GroupMember) -> Bytes {
+fn subscription(member: &MemberDescription) -> Bytes {
     let topics = member.topics.iter().map(ToString::to_string);
     let subscription = ConsumerProtocolSubscription {
         topics: topics.collect(),
@@ -136,11 +119,11 @@ fn subscription(member: &GroupMember) -> Bytes {
     subscription.encode().unwrap_or_default()
 }
 
-fn assignment(names: &mut TopicNames<'_>, member: &GroupMember) -> Bytes {
+fn assignment(names: &mut TopicNames<'_>, member: &MemberDescription) -> Bytes {
     let mut topics: BTreeMap<TopicName, Vec<i32>> = BTreeMap::new();
-    for key in &member.partitions {
-        if let Some(name) = names.of(key.topic_id) {
-            let index = i32::try_from(key.partition.0).unwrap_or(i32::MAX);
+    for id in &member.assigned {
+        if let Some(name) = names.of(id.topic_id) {
+            let index = i32::try_from(id.partition.0).unwrap_or(i32::MAX);
             topics.entry(name.clone()).or_default().push(index);
         }
     }
@@ -164,8 +147,4 @@ pub(super) fn state_name(state: GroupState) -> &'static str {
         GroupState::Reconciling => "Reconciling",
         GroupState::Stable => "Stable",
     }
-}
-
-fn code(code: ErrorCode) -> KafkaError {
-    kafka_error(code, Asked::Group)
 }

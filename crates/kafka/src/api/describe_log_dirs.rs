@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
     DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 
 use crate::context::RequestContext;
 
@@ -15,6 +15,12 @@ pub(crate) async fn handle(
     _version: i16,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
+    if let Err(error_code) = cx.may_use(ApiKey::DescribeLogDirs).await {
+        return DescribeLogDirsResponse {
+            error_code,
+            ..DescribeLogDirsResponse::default()
+        };
+    }
     let data_dir = &cx.broker().config().data_dir;
     let available = cx.env().vfs.available_bytes(data_dir);
     let usable_bytes = available.ok().and_then(|bytes| i64::try_from(bytes).ok());

@@ -1,6 +1,7 @@
 //! DescribeProducers: who has written to partitions with idempotence. Every replica serves it.
 
 use floe_broker::api::{ActiveProducer as Known, PartitionKey};
+use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
     ActiveProducer, DescribeProducersPartitionResponse, DescribeProducersRequest,
     DescribeProducersResponse, DescribeProducersTopicResponse,
@@ -9,6 +10,7 @@ use floe_model::TopicId;
 
 use crate::admin_error::{AdminError, code_and_text, partition_error, partition_index, topic_name};
 use crate::context::RequestContext;
+use crate::needs::denied;
 
 /// Stands for "no transaction is open" and for "no coordinator has written".
 const NONE: i32 = -1;
@@ -18,9 +20,14 @@ pub(crate) async fn handle(
     _version: i16,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
+    let names = request.topics.iter().map(|topic| topic.name.as_str());
+    let allowed = cx.may_use_topics(ApiKey::DescribeProducers, names).await;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let topic_id = find(cx, &topic.name).await;
+        let topic_id = match allowed.check(&topic.name) {
+            Ok(()) => find(cx, &topic.name).await,
+            Err(error) => Err(denied(error)),
+        };
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for partition_index in topic.partition_indexes {
             let outcome = match &topic_id {

@@ -1,16 +1,17 @@
 //! DescribeQuorum: the metadata group, which Kafka's tools know as the one partition of a topic.
 
 use floe_broker::api::{MetadataGroup, MetadataReplica};
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     DescribeQuorumPartitionResponse, DescribeQuorumRequest, DescribeQuorumResponse,
     DescribeQuorumTopicResponse, QuorumReplicaState,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::LogIndex;
 
 use crate::admin_error::AdminError;
 use crate::context::RequestContext;
 use crate::endpoints::kafka_id;
+use crate::needs::denied;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -19,6 +20,9 @@ pub(crate) async fn handle(
     _version: i16,
     request: DescribeQuorumRequest,
 ) -> DescribeQuorumResponse {
+    if let Err(error) = cx.may_use(ApiKey::DescribeQuorum).await {
+        return refused(denied(error));
+    }
     let group = match &request.topics[..] {
         [topic] if topic.topic_name == METADATA_TOPIC => cx.broker().metadata_group().await,
         _ => {

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use floe_broker::api::TopicInfo;
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     DescribeTopicPartitionsCursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
     MetadataResponsePartition,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::TopicName;
 
 use crate::authorized_operations;
@@ -36,10 +36,15 @@ pub(crate) async fn handle(
     };
     let names: BTreeSet<String> = if request.topics.is_empty() {
         let all = cx.broker().all_topics();
-        all.iter().map(|info| info.name.to_string()).collect()
+        let seen = all.iter().filter(|info| cx.sees_topic(info.name.as_str()));
+        seen.map(|info| info.name.to_string()).collect()
     } else {
         request.topics.into_iter().map(|topic| topic.name).collect()
     };
+    let named = names.iter().map(String::as_str);
+    let allowed = cx
+        .may_use_topics(ApiKey::DescribeTopicPartitions, named)
+        .await;
     for name in names.range(from_topic.to_owned()..) {
         let skip = if name == from_topic {
             from_partition
@@ -47,7 +52,12 @@ pub(crate) async fn handle(
             0
         };
         let skip = usize::try_from(skip).unwrap_or(0);
-        if !page.add(name, describe(cx, name).await, skip, &endpoints) {
+        let found = match allowed.check(name) {
+            Ok(()) => describe(cx, name).await,
+            Err(error) => Err(error),
+        };
+        let operations = authorized_operations::on_topic(cx, name, true);
+        if !page.add(name, found, operations, skip, &endpoints) {
             break;
         }
     }
@@ -64,7 +74,7 @@ async fn describe(cx: &RequestContext, name: &str) -> Result<TopicInfo, KafkaErr
     if cx.broker().topic_id_named(&name).is_none() {
         let found = cx.broker().known_topic(&name).await;
         found.map_err(|failure| {
-            crate::errors::kafka_error(failure.code, crate::errors::Asked::Admin)
+            crate::errors::kafka_error(failure.code, crate::errors::RequestFamily::Admin)
         })?;
     }
     let found = cx.broker().topic_named(&name);
@@ -86,6 +96,7 @@ impl Page {
         &mut self,
         name: &str,
         found: Result<TopicInfo, KafkaError>,
+        operations: i32,
         skip: usize,
         endpoints: &Endpoints,
     ) -> bool {
@@ -115,7 +126,7 @@ impl Page {
             topic_id: info.topic_id,
             is_internal: false,
             partitions: partitions.collect(),
-            topic_authorized_operations: authorized_operations::on_topic(true),
+            topic_authorized_operations: operations,
         });
         self.room -= here.len();
         let is_whole = here.len() == left.len();

@@ -3,16 +3,17 @@
 
 use std::time::Duration;
 
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse, ElectLeadersTopic,
     ElectLeadersTopicResult,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::PartitionIndex;
 use futures::stream::{self, StreamExt as _};
 
 use crate::admin_error::{AdminError, code_and_text, partition_index, topic_name};
 use crate::context::RequestContext;
+use crate::needs::denied;
 
 /// Elections at once.
 const CONCURRENT: usize = 64;
@@ -28,6 +29,9 @@ pub(crate) async fn handle(
     _version: i16,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
+    if let Err(error_code) = cx.may_use(ApiKey::ElectLeaders).await {
+        return refused(request, error_code);
+    }
     let kind = request.election_type;
     if !matches!(kind, PREFERRED | UNCLEAN) {
         return ElectLeadersResponse {
@@ -70,6 +74,24 @@ pub(crate) async fn handle(
     }
     ElectLeadersResponse {
         replica_election_results: results,
+        ..ElectLeadersResponse::default()
+    }
+}
+
+/// Version 0 has no room for an error but on each partition.
+fn refused(request: ElectLeadersRequest, error_code: KafkaError) -> ElectLeadersResponse {
+    let topics = request.topic_partitions.into_iter().flatten();
+    let results = topics.map(|topic| ElectLeadersTopicResult {
+        topic: topic.topic,
+        partition_result: topic
+            .partitions
+            .into_iter()
+            .map(|index| result((index, Err(denied(error_code)))))
+            .collect(),
+    });
+    ElectLeadersResponse {
+        error_code,
+        replica_election_results: results.collect(),
         ..ElectLeadersResponse::default()
     }
 }

@@ -4,18 +4,19 @@
 //! that fails is answered at once, so that its client can look for the leader. So is one whose client
 //! has other records than the leader, and says so by the epoch of its last one (KIP-320).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use floe_access::QuotaKey;
 use floe_broker::api::{EpochEnd, Failure, Fetch, FetchPart, LogEnds, PartitionKey, PartitionRead};
 use floe_kafka_codec::messages::{
     FetchDivergingEpoch, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse,
 };
-use floe_kafka_codec::{KafkaError, RecordSlices};
+use floe_kafka_codec::{ApiKey, KafkaError, RecordSlices};
 use floe_model::{ErrorCode, LeaderEpoch, Offset};
 
 use crate::context::RequestContext;
-use crate::errors::{Asked, kafka_error};
-use crate::fetch_sessions::{FetchedTopic, Opened, Outcome, Told, Wanted};
+use crate::errors::{RequestFamily, kafka_error};
+use crate::fetch_sessions::{FetchedTopic, KnownBounds, Outcome, PartitionFetch, SessionFetch};
 use crate::leader_hints::LeaderHints;
 use crate::topic_lookup::{self, partition_key};
 
@@ -27,6 +28,12 @@ pub(crate) async fn handle(
     version: i16,
     request: FetchRequest,
 ) -> FetchResponse {
+    // Whoever has read more than his quota waits, however much he asks for.
+    let throttle_ms = cx.charge(QuotaKey::ConsumerByteRate, 0.0);
+    let is_session = request.session_epoch > 0;
+    if throttle_ms > 0 && !is_session {
+        return throttled(throttle_ms, 0);
+    }
     let now = cx.env().clock.now();
     let sessions = &cx.shared.fetch_sessions;
     let opened = match sessions.open(&request, version >= IDS_FROM, now, &cx.env().rng) {
@@ -38,7 +45,10 @@ pub(crate) async fn handle(
             };
         }
     };
-    let Opened { session_id, wanted } = opened;
+    let SessionFetch { session_id, wanted } = opened;
+    if throttle_ms > 0 {
+        return throttled(throttle_ms, session_id);
+    }
     let keys = find_keys(cx, &wanted).await;
     let replies = read(cx, &request, &wanted, keys).await;
     let mut hints = LeaderHints::new(cx);
@@ -63,10 +73,24 @@ pub(crate) async fn handle(
     if session_id != 0 {
         sessions.tell(session_id, outcomes);
     }
+    let read_bytes = answer.size_bytes();
     FetchResponse {
+        throttle_time_ms: match read_bytes {
+            0 => 0,
+            bytes => cx.charge(QuotaKey::ConsumerByteRate, bytes as f64),
+        },
         session_id,
         responses: answer.topics,
         node_endpoints: hints.into_endpoints(),
+        ..FetchResponse::default()
+    }
+}
+
+/// An answer without a word about any partition.
+fn throttled(throttle_time_ms: i32, session_id: i32) -> FetchResponse {
+    FetchResponse {
+        throttle_time_ms,
+        session_id,
         ..FetchResponse::default()
     }
 }
@@ -82,7 +106,11 @@ enum Fault {
     Parted { end: EpochEnd, log: LogEnds },
 }
 
-async fn find_keys(cx: &RequestContext, wanted: &[Wanted]) -> Vec<Result<PartitionKey, Fault>> {
+async fn find_keys(
+    cx: &RequestContext,
+    wanted: &[PartitionFetch],
+) -> Vec<Result<PartitionKey, Fault>> {
+    let allowed = allowed_topics(cx, wanted).await;
     let mut topics = BTreeMap::new();
     let mut keys = Vec::with_capacity(wanted.len());
     for one in wanted {
@@ -91,6 +119,7 @@ async fn find_keys(cx: &RequestContext, wanted: &[Wanted]) -> Vec<Result<Partiti
             Some(&found) => found,
             None => {
                 let found = match topic {
+                    _ if !allowed.contains(topic) => Err(allowed.error),
                     FetchedTopic::Named(name) => topic_lookup::by_name(cx, name).await,
                     FetchedTopic::Identified(id) if cx.broker().has_topic(id) => Ok(*id),
                     FetchedTopic::Identified(_) => Err(KafkaError::UNKNOWN_TOPIC_ID),
@@ -108,8 +137,54 @@ async fn find_keys(cx: &RequestContext, wanted: &[Wanted]) -> Vec<Result<Partiti
     keys
 }
 
+/// The topics that the client may read.
+struct ReadableTopics {
+    denied: BTreeSet<FetchedTopic>,
+    error: KafkaError,
+}
+
+impl ReadableTopics {
+    fn contains(&self, topic: &FetchedTopic) -> bool {
+        !self.denied.contains(topic)
+    }
+}
+
+async fn allowed_topics(cx: &RequestContext, wanted: &[PartitionFetch]) -> ReadableTopics {
+    let mut readable = ReadableTopics {
+        denied: BTreeSet::new(),
+        error: KafkaError::NONE,
+    };
+    if cx.is_open() {
+        return readable;
+    }
+    let state = cx.broker().metadata_state();
+    let topics: BTreeSet<&FetchedTopic> = wanted.iter().map(|one| &one.partition.0).collect();
+    let named = topics.into_iter().filter_map(|topic| {
+        let name = match topic {
+            FetchedTopic::Named(name) => &**name,
+            // One that nobody knows is answered as such.
+            FetchedTopic::Identified(id) => state.topic(id)?.name.as_str(),
+        };
+        Some((topic, name))
+    });
+    let named: Vec<(&FetchedTopic, &str)> = named.collect();
+    let names = named.iter().map(|(_, name)| *name);
+    let allowed = cx.may_use_topics(ApiKey::Fetch, names).await;
+    for (topic, name) in named {
+        if let Err(error) = allowed.check(name) {
+            readable.error = error;
+            readable.denied.insert(topic.clone());
+        }
+    }
+    readable
+}
+
 /// Refuses a client that follows another leader, or that has what the leader has not.
-async fn check_position(cx: &RequestContext, one: &Wanted, key: PartitionKey) -> Result<(), Fault> {
+async fn check_position(
+    cx: &RequestContext,
+    one: &PartitionFetch,
+    key: PartitionKey,
+) -> Result<(), Fault> {
     let Some(log) = cx.broker().log_ends(key) else {
         return Ok(());
     };
@@ -126,7 +201,7 @@ async fn check_position(cx: &RequestContext, one: &Wanted, key: PartitionKey) ->
 }
 
 /// Refuses a client that follows another leader than the one of `serving`.
-fn check_epoch(one: &Wanted, serving: Option<LeaderEpoch>) -> Result<(), KafkaError> {
+fn check_epoch(one: &PartitionFetch, serving: Option<LeaderEpoch>) -> Result<(), KafkaError> {
     let asked = topic_lookup::stated_epoch(one.position.current_leader_epoch);
     match serving.zip(asked) {
         Some((epoch, asked)) if asked < epoch => Err(KafkaError::FENCED_LEADER_EPOCH),
@@ -138,7 +213,7 @@ fn check_epoch(one: &Wanted, serving: Option<LeaderEpoch>) -> Result<(), KafkaEr
 async fn read(
     cx: &RequestContext,
     request: &FetchRequest,
-    wanted: &[Wanted],
+    wanted: &[PartitionFetch],
     keys: Vec<Result<PartitionKey, Fault>>,
 ) -> Vec<Result<PartitionRead, Fault>> {
     let unsigned = |number: i32| u32::try_from(number).unwrap_or(0);
@@ -169,7 +244,7 @@ async fn read(
         Ok(replies) => (replies.into_iter(), None),
         Err(failure) => (Vec::new().into_iter(), Some(failure)),
     };
-    let reply_to = |(one, key): (&Wanted, Result<PartitionKey, Fault>)| {
+    let reply_to = |(one, key): (&PartitionFetch, Result<PartitionKey, Fault>)| {
         key?;
         let missing = || refused.clone().unwrap_or(ErrorCode::Internal.into());
         let reply = replies.next().ok_or_else(|| Fault::Node(missing()))?;
@@ -211,7 +286,7 @@ fn failed(fault: &Fault, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse 
             ..response
         },
         Fault::Node(failure) => FetchPartitionResponse {
-            error_code: kafka_error(failure.code, Asked::Read),
+            error_code: kafka_error(failure.code, RequestFamily::Read),
             current_leader: hints.of(failure),
             ..response
         },
@@ -228,8 +303,8 @@ fn failed(fault: &Fault, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse 
     }
 }
 
-fn outcome_of(one: &Wanted, response: &FetchPartitionResponse) -> Outcome {
-    let told = Told {
+fn outcome_of(one: &PartitionFetch, response: &FetchPartitionResponse) -> Outcome {
+    let told = KnownBounds {
         high_watermark: response.high_watermark,
         log_start_offset: response.log_start_offset,
     };
@@ -249,6 +324,12 @@ struct TopicResponses {
 }
 
 impl TopicResponses {
+    fn size_bytes(&self) -> usize {
+        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
+        let records = partitions.filter_map(|partition| partition.records.as_ref());
+        records.map(RecordSlices::size_bytes).sum()
+    }
+
     fn push(&mut self, topic: FetchedTopic, partition: FetchPartitionResponse) {
         let place = match self.places.get(&topic) {
             Some(&place) => place,

@@ -2,10 +2,10 @@
 //!
 //! There are no transactions, so that asking for their coordinator fails for good.
 
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, FoundCoordinator, NodeEndpoint,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 
 use crate::context::RequestContext;
 use crate::errors::{NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT};
@@ -66,6 +66,7 @@ async fn find(cx: &RequestContext, key: String, key_type: i8) -> FoundCoordinato
 }
 
 async fn coordinator(cx: &RequestContext, key: &str) -> Result<NodeEndpoint, KafkaError> {
+    cx.may_use_group(ApiKey::FindCoordinator, key).await?;
     let group = group_name(key)?;
     let node = cx.broker().coordinator_of(group).await;
     let node = node.map_err(|_| KafkaError::COORDINATOR_NOT_AVAILABLE)?;

@@ -1,8 +1,8 @@
 //! Heartbeat: keeps a member in its classic group and tells it when to join again.
 
-use floe_broker::api::classic::Claim;
-use floe_kafka_codec::KafkaError;
+use floe_broker::api::Claim;
 use floe_kafka_codec::messages::{HeartbeatRequest, HeartbeatResponse};
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::Generation;
 
 use crate::context::RequestContext;
@@ -20,6 +20,8 @@ pub(crate) async fn handle(
 }
 
 async fn beat(cx: &RequestContext, request: HeartbeatRequest) -> Result<(), KafkaError> {
+    let may = cx.may_use_group(ApiKey::Heartbeat, &request.group_id);
+    may.await?;
     let group = joined_group(&request.group_id)?;
     let claim = Claim {
         member_id: member_id(&request.member_id)?,

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use floe_broker::api::{ConfigEdit, setting_at};
+use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResource,
     IncrementalAlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
@@ -58,6 +59,9 @@ async fn alter(
     validate_only: bool,
 ) -> Result<(), AdminError> {
     let kind = ConfigResourceKind::of(resource.resource_type)?;
+    let name = resource.resource_name.as_str();
+    cx.may_configure(ApiKey::IncrementalAlterConfigs, kind, name)
+        .await?;
     if kind == ConfigResourceKind::Broker && copy_rates::are_all(&resource.configs) {
         let name = &resource.resource_name;
         return copy_rates::alter(cx, name, &resource.configs, validate_only).await;

@@ -3,11 +3,11 @@
 //! Without a transactional id every call gives a fresh id, also to a producer that names the one
 //! it had: such a producer raises its epoch by itself.
 
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{InitProducerIdRequest, InitProducerIdResponse};
+use floe_kafka_codec::{ApiKey, KafkaError};
 
 use crate::context::RequestContext;
-use crate::errors::{Asked, NO_TRANSACTIONS, kafka_error};
+use crate::errors::{NO_TRANSACTIONS, RequestFamily, kafka_error};
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -26,6 +26,9 @@ pub(crate) async fn handle(
             NO_TRANSACTIONS
         });
     }
+    if let Err(error) = cx.may_use(ApiKey::InitProducerId).await {
+        return failed(error);
+    }
     // An identity is both or nothing.
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
         return failed(KafkaError::INVALID_REQUEST);
@@ -40,6 +43,6 @@ pub(crate) async fn handle(
             // Producers ask any node for an id and take this as "not yet".
             failed(KafkaError::COORDINATOR_LOAD_IN_PROGRESS)
         }
-        Err(failure) => failed(kafka_error(failure.code, Asked::Produce)),
+        Err(failure) => failed(kafka_error(failure.code, RequestFamily::Produce)),
     }
 }

@@ -3,11 +3,11 @@
 //! Waits for the generation. What members say to each other passes through as it is.
 
 use floe_broker::api::classic::{Join, Protocol};
-use floe_broker::api::{GroupFailure, JoinOutcome};
-use floe_kafka_codec::KafkaError;
+use floe_broker::api::{Client, GroupFailure, JoinOutcome};
 use floe_kafka_codec::messages::{
     JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, JoinGroupResponseMember,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::MemberId;
 
 use crate::context::RequestContext;
@@ -26,7 +26,8 @@ pub(crate) async fn handle(
     request: JoinGroupRequest,
 ) -> JoinGroupResponse {
     let asked_as = request.member_id.clone();
-    let outcome = match joined_group(&request.group_id) {
+    let may = cx.may_use_group(ApiKey::JoinGroup, &request.group_id).await;
+    let outcome = match may.and_then(|()| joined_group(&request.group_id)) {
         Ok(group) => match join(cx, version, request) {
             Ok(join) => {
                 let joined = cx.broker().join_classic_group(group, join).await;
@@ -87,18 +88,20 @@ fn join(cx: &RequestContext, version: i16, request: JoinGroupRequest) -> Result<
     Ok(Join {
         member_id: known,
         new_member_id: new_member_id(cx, prefix)?,
-        client_id: client_id.to_owned(),
-        client_host: format!("/{}", cx.peer_addr.ip()),
+        client: Client {
+            client_id: client_id.to_owned(),
+            client_host: format!("/{}", cx.peer_addr.ip()),
+            session_timeout_ms,
+            rebalance_timeout_ms: match rebalance_timeout_ms {
+                0 => session_timeout_ms,
+                given_ms => given_ms,
+            },
+            instance_id: request.group_instance_id,
+        },
         protocol_type: request.protocol_type,
         protocols: request.protocols.into_iter().map(protocol).collect(),
-        session_timeout_ms,
-        rebalance_timeout_ms: match rebalance_timeout_ms {
-            0 => session_timeout_ms,
-            given_ms => given_ms,
-        },
         is_id_required: version >= ID_FIRST_FROM,
         may_skip_assignment: version >= SKIPS_FROM,
-        instance_id: request.group_instance_id,
     })
 }
 

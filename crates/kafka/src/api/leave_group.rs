@@ -1,16 +1,15 @@
 //! LeaveGroup: takes members out of a classic group; from version 3 on several, each with its
 //! own outcome, and static ones by their instance id.
 
-use floe_broker::api::GroupFailure;
-use floe_broker::api::classic::{Leaving, Refused};
-use floe_kafka_codec::KafkaError;
+use floe_broker::api::{Departure, GroupFailure, Refusal};
 use floe_kafka_codec::messages::{
     LeaveGroupMember, LeaveGroupMemberResponse, LeaveGroupRequest, LeaveGroupResponse,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::MemberId;
 
 use crate::context::RequestContext;
-use crate::group_error::{group_error, joined_group, refused};
+use crate::group_error::{group_error, joined_group, refusal_error};
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -56,19 +55,20 @@ async fn leave(
     group_id: &str,
     members: &[LeaveGroupMember],
 ) -> Result<Vec<KafkaError>, KafkaError> {
+    cx.may_use_group(ApiKey::LeaveGroup, group_id).await?;
     let group = joined_group(group_id)?;
-    let leaving = |member: &LeaveGroupMember| Leaving {
+    let departure = |member: &LeaveGroupMember| Departure {
         member_id: MemberId::new(member.member_id.clone()).ok(),
         instance_id: member.group_instance_id.clone(),
     };
-    let leaving = members.iter().map(leaving).collect();
-    match cx.broker().leave_classic_group(group, leaving).await {
+    let departures = members.iter().map(departure).collect();
+    match cx.broker().leave_kafka_group(group, departures).await {
         Ok(outcomes) => Ok(outcomes
             .into_iter()
-            .map(|outcome| outcome.err().map_or(KafkaError::NONE, refused))
+            .map(|outcome| outcome.err().map_or(KafkaError::NONE, refusal_error))
             .collect()),
         // No such group has none of them.
-        Err(GroupFailure::Refused(Refused::UnknownMember)) => {
+        Err(GroupFailure::Refused(Refusal::UnknownMember)) => {
             Ok(vec![KafkaError::UNKNOWN_MEMBER_ID; members.len()])
         }
         Err(failure) => Err(group_error(&failure)),

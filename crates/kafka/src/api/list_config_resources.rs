@@ -1,9 +1,9 @@
 //! ListConfigResources: what has configurations.
 
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 
 use crate::config_resource::ConfigResourceKind;
 use crate::context::RequestContext;
@@ -17,6 +17,12 @@ pub(crate) async fn handle(
     version: i16,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
+    if let Err(error_code) = cx.may_use(ApiKey::ListConfigResources).await {
+        return ListConfigResourcesResponse {
+            error_code,
+            ..ListConfigResourcesResponse::default()
+        };
+    }
     let kinds: Result<Vec<_>, _> = if version < TYPES_FROM {
         Ok(vec![ConfigResourceKind::ClientMetrics])
     } else if request.resource_types.is_empty() {

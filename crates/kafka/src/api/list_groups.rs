@@ -1,12 +1,13 @@
 //! ListGroups: the groups that this node coordinates, of every kind; clients ask all nodes.
 
+use floe_access::{Operation, Resource};
 use floe_broker::api::ListedGroup as Listed;
 use floe_kafka_codec::messages::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use floe_model::GroupKind;
 
-use super::describe_groups::{CONSUMER, state_name};
+use super::describe_groups::state_name;
 use crate::context::RequestContext;
-use crate::errors::{Asked, kafka_error};
+use crate::errors::{RequestFamily, kafka_error};
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -17,13 +18,16 @@ pub(crate) async fn handle(
         Ok(groups) => groups,
         Err(failure) => {
             return ListGroupsResponse {
-                error_code: kafka_error(failure.code, Asked::Group),
+                error_code: kafka_error(failure.code, RequestFamily::Group),
                 ..ListGroupsResponse::default()
             };
         }
     };
+    let sees = |resource: Resource<'_>| cx.broker().sees(&cx.asker, Operation::Describe, resource);
+    let sees_all = sees(Resource::Cluster);
     let groups = groups.into_iter().map(listed).filter(|group| {
-        is_wanted(&request.states_filter, &group.group_state)
+        (sees_all || sees(Resource::Group(&group.group_id)))
+            && is_wanted(&request.states_filter, &group.group_state)
             && is_wanted(&request.types_filter, &group.group_type)
     });
     ListGroupsResponse {
@@ -33,14 +37,13 @@ pub(crate) async fn handle(
 }
 
 fn listed(group: Listed) -> ListedGroup {
-    let (protocol_type, group_type) = match group.kind {
-        GroupKind::Classic => (group.protocol_type, "classic"),
-        GroupKind::Native => (CONSUMER.to_owned(), "classic"),
-        GroupKind::Consumer => (CONSUMER.to_owned(), "consumer"),
+    let group_type = match group.kind {
+        GroupKind::Classic | GroupKind::Native => "classic",
+        GroupKind::Consumer => "consumer",
     };
     ListedGroup {
         group_id: group.group.into(),
-        protocol_type,
+        protocol_type: group.protocol_type,
         group_state: state_name(group.state).to_owned(),
         group_type: group_type.to_owned(),
     }

@@ -5,16 +5,17 @@
 use std::collections::BTreeSet;
 
 use floe_broker::api::{FoundOffset, OffsetSought, PartitionKey};
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopic, ListOffsetsTopicResponse,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::ErrorCode;
 use futures::future::join_all;
 
 use crate::context::RequestContext;
-use crate::errors::{Asked, kafka_error};
+use crate::errors::{RequestFamily, kafka_error};
+use crate::needs::AllowedTopics;
 use crate::topic_lookup::{self, partition_key};
 
 /// Offsets that stand for places.
@@ -29,10 +30,12 @@ pub(crate) async fn handle(
     version: i16,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
+    let names = request.topics.iter().map(|topic| topic.name.as_str());
+    let allowed = cx.may_use_topics(ApiKey::ListOffsets, names).await;
     let twice = named_twice(&request.topics);
     let topics = request.topics.into_iter();
     // At once: each place is confirmed by a majority, and they share the rounds.
-    let topics = topics.map(|topic| in_topic(cx, version, topic, &twice));
+    let topics = topics.map(|topic| in_topic(cx, version, topic, &twice, &allowed));
     ListOffsetsResponse {
         topics: join_all(topics).await,
         ..ListOffsetsResponse::default()
@@ -57,12 +60,17 @@ async fn in_topic(
     version: i16,
     topic: ListOffsetsTopic,
     twice: &BTreeSet<(String, i32)>,
+    allowed: &AllowedTopics,
 ) -> ListOffsetsTopicResponse {
-    let found = topic_lookup::by_name(cx, &topic.name).await;
+    let denied = allowed.check(&topic.name).err();
+    let found = match denied {
+        Some(error) => Err(error),
+        None => topic_lookup::by_name(cx, &topic.name).await,
+    };
     let partitions = topic.partitions.into_iter().map(|partition| {
         let index = partition.partition_index;
         let key = match twice.contains(&(topic.name.clone(), index)) {
-            true => Err(KafkaError::INVALID_REQUEST),
+            true => Err(denied.unwrap_or(KafkaError::INVALID_REQUEST)),
             false => found.and_then(|id| partition_key(id, index)),
         };
         async move {
@@ -103,7 +111,7 @@ async fn find(
 }
 
 fn error_of(code: ErrorCode, version: i16) -> KafkaError {
-    match kafka_error(code, Asked::Read) {
+    match kafka_error(code, RequestFamily::Read) {
         // Clients of older versions do not know it.
         KafkaError::OFFSET_NOT_AVAILABLE if version < 5 => KafkaError::LEADER_NOT_AVAILABLE,
         error => error,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use floe_broker::api::PartitionMove;
+use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     ListPartitionReassignmentsTopic, OngoingPartitionReassignment, OngoingTopicReassignment,
@@ -12,16 +13,21 @@ use floe_model::NodeId;
 use crate::admin_error::AdminError;
 use crate::context::RequestContext;
 use crate::endpoints::kafka_id;
+use crate::needs::denied;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
     _version: i16,
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    let moves = match cx.broker().moves().await {
+    let may = cx.may_use(ApiKey::ListPartitionReassignments).await;
+    let moves = match may {
+        Ok(()) => cx.broker().moves().await.map_err(AdminError::from),
+        Err(error) => Err(denied(error)),
+    };
+    let moves = match moves {
         Ok(moves) => moves,
-        Err(failure) => {
-            let AdminError { code, message } = AdminError::from(failure);
+        Err(AdminError { code, message }) => {
             return ListPartitionReassignmentsResponse {
                 error_code: code,
                 error_message: Some(message),

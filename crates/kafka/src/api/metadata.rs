@@ -5,21 +5,22 @@
 //! whose leader is unknown or dead is answered LEADER_NOT_AVAILABLE with leader -1 and the last
 //! epoch known.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use floe_broker::api::{PartitionInfo, TopicInfo, TopicsRequest};
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{NodeId, TopicId, TopicName};
 
 use crate::authorized_operations;
 use crate::context::RequestContext;
 use crate::endpoints::{Endpoints, kafka_id};
-use crate::errors::{Asked, kafka_error};
+use crate::errors::{RequestFamily, kafka_error};
+use crate::needs::AllowedTopics;
 
 /// How long an answer waits for the first leaders of new partitions.
 const LEADERS_LIMIT: Duration = Duration::from_secs(1);
@@ -40,13 +41,17 @@ pub(crate) async fn handle(
     let mut topics = if wants_all {
         cx.broker().first_leaders(None, LEADERS_LIMIT).await;
         let infos = cx.broker().led_topics();
-        let found = infos.iter().map(|info| found(info, &endpoints));
-        found.collect()
+        let seen = infos
+            .iter()
+            .filter(|info| cx.sees_topic(info.name.as_str()));
+        seen.map(|info| found(info, &endpoints)).collect()
     } else {
         named(cx, version, &request, &endpoints).await
     };
     for topic in &mut topics {
-        topic.topic_authorized_operations = authorized_operations::on_topic(with_operations);
+        let name = topic.name.as_deref().unwrap_or_default();
+        let operations = authorized_operations::on_topic(cx, name, with_operations);
+        topic.topic_authorized_operations = operations;
     }
     let cluster_operations = request.include_cluster_authorized_operations;
     MetadataResponse {
@@ -54,7 +59,7 @@ pub(crate) async fn handle(
         cluster_id: cx.broker().cluster_id().map(|id| id.to_string()),
         controller_id: controller(cx, &endpoints),
         topics,
-        cluster_authorized_operations: authorized_operations::on_cluster(cluster_operations),
+        cluster_authorized_operations: authorized_operations::on_cluster(cx, cluster_operations),
         ..MetadataResponse::default()
     }
 }
@@ -88,18 +93,32 @@ async fn named(
 ) -> Vec<MetadataResponseTopic> {
     // Older clients cannot say that they want no topic made.
     let auto_create = version < 4 || request.allow_auto_topic_creation;
+    let allowed = allowed_topics(cx, request).await;
+    let is_allowed = |one: &&MetadataRequestTopic| allowed.refusal(one).is_none();
     let wanted = || request.topics.iter().flatten();
-    let known = wanted().filter_map(|one| match &one.name {
-        Some(name) if one.topic_id == NO_TOPIC => {
-            cx.broker().topic_id_named(&TopicName::new(name).ok()?)
-        }
-        Some(_) | None => Some(one.topic_id),
-    });
+    let known = wanted()
+        .filter(is_allowed)
+        .filter_map(|one| match &one.name {
+            Some(name) if one.topic_id == NO_TOPIC => {
+                cx.broker().topic_id_named(&TopicName::new(name).ok()?)
+            }
+            Some(_) | None => Some(one.topic_id),
+        });
     let known: Vec<TopicId> = known.collect();
     cx.broker().first_leaders(Some(&known), LEADERS_LIMIT).await;
     let mut topics = Vec::new();
     let mut seen = BTreeSet::new();
     for wanted in wanted().filter(|one| seen.insert((&one.name, one.topic_id))) {
+        if let Some(error_code) = allowed.refusal(wanted) {
+            topics.push(MetadataResponseTopic {
+                error_code,
+                // Whoever names a topic by its id does not learn its name.
+                name: wanted.name.clone().filter(|_| wanted.topic_id == NO_TOPIC),
+                topic_id: wanted.topic_id,
+                ..MetadataResponseTopic::default()
+            });
+            continue;
+        }
         topics.push(match &wanted.name {
             // The Java client sends an empty name along with an id.
             Some(name) if wanted.topic_id == NO_TOPIC => {
@@ -109,6 +128,44 @@ async fn named(
         });
     }
     topics
+}
+
+/// The topics that the client may know of.
+struct KnownTopics {
+    allowed: AllowedTopics,
+    names: BTreeMap<TopicId, String>,
+}
+
+impl KnownTopics {
+    fn refusal(&self, wanted: &MetadataRequestTopic) -> Option<KafkaError> {
+        let by_id = self.names.get(&wanted.topic_id).map(String::as_str);
+        let name = match wanted.topic_id == NO_TOPIC {
+            true => wanted.name.as_deref(),
+            false => by_id,
+        };
+        self.allowed.check(name?).err()
+    }
+}
+
+async fn allowed_topics(cx: &RequestContext, request: &MetadataRequest) -> KnownTopics {
+    let wanted = request.topics.iter().flatten();
+    let (mut names, mut ids) = (Vec::new(), BTreeMap::new());
+    if !cx.is_open() {
+        let state = cx.broker().metadata_state();
+        for one in wanted {
+            match (&one.name, state.topic(&one.topic_id)) {
+                (_, Some(topic)) => drop(ids.insert(one.topic_id, topic.name.to_string())),
+                (Some(name), None) if one.topic_id == NO_TOPIC => names.push(name.as_str()),
+                (Some(_) | None, None) => {}
+            }
+        }
+    }
+    let all = names.into_iter().chain(ids.values().map(String::as_str));
+    let allowed = cx.may_use_topics(ApiKey::Metadata, all).await;
+    KnownTopics {
+        allowed,
+        names: ids,
+    }
 }
 
 async fn by_name(
@@ -137,7 +194,11 @@ async fn by_name(
     if is_missing {
         cx.shared.missing_topics.note(cx, &topic);
     }
-    if is_missing && auto_create {
+    let creates = auto_create && cx.broker().config().creates_topics_for_kafka();
+    if is_missing && creates {
+        if let Err(error) = cx.may_make_topic(name).await {
+            return failed(error);
+        }
         // Whoever asks for a topic that is missing hears so and asks again, as on Kafka: tools that
         // delete a topic look whether it is gone.
         if let Err(failure) = cx.broker().create_for_kafka(&topic).await {
@@ -151,7 +212,7 @@ async fn by_name(
         },
         // Not known for certain yet: clients ask again.
         Err(failure) if failure.code.is_retriable() => failed(KafkaError::LEADER_NOT_AVAILABLE),
-        Err(failure) => failed(kafka_error(failure.code, Asked::Admin)),
+        Err(failure) => failed(kafka_error(failure.code, RequestFamily::Admin)),
     }
 }
 

@@ -5,18 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use floe_broker::api::classic::Claim;
-use floe_broker::api::{Claimant, StoredOffset};
-use floe_kafka_codec::KafkaError;
+use floe_broker::api::{Claim, Claimant, CommittedOffset};
 use floe_kafka_codec::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::limits::OFFSET_METADATA_BYTES_MAX;
-use floe_model::{Generation, GroupName, LeaderEpoch, Offset, TopicId};
+use floe_model::{Generation, GroupName, LeaderEpoch, Offset, TopicId, TopicIdPartition};
 
 use crate::context::RequestContext;
 use crate::group_error::{group_error, group_name, member_id};
+use crate::needs::AllowedTopics;
 use crate::topic_lookup::{self, TopicExtent};
 
 /// From here on the generation may be the epoch of a member of a consumer group.
@@ -30,8 +30,14 @@ pub(crate) async fn handle(
     version: i16,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
+    let api = ApiKey::OffsetCommit;
+    if let Err(error) = cx.may_use_group(api, &request.group_id).await {
+        return refused(request, error);
+    }
+    let names = request.topics.iter().map(|topic| topic.name.as_str());
+    let allowed = cx.may_use_topics(api, names).await;
     let claimed = claimant(&request);
-    let topics = find_topics(cx, &request.topics).await;
+    let topics = find_topics(cx, &request.topics, &allowed).await;
     let mut stored = Vec::new();
     let mut refusals = BTreeMap::new();
     for (topic_place, topic) in request.topics.iter().enumerate() {
@@ -78,6 +84,23 @@ pub(crate) async fn handle(
     }
 }
 
+/// The same answer for every partition.
+fn refused(request: OffsetCommitRequest, error_code: KafkaError) -> OffsetCommitResponse {
+    let partition = |one: OffsetCommitRequestPartition| OffsetCommitResponsePartition {
+        partition_index: one.partition_index,
+        error_code,
+    };
+    let topics = request.topics.into_iter();
+    let topics = topics.map(|topic| OffsetCommitResponseTopic {
+        name: topic.name,
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+    });
+    OffsetCommitResponse {
+        topics: topics.collect(),
+        ..OffsetCommitResponse::default()
+    }
+}
+
 /// Members of consumer groups are to ask in a version that knows their epochs.
 fn said_in(version: i16, error: KafkaError) -> KafkaError {
     match error == KafkaError::STALE_MEMBER_EPOCH && version < EPOCHS_FROM {
@@ -105,9 +128,11 @@ fn claimant(request: &OffsetCommitRequest) -> Result<(GroupName, Claimant), Kafk
 async fn find_topics<'a>(
     cx: &RequestContext,
     topics: &'a [OffsetCommitRequestTopic],
+    allowed: &AllowedTopics,
 ) -> BTreeMap<&'a str, Result<TopicExtent, KafkaError>> {
     let names = topics.iter().map(|topic| topic.name.as_str());
-    let found = topic_lookup::by_names(cx, names).await;
+    let (known, denied): (Vec<_>, Vec<_>) = names.partition(|name| allowed.check(name).is_ok());
+    let found = topic_lookup::by_names(cx, known).await;
     let topic = |found: Result<TopicId, KafkaError>| {
         let topic_id = found.map_err(|error| match error {
             KafkaError::INVALID_TOPIC_EXCEPTION => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
@@ -115,14 +140,18 @@ async fn find_topics<'a>(
         })?;
         TopicExtent::of(cx, topic_id)
     };
-    let found = found.into_iter();
-    found.map(|(name, found)| (name, topic(found))).collect()
+    let found = found.into_iter().map(|(name, found)| (name, topic(found)));
+    let denied = denied.into_iter().filter_map(|name| {
+        let error = allowed.check(name).err()?;
+        Some((name, Err(error)))
+    });
+    found.chain(denied).collect()
 }
 
 fn offset(
     topic: TopicExtent,
     partition: &OffsetCommitRequestPartition,
-) -> Result<StoredOffset, KafkaError> {
+) -> Result<(TopicIdPartition, CommittedOffset), KafkaError> {
     let id = topic.partition(partition.partition_index)?;
     let metadata = partition.committed_metadata.clone().unwrap_or_default();
     if metadata.len() > OFFSET_METADATA_BYTES_MAX {
@@ -131,11 +160,11 @@ fn offset(
     if partition.committed_offset < ANEW_FROM {
         return Err(KafkaError::OFFSET_OUT_OF_RANGE);
     }
-    Ok(StoredOffset {
-        partition: id,
+    let leader_epoch = LeaderEpoch(partition.committed_leader_epoch);
+    let committed = CommittedOffset {
         offset: Offset(partition.committed_offset),
-        leader_epoch: Some(LeaderEpoch(partition.committed_leader_epoch))
-            .filter(|epoch| epoch.0 >= 0),
+        leader_epoch: Some(leader_epoch).filter(|epoch| epoch.0 >= 0),
         metadata,
-    })
+    };
+    Ok((id, committed))
 }

@@ -4,14 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteResponse,
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 
 use crate::context::RequestContext;
-use crate::errors::{Asked, kafka_error};
+use crate::errors::{RequestFamily, kafka_error};
 use crate::group_error::joined_group;
 use crate::topic_lookup::{self, TopicExtent};
 
@@ -36,8 +36,12 @@ async fn delete(
     cx: &RequestContext,
     request: OffsetDeleteRequest,
 ) -> Result<Vec<OffsetDeleteResponseTopic>, KafkaError> {
+    let api = ApiKey::OffsetDelete;
+    cx.may_use_group(api, &request.group_id).await?;
+    let topics = request.topics.iter().map(|topic| topic.name.as_str());
+    let allowed = cx.may_use_topics(api, topics).await;
     let group = joined_group(&request.group_id)?;
-    let code = |code| kafka_error(code, Asked::Group);
+    let code = |code| kafka_error(code, RequestFamily::Group);
     let names: Vec<String> = request.topics.iter().map(|one| one.name.clone()).collect();
     let readership = cx.broker().readership(group.clone(), names).await;
     let readership = readership.map_err(|failure| code(failure.code))?;
@@ -45,9 +49,10 @@ async fn delete(
     let mut refusals = BTreeMap::new();
     let topics = request.topics.iter().zip(&readership.is_read);
     for (topic_place, (topic, is_read)) in topics.enumerate() {
-        let topic_id = match is_read {
-            true => Err(KafkaError::GROUP_SUBSCRIBED_TO_TOPIC),
-            false => topic_lookup::by_name(cx, &topic.name).await,
+        let topic_id = match (allowed.check(&topic.name), is_read) {
+            (Err(denied), _) => Err(denied),
+            (Ok(()), true) => Err(KafkaError::GROUP_SUBSCRIBED_TO_TOPIC),
+            (Ok(()), false) => topic_lookup::by_name(cx, &topic.name).await,
         };
         let found = topic_id.and_then(|topic_id| TopicExtent::of(cx, topic_id));
         for (place, partition) in topic.partitions.iter().enumerate() {

@@ -6,18 +6,20 @@
 
 use std::collections::BTreeMap;
 
-use floe_broker::api::StoredOffset;
-use floe_kafka_codec::KafkaError;
+use floe_broker::api::{Claim, CommittedOffset};
 use floe_kafka_codec::messages::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchResponse,
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
-use floe_model::{PartitionIndex, TopicIdPartition, TopicName};
+use floe_kafka_codec::{ApiKey, KafkaError};
+use floe_model::{Generation, PartitionIndex, TopicIdPartition, TopicName};
 
 use crate::context::RequestContext;
-use crate::errors::{Asked, kafka_error};
+use crate::errors::{RequestFamily, kafka_error};
 use crate::group_error::{group_error, group_name, member_id};
 use crate::topic_lookup::{self, TopicNames};
+
+type Offsets = BTreeMap<TopicIdPartition, CommittedOffset>;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -27,7 +29,11 @@ pub(crate) async fn handle(
     if version >= 8 {
         let mut groups = Vec::with_capacity(request.groups.len());
         for group in request.groups {
-            let checked = check_member(cx, &group).await;
+            let may = cx.may_use_group(ApiKey::OffsetFetch, &group.group_id).await;
+            let checked = match may {
+                Ok(()) => check_member(cx, &group).await,
+                Err(error) => Err(error),
+            };
             let topics = match checked {
                 Ok(()) => of_group(cx, &group.group_id, group.topics).await,
                 Err(error) => Err(error),
@@ -48,7 +54,12 @@ pub(crate) async fn handle(
         };
     }
     let asked = request.topics.clone().filter(|_| version == 1);
-    match of_group(cx, &request.group_id, request.topics).await {
+    let may = cx.may_use_group(ApiKey::OffsetFetch, &request.group_id);
+    let topics = match may.await {
+        Ok(()) => of_group(cx, &request.group_id, request.topics).await,
+        Err(error) => Err(error),
+    };
+    match topics {
         Ok(topics) => OffsetFetchResponse {
             topics,
             ..OffsetFetchResponse::default()
@@ -69,10 +80,13 @@ async fn check_member(
     if member.is_empty() && group.member_epoch < 0 {
         return Ok(());
     }
-    let (name, member) = (group_name(&group.group_id)?, member_id(member)?);
-    let checked = cx
-        .broker()
-        .check_offsets_reader(name, member, group.member_epoch);
+    let claim = Claim {
+        member_id: member_id(member)?,
+        instance_id: None,
+        generation: Generation(group.member_epoch),
+    };
+    let name = group_name(&group.group_id)?;
+    let checked = cx.broker().check_offsets_reader(name, claim);
     checked.await.map_err(|failure| group_error(&failure))
 }
 
@@ -83,23 +97,26 @@ async fn of_group(
     topics: Option<Vec<OffsetFetchRequestTopic>>,
 ) -> Result<Vec<OffsetFetchResponseTopic>, KafkaError> {
     let group = group_name(group_id)?;
-    let stored = cx.broker().stored_offsets(&group, None).await;
-    let stored = stored.map_err(|failure| kafka_error(failure.code, Asked::Group))?;
+    let stored = cx.broker().stored_offsets(&group).await;
+    let stored = stored.map_err(|failure| kafka_error(failure.code, RequestFamily::Group))?;
     match topics {
         None => Ok(all(cx, stored)),
         Some(topics) => some(cx, topics, stored).await,
     }
 }
 
-fn all(cx: &RequestContext, stored: Vec<StoredOffset>) -> Vec<OffsetFetchResponseTopic> {
+fn all(cx: &RequestContext, stored: Offsets) -> Vec<OffsetFetchResponseTopic> {
     let mut names = TopicNames::new(cx);
     let mut topics: BTreeMap<TopicName, Vec<OffsetFetchResponsePartition>> = BTreeMap::new();
-    for one in stored {
+    for (id, one) in stored {
         // Offsets of a deleted topic are about to be forgotten.
-        let Some(name) = names.of(one.partition.topic_id) else {
+        let Some(name) = names.of(id.topic_id) else {
             continue;
         };
-        let index = i32::try_from(one.partition.partition.0).unwrap_or(i32::MAX);
+        if !cx.sees_topic(name.as_str()) {
+            continue;
+        }
+        let index = i32::try_from(id.partition.0).unwrap_or(i32::MAX);
         let partitions = topics.entry(name.clone()).or_default();
         partitions.push(found(index, Some(&one)));
     }
@@ -115,12 +132,13 @@ fn all(cx: &RequestContext, stored: Vec<StoredOffset>) -> Vec<OffsetFetchRespons
 async fn some(
     cx: &RequestContext,
     topics: Vec<OffsetFetchRequestTopic>,
-    stored: Vec<StoredOffset>,
+    stored: Offsets,
 ) -> Result<Vec<OffsetFetchResponseTopic>, KafkaError> {
-    let stored: BTreeMap<_, _> = stored.into_iter().map(|one| (one.partition, one)).collect();
-    let names = topics.iter().map(|topic| topic.name.as_str());
+    let names = || topics.iter().map(|topic| topic.name.as_str());
+    let allowed = cx.may_use_topics(ApiKey::OffsetFetch, names()).await;
     let mut topic_ids = BTreeMap::new();
-    for (name, found) in topic_lookup::by_names(cx, names).await {
+    let known = names().filter(|name| allowed.check(name).is_ok());
+    for (name, found) in topic_lookup::by_names(cx, known.collect::<Vec<_>>()).await {
         match found {
             Ok(topic_id) => drop(topic_ids.insert(name.to_owned(), topic_id)),
             Err(KafkaError::UNKNOWN_TOPIC_OR_PARTITION | KafkaError::INVALID_TOPIC_EXCEPTION) => {}
@@ -139,15 +157,20 @@ async fn some(
             })
         };
         let indexes = topic.partition_indexes.into_iter();
+        let error_code = allowed.check(&topic.name).err().unwrap_or(KafkaError::NONE);
+        let found = |index| OffsetFetchResponsePartition {
+            error_code,
+            ..found(index, of(index))
+        };
         OffsetFetchResponseTopic {
-            partitions: indexes.map(|index| found(index, of(index))).collect(),
+            partitions: indexes.map(found).collect(),
             name: topic.name,
         }
     };
     Ok(topics.into_iter().map(answer).collect())
 }
 
-fn found(partition_index: i32, stored: Option<&StoredOffset>) -> OffsetFetchResponsePartition {
+fn found(partition_index: i32, stored: Option<&CommittedOffset>) -> OffsetFetchResponsePartition {
     let epoch = stored.and_then(|one| one.leader_epoch);
     OffsetFetchResponsePartition {
         partition_index,

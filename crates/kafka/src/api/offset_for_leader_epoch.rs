@@ -2,6 +2,7 @@
 //! partition's leader serves it.
 
 use floe_broker::api::{EpochEnd, PartitionKey};
+use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
     EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderPartition, OffsetForLeaderTopicResult,
@@ -11,6 +12,7 @@ use futures::stream::{self, StreamExt as _};
 
 use crate::admin_error::{AdminError, partition_error, partition_index, topic_name};
 use crate::context::RequestContext;
+use crate::needs::denied;
 use crate::topic_lookup;
 
 /// Partitions looked up at once: each asks a majority.
@@ -21,9 +23,14 @@ pub(crate) async fn handle(
     _version: i16,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
+    let names = request.topics.iter().map(|topic| topic.topic.as_str());
+    let allowed = cx.may_use_topics(ApiKey::OffsetForLeaderEpoch, names).await;
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let topic_id = find(cx, &topic.topic).await;
+        let topic_id = match allowed.check(&topic.topic) {
+            Ok(()) => find(cx, &topic.topic).await,
+            Err(error) => Err(denied(error)),
+        };
         let topic_id = &topic_id;
         let ends = topic.partitions.iter().map(|wanted| async move {
             let end = match topic_id {

@@ -7,19 +7,21 @@
 //! how such a client learns that it must look for the leader.
 
 use bytes::Bytes;
+use floe_access::QuotaKey;
 use floe_broker::api::{
     Failure, FailureDetail, PartitionKey, Produce, ProducePart, ProducePartReply, Produced,
 };
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     ProducePartition, ProducePartitionResponse, ProduceRecordError, ProduceRequest,
     ProduceResponse, ProduceTopicResponse,
 };
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{Acks, PartitionIndex, TopicName};
 
 use crate::context::RequestContext;
-use crate::errors::{Asked, NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT, kafka_error};
+use crate::errors::{NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT, RequestFamily, kafka_error};
 use crate::leader_hints::LeaderHints;
+use crate::needs::AllowedTopics;
 use crate::produced_batch::{Refusal, check};
 
 /// A batch that takes less than this share of its frame is copied: it must not hold the frame.
@@ -35,17 +37,19 @@ pub(crate) enum Outcome {
 }
 
 /// One partition of a request after it began.
-enum Begun {
+enum BegunPartition {
     /// The next of the parts that were offered.
     Offered(PartitionKey),
     Refused(Refusal),
+    /// This node knows no rule that allows it, and may be behind.
+    Denied,
     /// The topic is not in this node's metadata, which may be behind.
     Unknown(TopicName),
 }
 
 struct BegunTopic {
     name: String,
-    partitions: Vec<(i32, Begun)>,
+    partitions: Vec<(i32, BegunPartition)>,
 }
 
 /// Offers all batches before it returns.
@@ -59,7 +63,8 @@ pub(crate) fn begin(
     let all_bytes = request.topic_data.iter().flat_map(|t| &t.partition_data);
     let all_bytes = all_bytes
         .map(|p| p.records.as_ref().map_or(0, Bytes::len))
-        .sum();
+        .sum::<usize>();
+    let throttle_ms = cx.charge(QuotaKey::ProducerByteRate, all_bytes as f64);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let mut parts = Vec::new();
     for topic in request.topic_data {
@@ -67,6 +72,7 @@ pub(crate) fn begin(
             name: topic.name,
             partitions: Vec::with_capacity(topic.partition_data.len()),
         };
+        let is_allowed = cx.may_write_for_now(&begun.name);
         let name = TopicName::new(begun.name.as_str());
         let topic_id = name
             .as_ref()
@@ -75,19 +81,20 @@ pub(crate) fn begin(
         for partition in topic.partition_data {
             let index = partition.index;
             let one = match (&acks, &name, topic_id) {
-                (Err(refusal), ..) => Begun::Refused(refusal.clone()),
+                _ if !is_allowed => BegunPartition::Denied,
+                (Err(refusal), ..) => BegunPartition::Refused(refusal.clone()),
                 (Ok(_), Err(_), _) => {
-                    Begun::Refused(Refusal::of(KafkaError::INVALID_TOPIC_EXCEPTION))
+                    BegunPartition::Refused(Refusal::of(KafkaError::INVALID_TOPIC_EXCEPTION))
                 }
-                (Ok(_), Ok(name), None) => Begun::Unknown(name.clone()),
+                (Ok(_), Ok(name), None) => BegunPartition::Unknown(name.clone()),
                 (Ok(_), Ok(_), Some(topic_id)) => {
                     match part_of(version, key_of(topic_id, index), partition, all_bytes) {
                         Ok(part) => {
                             let key = part.key;
                             parts.push(part);
-                            Begun::Offered(key)
+                            BegunPartition::Offered(key)
                         }
-                        Err(refusal) => Begun::Refused(refusal),
+                        Err(refusal) => BegunPartition::Refused(refusal),
                     }
                 }
             };
@@ -108,7 +115,7 @@ pub(crate) fn begin(
             Some(offered) => offered.await,
             None => Ok(Vec::new()),
         };
-        settle(cx, topics, replies, silent).await
+        settle(cx, topics, replies, silent, throttle_ms).await
     }
 }
 
@@ -125,7 +132,6 @@ fn acks_of(request: &ProduceRequest) -> Result<Acks, Refusal> {
         return Err(Refusal::new(NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT));
     }
     match request.acks {
-        -1 if floe_model::mutant!("acks-all-weakened") => Ok(Acks::Leader),
         -1 => Ok(Acks::Quorum),
         1 => Ok(Acks::Leader),
         0 => Ok(Acks::None),
@@ -157,7 +163,9 @@ async fn settle(
     topics: Vec<BegunTopic>,
     replies: Result<Vec<ProducePartReply>, Failure>,
     silent: bool,
+    throttle_ms: i32,
 ) -> Outcome {
+    let denied = confirm_denied(&cx, &topics).await;
     let mut replies = replies.map(Vec::into_iter);
     let mut hints = LeaderHints::new(&cx);
     let mut failed = false;
@@ -166,7 +174,7 @@ async fn settle(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (index, begun) in topic.partitions {
             let mut response = match begun {
-                Begun::Offered(key) => {
+                BegunPartition::Offered(key) => {
                     let reply = replies.as_mut().map_err(|failure| failure.clone());
                     let outcome = reply.and_then(|replies| match replies.next() {
                         Some(reply) => reply.outcome,
@@ -174,8 +182,16 @@ async fn settle(
                     });
                     answer(&cx, key, outcome, &mut hints)
                 }
-                Begun::Refused(refusal) => refused(&refusal),
-                Begun::Unknown(name) => refused(&unknown(&cx, name).await),
+                BegunPartition::Refused(refusal) => refused(&refusal),
+                BegunPartition::Denied => {
+                    let denied = denied
+                        .as_ref()
+                        .and_then(|denied| denied.check(&topic.name).err());
+                    // It is allowed by now, and the batch was not kept.
+                    let error = denied.unwrap_or(KafkaError::NOT_LEADER_OR_FOLLOWER);
+                    refused(&Refusal::of(error))
+                }
+                BegunPartition::Unknown(name) => refused(&unknown(&cx, name).await),
             };
             response.index = index;
             failed |= response.error_code != KafkaError::NONE;
@@ -191,10 +207,22 @@ async fn settle(
         (true, true) => Outcome::Close,
         (false, _) => Outcome::Respond(ProduceResponse {
             responses,
-            throttle_time_ms: 0,
+            throttle_time_ms: throttle_ms,
             node_endpoints: hints.into_endpoints(),
         }),
     }
+}
+
+/// Asks whether what was not let through is really not allowed.
+async fn confirm_denied(cx: &RequestContext, topics: &[BegunTopic]) -> Option<AllowedTopics> {
+    let is_denied = |topic: &&BegunTopic| {
+        let mut partitions = topic.partitions.iter();
+        partitions.any(|(_, begun)| matches!(begun, BegunPartition::Denied))
+    };
+    let mut denied = topics.iter().filter(is_denied).peekable();
+    denied.peek()?;
+    let names = denied.map(|topic| topic.name.as_str());
+    Some(cx.may_use_topics(ApiKey::Produce, names).await)
 }
 
 fn answer(
@@ -228,7 +256,7 @@ fn placed(cx: &RequestContext, key: PartitionKey, produced: &Produced) -> Produc
 }
 
 fn refusal(failure: &Failure) -> Refusal {
-    let error = kafka_error(failure.code, Asked::Produce);
+    let error = kafka_error(failure.code, RequestFamily::Produce);
     let mut refusal = Refusal::new(error, failure.to_string());
     if let Some(FailureDetail::Records { places, .. }) = failure.detail.as_deref() {
         let places = places.as_slice().iter();
@@ -266,6 +294,6 @@ async fn unknown(cx: &RequestContext, name: TopicName) -> Refusal {
         Ok(found) if found.topics.is_empty() => Refusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
         // It exists by now, and the batch was not kept.
         Ok(_) => Refusal::of(KafkaError::NOT_LEADER_OR_FOLLOWER),
-        Err(failure) => Refusal::of(kafka_error(failure.code, Asked::Produce)),
+        Err(failure) => Refusal::of(kafka_error(failure.code, RequestFamily::Produce)),
     }
 }

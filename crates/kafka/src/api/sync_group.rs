@@ -2,9 +2,10 @@
 //!
 //! Waits for the leader. Assignments pass through as they are.
 
-use floe_broker::api::classic::{Claim, Sync, Synced};
-use floe_kafka_codec::KafkaError;
+use floe_broker::api::Claim;
+use floe_broker::api::classic::{Sync, SyncReply};
 use floe_kafka_codec::messages::{SyncGroupRequest, SyncGroupResponse};
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{Generation, MemberId};
 
 use crate::context::RequestContext;
@@ -29,7 +30,9 @@ pub(crate) async fn handle(
     }
 }
 
-async fn sync(cx: &RequestContext, request: SyncGroupRequest) -> Result<Synced, KafkaError> {
+async fn sync(cx: &RequestContext, request: SyncGroupRequest) -> Result<SyncReply, KafkaError> {
+    let may = cx.may_use_group(ApiKey::SyncGroup, &request.group_id);
+    may.await?;
     let group = joined_group(&request.group_id)?;
     let claim = Claim {
         member_id: member_id(&request.member_id)?,

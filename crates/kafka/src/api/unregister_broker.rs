@@ -1,12 +1,13 @@
 //! UnregisterBroker: forgets a node that is silent and has nothing left. Whoever wants to get rid of
 //! another one is told the command that moves its replicas first.
 
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::NodeId;
 
 use crate::admin_error::{AdminError, code_and_text};
 use crate::context::RequestContext;
+use crate::needs::denied;
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -22,6 +23,8 @@ pub(crate) async fn handle(
 }
 
 async fn unregister(cx: &RequestContext, broker_id: i32) -> Result<(), AdminError> {
+    let may = cx.may_use(ApiKey::UnregisterBroker).await;
+    may.map_err(denied)?;
     let nodes = cx.broker().nodes();
     let node_id = u32::try_from(broker_id).map(NodeId);
     let known = node_id

@@ -38,13 +38,13 @@ impl Fixture {
         }
     }
 
-    fn open(&self, at_s: u64, request: &FetchRequest) -> Result<Opened, KafkaError> {
+    fn open(&self, at_s: u64, request: &FetchRequest) -> Result<SessionFetch, KafkaError> {
         let now = Duration::from_secs(at_s);
         self.sessions.open(request, false, now, &self.rng)
     }
 }
 
-fn indexes(opened: &Opened) -> Vec<i32> {
+fn indexes(opened: &SessionFetch) -> Vec<i32> {
     opened.wanted.iter().map(|one| one.partition.1).collect()
 }
 
@@ -73,7 +73,7 @@ fn a_partition_that_gave_records_is_read_last() {
     let first = fixture
         .open(0, &request(0, 0, vec![topic("t", &[0, 1])]))
         .unwrap();
-    let told = Told {
+    let told = KnownBounds {
         high_watermark: 5,
         log_start_offset: 0,
     };

@@ -209,21 +209,30 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) async fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+        self.try_call(version, request).await.unwrap()
+    }
+
+    /// The same, with a node that may cut the client off.
+    pub(crate) async fn try_call<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> std::io::Result<R::Response> {
         self.correlation_id += 1;
         let frame = request
             .to_frame(version, self.correlation_id, Some("test"))
             .unwrap();
         let answer = async {
-            self.stream.write_all(&frame.to_bytes()).await.unwrap();
-            let size = self.stream.read_i32().await.unwrap();
+            self.stream.write_all(&frame.to_bytes()).await?;
+            let size = self.stream.read_i32().await?;
             let mut bytes = vec![0; usize::try_from(size).unwrap()];
-            self.stream.read_exact(&mut bytes).await.unwrap();
-            Bytes::from(bytes)
+            self.stream.read_exact(&mut bytes).await?;
+            std::io::Result::Ok(Bytes::from(bytes))
         };
-        let bytes = tokio::time::timeout(PATIENCE, answer).await.unwrap();
+        let bytes = tokio::time::timeout(PATIENCE, answer).await.unwrap()?;
         let (header, response) = R::decode_response(&bytes, version).unwrap();
         assert_eq!(header.correlation_id, self.correlation_id);
-        response
+        Ok(response)
     }
 }
 

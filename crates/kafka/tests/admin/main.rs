@@ -11,3 +11,4 @@ mod offset_deletion;
 mod partitions;
 mod settings;
 mod topics;
+mod users;

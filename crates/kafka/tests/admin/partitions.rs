@@ -244,8 +244,8 @@ async fn leadership_returns_to_the_preferred_replica_on_request() {
         loop {
             let answers = elect(&mut client, 0, Some(vec![0, 9])).await;
             assert_eq!(answers[1], (9, KafkaError::UNKNOWN_TOPIC_OR_PARTITION));
-            // A replica that is asked may not take over in time.
-            if [KafkaError::NONE, KafkaError::ELECTION_NOT_NEEDED].contains(&answers[0].1) {
+            // A replica that is asked may not take over in time, and the node that answers may not know it yet.
+            if answers[0].1 == KafkaError::ELECTION_NOT_NEEDED {
                 return;
             }
         }

@@ -2,11 +2,15 @@
 //! bytes, records in and out.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests")]
 
+mod access;
 mod hostile;
+mod login;
 mod metadata;
 mod pipeline;
 mod producers;
+mod quotas;
 mod reading;
+mod rules;
 mod server;
 mod slow_readers;
 mod tls;

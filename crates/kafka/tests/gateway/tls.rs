@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
+use floe_access::{Mechanism, Operation, Resource};
 use floe_env::{Env, Port};
 use floe_kafka::GatewayLimits;
-use floe_kafka_codec::Request as _;
-use floe_kafka_codec::messages::{ApiVersionsRequest, FetchRequest};
-use floe_tls::{Authority, ClientPorts, Mode, NodeTls, NodeTlsSettings, TlsFiles, Validity};
+use floe_kafka_codec::messages::{ApiVersionsRequest, FetchRequest, MetadataRequest};
+use floe_kafka_codec::{KafkaError, Request as _};
+use floe_tls::{
+    Authority, ClientPorts, Mode, NodeTls, NodeTlsSettings, PrincipalRules, TlsFiles, Validity,
+};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::access::allow;
 use crate::server::{Client, Server, batch, fetch_request};
 
 /// A node's machine and a client's, which trusts the node.
@@ -28,15 +32,19 @@ fn machines(dir: &TempDir, mode: Mode) -> (Env, Env) {
     let issued = authority.sign_nodes("test", &[], &hosts, validity).unwrap();
     std::fs::write(path("node.pem"), &issued.certificate).unwrap();
     std::fs::write(path("node.key"), issued.key.as_bytes()).unwrap();
+    let alice = authority.sign_client("alice", validity).unwrap();
+    std::fs::write(path("alice.pem"), &alice.certificate).unwrap();
+    std::fs::write(path("alice.key"), alice.key.as_bytes()).unwrap();
     let settings = NodeTlsSettings {
         clients: Some(ClientPorts {
             files: TlsFiles {
                 cert: path("node.pem"),
                 key: path("node.key"),
-                ca: None,
+                ca: Some(path("ca.pem")),
             },
             ports: vec![(Port::Kafka, mode)],
             hosts: hosts.to_vec(),
+            principals: PrincipalRules::CommonName,
         }),
         peers: None,
     };
@@ -123,4 +131,31 @@ async fn without_tls_a_client_gets_not_a_byte_where_it_is_required_and_answers_w
         encrypted.call(0, &ApiVersionsRequest::default()).await;
         server.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_stands_for_its_user_until_somebody_logs_in() {
+    let dir = TempDir::new().unwrap();
+    let (node, nobody) = machines(&dir, Mode::Required);
+    let files = TlsFiles {
+        cert: dir.path().join("alice.pem"),
+        key: dir.path().join("alice.key"),
+        ca: Some(dir.path().join("ca.pem")),
+    };
+    let alice = floe_tls::certified_env(&Env::real().unwrap(), &files).unwrap();
+    let server = served(node).await;
+    server.topic("t", 1, &[]).await;
+    server.close(&["bob"]).await;
+    let write = allow("alice", Operation::Write, Resource::Topic("t"));
+    server.alter(vec![write]).await;
+    let mut stranger = client_of(&nobody, &server).await;
+    stranger.send(12, &MetadataRequest::default()).await;
+    assert!(stranger.is_closed().await);
+    let mut client = client_of(&alice, &server).await;
+    assert_eq!(client.produce("t", batch(&["x"])).await.0, KafkaError::NONE);
+    let refused = client.log_in(Mechanism::ScramSha512, "bob", "bob").await;
+    assert_eq!(refused, None);
+    let (code, _) = client.produce("t", batch(&["x"])).await;
+    assert_eq!(code, KafkaError::TOPIC_AUTHORIZATION_FAILED);
+    server.stop().await;
 }

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use floe_model::limits::GROUP_MEMBERS_MAX;
 use floe_model::{
-    FencingToken, Generation, GroupKind, GroupName, LeaderEpoch, MemberId, ProducerId,
-    TopicIdPartition,
+    FencingToken, Generation, GroupKind, GroupName, LeaderEpoch, MemberId, MemberRecord,
+    PartitionOwner, ProducerId, TopicIdPartition,
 };
 
 use super::{Change, Reach};
 use crate::group_record::RetiredGroup;
-use crate::{Applied, GroupRecord, MemberRecord, Ownership, Rebalance, Refusal, State};
+use crate::{Applied, GroupRecord, Rebalance, Refusal, State};
 
 /// Most producer ids in one block.
 const PRODUCER_IDS_MAX: u32 = 1_000_000;
@@ -55,9 +55,7 @@ pub(super) fn allocate_producer_ids(state: &mut State, count: u32) -> Change {
         .0
         .checked_add(i64::from(count))
         .ok_or(Refusal::Exhausted)?;
-    if !floe_model::mutant!("producer-id-reused") {
-        state.next_producer = ProducerId(end);
-    }
+    state.next_producer = ProducerId(end);
     Ok((Applied::ProducerIds { first, count }, Reach::Facts))
 }
 
@@ -120,7 +118,7 @@ fn hand_out(
     state: &State,
     group: &GroupName,
     owners: BTreeMap<TopicIdPartition, MemberId>,
-) -> Result<(BTreeMap<TopicIdPartition, Ownership>, FencingToken), Refusal> {
+) -> Result<(BTreeMap<TopicIdPartition, PartitionOwner>, FencingToken), Refusal> {
     let record = state.group(group);
     let retired = || {
         state
@@ -139,9 +137,7 @@ fn hand_out(
         }
         let kept = record
             .and_then(|record| record.owners.get(&partition))
-            .filter(|former| {
-                former.member_id == member_id || floe_model::mutant!("token-not-bumped")
-            })
+            .filter(|former| former.member_id == member_id)
             .map(|former| former.token);
         let token = match kept {
             Some(token) => token,
@@ -151,7 +147,7 @@ fn hand_out(
                 token
             }
         };
-        owned.insert(partition, Ownership { member_id, token });
+        owned.insert(partition, PartitionOwner { member_id, token });
     }
     Ok((owned, next))
 }

@@ -1,6 +1,7 @@
 //! The rules of each command, one by one, and invariants over random histories.
 #![allow(clippy::unwrap_used)]
 
+mod access;
 mod assignment;
 mod damage;
 mod golden;
@@ -16,14 +17,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::{
     ClusterId, ErrorCode, FencingToken, Generation, GroupKind, GroupName, Incarnation, LeaderEpoch,
-    LogIndex, MemberId, NodeId, NodeUuid, PartitionIndex, ProducerId, RaftGroupId, ReplicaId,
-    RequestId, TopicId, TopicIdPartition, TopicName,
+    LogIndex, MemberId, MemberRecord, NodeId, NodeUuid, PartitionIndex, ProducerId, RaftGroupId,
+    ReplicaId, RequestId, TopicId, TopicIdPartition, TopicName,
 };
 
 use super::{apply, apply_request};
 use crate::{
-    Applied, Command, LeaderReport, MemberRecord, MembershipReport, NewTopic, NodeRegistration,
-    Outcome, RaftGroupOwner, Rebalance, Refusal, State, offsets_partition_of,
+    Applied, Command, LeaderReport, MembershipReport, NewTopic, NodeRegistration, Outcome,
+    RaftGroupOwner, Rebalance, Refusal, State, offsets_partition_of,
 };
 
 fn node(id: u32, disk: u8) -> NodeRegistration {

@@ -12,17 +12,17 @@ use parking_lot::Mutex;
 
 /// The acknowledgements that one replica got from the others of its group.
 #[derive(Debug, Default)]
-pub(crate) struct Acknowledged {
+pub(crate) struct Acknowledgements {
     /// Few: a group has a handful of replicas.
-    replicas: Mutex<Vec<Promised>>,
+    replicas: Mutex<Vec<Promise>>,
 }
 
 /// How often a replica's log had been checked when it was asked for something.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asked(u64);
+pub(crate) struct ChecksBefore(u64);
 
 #[derive(Debug)]
-struct Promised {
+struct Promise {
     replica: ReplicaId,
     /// The newest term in which it acknowledged anything.
     term: Term,
@@ -34,12 +34,12 @@ struct Promised {
     checks: u64,
 }
 
-impl Acknowledged {
+impl Acknowledgements {
     /// To be called before `replica` is asked for what it may acknowledge.
-    pub(crate) fn ask(&self, replica: ReplicaId) -> Asked {
+    pub(crate) fn ask(&self, replica: ReplicaId) -> ChecksBefore {
         let replicas = self.replicas.lock();
         let known = replicas.iter().find(|known| known.replica == replica);
-        Asked(known.map_or(0, |known| known.checks))
+        ChecksBefore(known.map_or(0, |known| known.checks))
     }
 
     /// `replica` voted for us in `term`, and its log ended with `voted_at`, which we have. Returns
@@ -47,7 +47,7 @@ impl Acknowledged {
     pub(crate) fn note_vote(
         &self,
         replica: ReplicaId,
-        asked: Asked,
+        asked: ChecksBefore,
         term: Term,
         voted_at: Option<LogId>,
     ) -> bool {
@@ -64,7 +64,7 @@ impl Acknowledged {
     pub(crate) fn note(
         &self,
         replica: ReplicaId,
-        asked: Asked,
+        asked: ChecksBefore,
         term: Term,
         end: Option<LogId>,
     ) -> bool {
@@ -100,10 +100,10 @@ impl Acknowledged {
     }
 }
 
-fn entry(replicas: &mut Vec<Promised>, replica: ReplicaId) -> &mut Promised {
+fn entry(replicas: &mut Vec<Promise>, replica: ReplicaId) -> &mut Promise {
     let place = replicas.iter().position(|known| known.replica == replica);
     let place = place.unwrap_or_else(|| {
-        replicas.push(Promised {
+        replicas.push(Promise {
             replica,
             term: Term(0),
             end: None,
@@ -139,14 +139,14 @@ mod tests {
         }
     }
 
-    fn noted(acknowledged: &Acknowledged, term: u64, end: Option<LogId>) -> bool {
+    fn noted(acknowledged: &Acknowledgements, term: u64, end: Option<LogId>) -> bool {
         let asked = acknowledged.ask(REPLICA);
         acknowledged.note(REPLICA, asked, Term(term), end)
     }
 
     #[test]
     fn a_log_that_ends_before_what_it_acknowledged_is_lost() {
-        let acknowledged = Acknowledged::default();
+        let acknowledged = Acknowledgements::default();
         assert!(noted(&acknowledged, 2, Some(id(2, 9))));
         assert!(noted(&acknowledged, 2, Some(id(2, 5))));
         assert!(acknowledged.is_lost(&restarted(2, Some(id(2, 8)))));
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_log_cut_by_a_later_leader_is_not_lost() {
-        let acknowledged = Acknowledged::default();
+        let acknowledged = Acknowledgements::default();
         noted(&acknowledged, 2, Some(id(2, 9)));
         assert!(!acknowledged.is_lost(&restarted(3, Some(id(2, 5)))));
         // Nor when this node leads again: what counts is what it acknowledged in the new term.
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_log_that_another_leader_of_the_voted_term_cut_is_not_lost() {
-        let acknowledged = Acknowledged::default();
+        let acknowledged = Acknowledgements::default();
         let asked = acknowledged.ask(REPLICA);
         assert!(acknowledged.note_vote(REPLICA, asked, Term(2), Some(id(1, 9))));
         assert_eq!(acknowledged.end(REPLICA, Term(2)), Some(id(1, 9)));
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_disk_that_forgot_a_vote_it_gave_is_lost() {
-        let acknowledged = Acknowledged::default();
+        let acknowledged = Acknowledgements::default();
         noted(&acknowledged, 5, None);
         assert!(acknowledged.is_lost(&restarted(4, Some(id(4, 100)))));
         assert!(!acknowledged.is_lost(&restarted(5, None)));
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_reply_from_before_the_check_is_void() {
-        let acknowledged = Acknowledged::default();
+        let acknowledged = Acknowledgements::default();
         let asked = acknowledged.ask(REPLICA);
         assert!(!acknowledged.is_lost(&restarted(2, Some(id(2, 1)))));
         assert!(!acknowledged.note(REPLICA, asked, Term(2), Some(id(2, 3))));

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
+use floe_env::Rng;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::task::AtomicWaker;
@@ -76,12 +77,20 @@ pub(crate) fn spawn<T: Send + 'static>(
     TaskHandle(told)
 }
 
+/// Where the randomness of the next call begins. Outside a group, where only tests of openraft's storage run, it is
+/// always the same.
+pub(crate) fn next_seed() -> u64 {
+    CURRENT.with_borrow(|current| current.as_ref().map_or(0, |group| group.rng.next_u64()))
+}
+
 /// Starts a task of the runtime, whose own handle says nothing that ours does not.
 fn spawn_alone(task: BoxFuture<'static, ()>) {
     drop(TokioRuntime::spawn(task));
 }
 
 struct Shared {
+    /// Equal seeds give equal elections.
+    rng: Rng,
     /// Tasks that may have something to do.
     ready: AtomicU64,
     /// The group is being polled, and looks at `ready` before it rests.
@@ -129,15 +138,15 @@ pub(crate) struct GroupTasks {
 }
 
 /// Names the group that this thread works for until it is dropped.
-struct Entered(Option<Arc<Shared>>);
+struct CurrentGroup(Option<Arc<Shared>>);
 
-impl Entered {
+impl CurrentGroup {
     fn new(shared: &Arc<Shared>) -> Self {
         Self(CURRENT.replace(Some(Arc::clone(shared))))
     }
 }
 
-impl Drop for Entered {
+impl Drop for CurrentGroup {
     fn drop(&mut self) {
         CURRENT.set(self.0.take());
     }
@@ -145,8 +154,9 @@ impl Drop for Entered {
 
 impl GroupTasks {
     /// The tasks of a new group, and `opening`, whose tasks they will be.
-    pub(crate) fn new<F: Future>(opening: F) -> (Self, Opening<F>) {
+    pub(crate) fn new<F: Future>(rng: Rng, opening: F) -> (Self, Opening<F>) {
         let shared = Arc::new(Shared {
+            rng,
             ready: AtomicU64::new(0),
             is_polled: AtomicBool::new(false),
             whole: AtomicWaker::new(),
@@ -225,7 +235,7 @@ impl Future for GroupTasks {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let shared = Arc::clone(&self.shared);
-        let _entered = Entered::new(&shared);
+        let _entered = CurrentGroup::new(&shared);
         shared.whole.register(context.waker());
         shared.is_polled.store(true, Ordering::SeqCst);
         for _ in 0..ROUNDS_MAX {
@@ -273,7 +283,7 @@ impl<F: Future> Future for Opening<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let _entered = Entered::new(&self.group.0);
+        let _entered = CurrentGroup::new(&self.group.0);
         self.opening.as_mut().poll(context)
     }
 }
@@ -292,9 +302,17 @@ mod tests {
 
     /// Runs `opening` as that of a group.
     async fn open<T>(opening: impl Future<Output = T>) -> T {
-        let (tasks, opening) = GroupTasks::new(opening);
+        let (tasks, opening) = GroupTasks::new(Rng::from_seed(1), opening);
         tasks.start();
         opening.await
+    }
+
+    #[tokio::test]
+    async fn equal_seeds_draw_equal_numbers_in_all_tasks_of_a_group() {
+        let draw = || open(async { (next_seed(), spawn(async { next_seed() }).await) });
+        let (first, second) = (draw().await, draw().await);
+        assert_eq!(first, second);
+        assert_ne!(Ok(first.0), first.1);
     }
 
     fn is_in_a_group() -> bool {

@@ -43,13 +43,6 @@ pub(crate) struct LogStore {
 
 impl LogStore {
     pub(crate) fn new(log: GroupLog) -> Self {
-        if floe_model::mutant!("suffix-cut-at-open") {
-            let applied = log.applied_floor().or_else(|| log.log_start());
-            let from = applied.map_or(LogIndex(0), |id| id.index.next());
-            if log.last_log_id().is_some_and(|last| last.index >= from) {
-                drop(log.truncate_from(from));
-            }
-        }
         Self {
             log,
             unreadable: Arc::default(),
@@ -130,7 +123,6 @@ impl LogStore {
     async fn append_all(&self, entries: Vec<Entry>, durable: OnDurable) -> io::Result<()> {
         // Shared between tries; the journal calls it once, for the try it accepts.
         let durable = Arc::new(Mutex::new(Some(durable)));
-        let early = floe_model::mutant!("ack-before-sync").then(|| durable.clone());
         loop {
             let durable = durable.clone();
             let done = Box::new(move |result: Result<_, StoreError>| {
@@ -141,12 +133,7 @@ impl LogStore {
             });
             match self.log.append(entries.clone(), done) {
                 Err(AppendError::Full) => tokio::time::sleep(FULL_RETRY).await,
-                result => {
-                    if let Some(durable) = early.and_then(|early| early.lock().take()) {
-                        durable(Ok(()));
-                    }
-                    return result.map_err(io::Error::other);
-                }
+                result => return result.map_err(io::Error::other),
             }
         }
     }

@@ -32,7 +32,7 @@ use openraft::type_config::alias::SnapshotOf;
 use openraft::{OptionalSend, RPCTypes, RaftNetworkV2};
 
 use self::appends::{Append, Appends};
-use super::acknowledged::Acknowledged;
+use super::acknowledged::Acknowledgements;
 use super::layout;
 use super::log_store::LogStore;
 use super::type_config::{Home, RaftLogId, RaftVote, Types, from_raft, to_raft};
@@ -61,7 +61,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) links: Arc<Links>,
     pub(crate) transfers: Arc<AtomicU64>,
     pub(crate) copy_pace: Arc<CopyPace>,
-    pub(crate) acknowledged: Arc<Acknowledged>,
+    pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) store: LogStore,
     pub(crate) clock: Arc<dyn Clock>,
     /// It may ask for votes.
@@ -103,7 +103,7 @@ pub(crate) struct ReplicaClient {
     links: Arc<Links>,
     transfers: Arc<AtomicU64>,
     copy_pace: Arc<CopyPace>,
-    acknowledged: Arc<Acknowledged>,
+    acknowledged: Arc<Acknowledgements>,
     store: LogStore,
     clock: Arc<dyn Clock>,
     /// Log index up to which probes were answered without the replica.

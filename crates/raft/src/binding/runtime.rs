@@ -1,4 +1,4 @@
-//! Openraft's runtime: tokio's, but that the tasks of a group run as one.
+//! Openraft's runtime: tokio's, but that the tasks of a group run as one and draw from the node's randomness.
 
 use std::future::Future;
 use std::time::Duration;
@@ -6,6 +6,8 @@ use std::time::Duration;
 use openraft::OptionalSend;
 use openraft::async_runtime::AsyncRuntime;
 use openraft_rt_tokio::TokioRuntime;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
 
 use super::group_tasks::{self, TaskFailure, TaskHandle};
 
@@ -21,7 +23,7 @@ impl AsyncRuntime for GroupRuntime {
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> =
         <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
+    type ThreadLocalRng = StdRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
@@ -62,7 +64,7 @@ impl AsyncRuntime for GroupRuntime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        TokioRuntime::thread_rng()
+        StdRng::seed_from_u64(group_tasks::next_seed())
     }
 
     fn new(threads: usize) -> Self {

@@ -25,9 +25,9 @@ use super::log_store::LogStore;
 use super::type_config::{LogEntry, RaftLogId, RaftVote, StoredMembership, Types, from_raft};
 use crate::{CorruptState, StateMachine, UnreadableEntry};
 
-struct Ignored;
+struct NoWatch;
 
-impl ApplyWatch for Ignored {
+impl ApplyWatch for NoWatch {
     fn applied(&self, _: LogId) {}
 }
 
@@ -243,7 +243,7 @@ impl StoreBuilder<Types, SuiteStore, SuiteMachine, (TempDir, Journal)> for Build
             .await
             .unwrap();
         let machine = Box::new(Counter::default());
-        let applier = Applier::restore(log.clone(), machine, Arc::new(Ignored)).await;
+        let applier = Applier::restore(log.clone(), machine, Arc::new(NoWatch)).await;
         let store = || SuiteStore {
             store: LogStore::new(log.clone()),
             log: log.clone(),

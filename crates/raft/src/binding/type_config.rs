@@ -16,15 +16,8 @@ use tokio::sync::oneshot;
 
 use super::layout;
 use super::responder::ProposalResponder;
+use super::runtime::GroupRuntime;
 use crate::{Applied, LocallyDurable};
-
-/// Where openraft runs.
-#[cfg(not(feature = "seeded"))]
-type Runtime = super::runtime::GroupRuntime;
-/// The same with seeded randomness: a group must be created in the scope of a seed.
-#[cfg(feature = "seeded")]
-pub(crate) type Runtime =
-    openraft::rt::deterministic_rng::DeterministicRng<super::runtime::GroupRuntime>;
 
 /// The parameters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +33,7 @@ impl openraft::RaftTypeConfig for Types {
     type Vote = openraft::Vote<Self::LeaderId>;
     type Payload = EntryPayload<Command, u64, Home>;
     type Entry = LogEntry;
-    type AsyncRuntime = Runtime;
+    type AsyncRuntime = GroupRuntime;
     type Responder<T>
         = ProposalResponder<T>
     where

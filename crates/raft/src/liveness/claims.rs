@@ -22,7 +22,7 @@ pub(crate) struct OwnClaims {
 
 /// What one peer has been told.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct PeerKnowledge {
     seq: u64,
     version: u64,
 }
@@ -50,12 +50,16 @@ impl OwnClaims {
     }
 
     /// Whether a peer that was told this has nothing to learn.
-    pub(crate) fn is_known(&self, told: Told) -> bool {
+    pub(crate) fn is_known(&self, told: PeerKnowledge) -> bool {
         told.seq > 0 && told.version == self.version
     }
 
     /// The next frame for a peer, and what it will have been told then.
-    pub(crate) fn frame(&self, told: Told, incarnation: Incarnation) -> (Beat, Told) {
+    pub(crate) fn frame(
+        &self,
+        told: PeerKnowledge,
+        incarnation: Incarnation,
+    ) -> (Beat, PeerKnowledge) {
         let (mut claims, mut withdrawn) = (Vec::new(), Vec::new());
         if told.seq == 0 {
             let all = self.leading.iter();
@@ -78,7 +82,7 @@ impl OwnClaims {
             claims,
             withdrawn,
         };
-        let told = Told {
+        let told = PeerKnowledge {
             seq: told.seq + 1,
             version: self.version,
         };
@@ -166,7 +170,7 @@ mod tests {
         assert!(own.set(group(1), Some(LeaderEpoch(1))));
         assert!(own.set(group(2), Some(LeaderEpoch(1))));
         assert!(!own.set(group(2), Some(LeaderEpoch(1))));
-        let (all, told) = own.frame(Told::default(), ME);
+        let (all, told) = own.frame(PeerKnowledge::default(), ME);
         assert_eq!((all.seq, all.claims.len()), (0, 2));
         let (idle, told) = own.frame(told, ME);
         assert_eq!(
@@ -186,14 +190,14 @@ mod tests {
         own.set(group(1), Some(LeaderEpoch(1)));
         let mut peer = PeerClaims::default();
         let mut lost = Vec::new();
-        let (first, told) = own.frame(Told::default(), ME);
+        let (first, told) = own.frame(PeerKnowledge::default(), ME);
         assert_eq!(peer.take(&first, &mut lost), BeatReply::Heard);
         let (_, told) = own.frame(told, ME);
         let (third, _) = own.frame(told, ME);
         assert_eq!(peer.take(&third, &mut lost), BeatReply::Restart);
         assert_eq!(peer.epoch(group(1)), Some(LeaderEpoch(1)));
         own.set(group(1), None);
-        let (again, _) = own.frame(Told::default(), ME);
+        let (again, _) = own.frame(PeerKnowledge::default(), ME);
         assert_eq!(peer.take(&again, &mut lost), BeatReply::Heard);
         assert_eq!(lost, [group(1)]);
     }

@@ -506,7 +506,7 @@ fn of_a_pair_with_nothing_to_tell_the_lower_id_beats_for_both() {
     for node in [ME, THIRD] {
         liveness.add_peer(node, ms(0));
     }
-    let told = liveness.frame(Told::default()).1;
+    let told = liveness.frame(PeerKnowledge::default()).1;
     assert!(liveness.must_beat(ME, told, ms(0)), "it was not heard yet");
     drop(liveness.beat(ME, &beat(1, 0, &[]), ms(0)));
     assert!(
@@ -521,7 +521,7 @@ fn of_a_pair_with_nothing_to_tell_the_lower_id_beats_for_both() {
         "we are the lower id"
     );
     assert!(
-        liveness.must_beat(ME, Told::default(), ms(200)),
+        liveness.must_beat(ME, PeerKnowledge::default(), ms(200)),
         "something to tell"
     );
     assert!(liveness.must_beat(ME, told, ms(260)), "its beats stopped");

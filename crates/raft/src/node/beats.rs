@@ -19,7 +19,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::core::NodeCore;
 use crate::RoleState;
-use crate::liveness::Told;
+use crate::liveness::PeerKnowledge;
 
 /// A beat without an answer for this long has failed.
 const BEAT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -78,7 +78,7 @@ pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
     let mut turns = core.beat_turn.subscribe();
     let mut state = link.state();
     let mut early = core.beat_early.subscribe();
-    let mut told = Told::default();
+    let mut told = PeerKnowledge::default();
     loop {
         tokio::select! {
             () = core.stop.cancelled() => return,
@@ -88,7 +88,7 @@ pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
                     return;
                 }
                 // A new connection is beaten on at once: until then the peer is not reached.
-                told = Told::default();
+                told = PeerKnowledge::default();
                 note_link(&core, node, &state);
             }
             _ = turns.changed() => {
@@ -128,7 +128,12 @@ fn note_link(core: &NodeCore, node: NodeId, state: &watch::Receiver<LinkState>) 
     core.carry_out(&effects);
 }
 
-async fn beat(core: &NodeCore, node: NodeId, link: &PeerLink, told: Told) -> Told {
+async fn beat(
+    core: &NodeCore,
+    node: NodeId,
+    link: &PeerLink,
+    told: PeerKnowledge,
+) -> PeerKnowledge {
     let (frame, next) = core.liveness.lock().frame(told);
     let sent = core.now();
     let call = link.control(BEAT_TIMEOUT, |api, ctx| async move {
@@ -137,7 +142,7 @@ async fn beat(core: &NodeCore, node: NodeId, link: &PeerLink, told: Told) -> Tol
     let successors = match call.await {
         Ok(BeatReply::Heard) => Vec::new(),
         Ok(BeatReply::Succeeded(successors)) => successors,
-        Ok(BeatReply::Restart) | Err(_) => return Told::default(),
+        Ok(BeatReply::Restart) | Err(_) => return PeerKnowledge::default(),
     };
     let now = core.now();
     let effects = core.liveness.lock().reached(node, sent, now);

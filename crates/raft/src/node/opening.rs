@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, watch};
 
 use super::core::NodeCore;
 use super::snapshot_inbox::SnapshotInbox;
-use crate::binding::acknowledged::Acknowledged;
+use crate::binding::acknowledged::Acknowledgements;
 use crate::binding::apply::{Applier, RestoreError};
 use crate::binding::group_tasks::GroupTasks;
 use crate::binding::layout::{self, GroupMeta};
@@ -154,7 +154,7 @@ impl NodeCore {
             RestoreError::State(source) => OpenGroupError::State { group, source },
             RestoreError::Log(source) => OpenGroupError::Log { group, source },
         })?;
-        let acknowledged = Arc::new(Acknowledged::default());
+        let acknowledged = Arc::new(Acknowledgements::default());
         let core = Arc::downgrade(self);
         let may_ask = move || {
             let core = core.upgrade();
@@ -185,10 +185,7 @@ impl NodeCore {
             founded.map_err(|source| OpenGroupError::Log { group, source })?;
         }
         let raft = Raft::new(spec.replica_id.0, config, network, store, applier);
-        // Everything that openraft spawns is spawned here and inherits the seed.
-        #[cfg(feature = "seeded")]
-        let raft = crate::binding::type_config::Runtime::scope(self.env.rng.next_u64(), raft);
-        let (tasks, raft) = GroupTasks::new(raft);
+        let (tasks, raft) = GroupTasks::new(self.env.rng.fork(), raft);
         tasks.start();
         let raft = raft.await;
         let raft = raft.map_err(|error| OpenGroupError::Raft {

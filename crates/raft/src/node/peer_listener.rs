@@ -33,11 +33,11 @@ pub(crate) struct PeerConnections {
     strangers: Arc<Semaphore>,
     all: Arc<Semaphore>,
     /// The newest connection of each peer on each channel, and the way to end it.
-    newest: Mutex<BTreeMap<(NodeId, Channel), Accepted>>,
+    newest: Mutex<BTreeMap<(NodeId, Channel), PeerConnection>>,
 }
 
 /// A connection of a peer that said who it is.
-struct Accepted {
+struct PeerConnection {
     /// Ends it.
     stop: CancellationToken,
     /// What the peer's build reads.
@@ -65,7 +65,7 @@ impl PeerConnections {
         let mut newest = self.newest.lock();
         // Ended ones are of no use but to be replaced; a node's ids are few, a liar's are not.
         newest.retain(|_, accepted| !accepted.stop.is_cancelled());
-        let accepted = Accepted {
+        let accepted = PeerConnection {
             stop: stop.clone(),
             level_newest: peer.levels.newest,
         };

@@ -39,7 +39,7 @@ pub(crate) struct PeerService {
 }
 
 /// An append that openraft has, or that was refused.
-enum Begun {
+enum AppendAttempt {
     Refused(AppendOutcome),
     Queued(BoxFuture<'static, AppendOutcome>),
 }
@@ -70,9 +70,9 @@ impl PeerService {
             let begun = self.begin_append(request);
             async move {
                 let outcome = match begun {
-                    Begun::Refused(outcome) => outcome,
+                    AppendAttempt::Refused(outcome) => outcome,
                     // A stuck group must not hold up the others in its call.
-                    Begun::Queued(outcome) => tokio::time::timeout(APPEND_TIMEOUT, outcome)
+                    AppendAttempt::Queued(outcome) => tokio::time::timeout(APPEND_TIMEOUT, outcome)
                         .await
                         .unwrap_or(AppendOutcome::Busy),
                 };
@@ -83,16 +83,16 @@ impl PeerService {
         join_all(begun).boxed()
     }
 
-    fn begin_append(&self, mut request: AppendEntries) -> Begun {
+    fn begin_append(&self, mut request: AppendEntries) -> AppendAttempt {
         let Some(replica) = self.replica(&request.route) else {
-            return Begun::Refused(AppendOutcome::UnknownReplica);
+            return AppendAttempt::Refused(AppendOutcome::UnknownReplica);
         };
         if replica.signals.is_damaged() {
-            return Begun::Refused(AppendOutcome::Damaged);
+            return AppendAttempt::Refused(AppendOutcome::Damaged);
         }
         let (group, sender) = (replica.spec.group, self.peer.node_id);
         if !self.core.liveness.lock().may_take_from(group, sender) {
-            return Begun::Refused(AppendOutcome::Busy);
+            return AppendAttempt::Refused(AppendOutcome::Busy);
         }
         // A full store keeps voting and committing what it has, but takes no more than it can hold:
         // entries that wait for room behind openraft would fill the memory instead.
@@ -102,7 +102,7 @@ impl PeerService {
             && !replica.log.has_room_for_sent(request.size_bytes() as u64)
             && !std::mem::take(&mut request.entries).is_empty();
         let Ok(request) = append_request(request) else {
-            return Begun::Refused(AppendOutcome::Stopped);
+            return AppendAttempt::Refused(AppendOutcome::Stopped);
         };
         let append = async move {
             let answer = replica.raft.append_entries(request).await;
@@ -124,7 +124,7 @@ impl PeerService {
                 Err(_) => AppendOutcome::Stopped,
             }
         };
-        queue_now(append.boxed()).map_or_else(Begun::Refused, Begun::Queued)
+        queue_now(append.boxed()).map_or_else(AppendAttempt::Refused, AppendAttempt::Queued)
     }
 
     /// The replica that a message is for, if it is here and on this disk.

@@ -25,7 +25,7 @@ use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
 pub(crate) use cut_net::Cuts;
-pub(crate) use journalled::Journalled;
+pub(crate) use journalled::AppliedLog;
 pub(crate) use stuck_disk::StuckDisk;
 
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -187,12 +187,12 @@ impl TestCluster {
         node: NodeId,
         group: RaftGroupId,
         kind: GroupKind,
-    ) -> Journalled {
+    ) -> AppliedLog {
         self.open_spec(node, self.spec(group, node, kind)).await
     }
 
-    pub(crate) async fn open_spec(&self, node: NodeId, spec: GroupSpec) -> Journalled {
-        let machine = Journalled::default();
+    pub(crate) async fn open_spec(&self, node: NodeId, spec: GroupSpec) -> AppliedLog {
+        let machine = AppliedLog::default();
         let raft = self.nodes[&node].raft.clone();
         let boxed = Box::new(machine.clone());
         let opened = self.nodes[&node].run(async move { raft.open_group(spec, boxed).await });
@@ -204,7 +204,7 @@ impl TestCluster {
         &self,
         group: RaftGroupId,
         kind: GroupKind,
-    ) -> BTreeMap<NodeId, Journalled> {
+    ) -> BTreeMap<NodeId, AppliedLog> {
         let mut machines = BTreeMap::new();
         for id in self.nodes.keys() {
             machines.insert(*id, self.open_on(*id, group, kind).await);

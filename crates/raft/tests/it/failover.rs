@@ -8,7 +8,7 @@ use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 use floe_raft::{Proposal, ProposeError, RaftConfig, RoleState};
 use tokio::time::Instant;
 
-use crate::cluster::{Journalled, TestCluster, until};
+use crate::cluster::{AppliedLog, TestCluster, until};
 
 const GROUP: RaftGroupId = RaftGroupId(1000);
 
@@ -35,7 +35,7 @@ async fn led(
     count: u32,
 ) -> (
     TestCluster,
-    BTreeMap<NodeId, Journalled>,
+    BTreeMap<NodeId, AppliedLog>,
     (NodeId, LeaderEpoch),
 ) {
     let cluster = TestCluster::start(count).await;

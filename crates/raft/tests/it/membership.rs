@@ -6,7 +6,7 @@ use floe_journal::GroupKind;
 use floe_model::{NodeId, RaftGroupId, ReplicaId};
 use floe_raft::{ChangeError, GroupSpec, OpenGroupError, Voter};
 
-use crate::cluster::{Journalled, TestCluster, replica_of, until};
+use crate::cluster::{AppliedLog, TestCluster, replica_of, until};
 
 const GROUP: RaftGroupId = RaftGroupId(1000);
 
@@ -76,7 +76,7 @@ async fn another_replica_of_the_same_group_is_refused_on_this_disk() {
         replica_id: ReplicaId(7),
         ..cluster.spec(GROUP, node, GroupKind::Data)
     };
-    let machine = Box::new(Journalled::default());
+    let machine = Box::new(AppliedLog::default());
     let opened = cluster.nodes[&node].run(async move { raft.open_group(other, machine).await });
     let refused = opened.await.map(|_| ());
     assert!(matches!(refused, Err(OpenGroupError::OtherReplica { .. })));

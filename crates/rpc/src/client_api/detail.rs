@@ -151,6 +151,16 @@ pub enum FailureDetail {
         /// What is wrong with them.
         fault: Excerpt,
     },
+    /// The rules do not allow it.
+    #[error("{asker} is not allowed: {operation} on {resource}")]
+    Denied {
+        /// Who asked, such as `User:alice`.
+        asker: Excerpt,
+        /// What for, in the words of rules, such as `Write`.
+        operation: Excerpt,
+        /// With what, such as `topic 'orders'`.
+        resource: Excerpt,
+    },
 }
 
 /// What a request waited for when its time was up.

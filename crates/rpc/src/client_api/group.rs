@@ -105,24 +105,11 @@ pub struct CommitOffsets {
     /// Grows from commit to commit of a member and is the same on a retry: of what two of them say of
     /// a partition the later one stands, whichever arrives first. Nothing from outside.
     pub number: u64,
-    /// What to store.
-    pub offsets: Vec<OffsetToCommit>,
+    /// What to store, and for each partition its owner's token; none from outside.
+    pub offsets: Vec<(CommittedOffset, Option<FencingToken>)>,
 }
 
-/// One offset to store.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OffsetToCommit {
-    /// The partition.
-    pub key: PartitionKey,
-    /// The next offset to read.
-    pub offset: Offset,
-    /// Epoch of the last record read; -1 when unknown.
-    pub leader_epoch: LeaderEpoch,
-    /// The owner's token; `None` from outside.
-    pub token: Option<FencingToken>,
-}
-
-/// Offsets to read.
+/// Offsets to read; partitions without one are absent from the reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchOffsets {
     /// The group.
@@ -131,7 +118,7 @@ pub struct FetchOffsets {
     pub partitions: Option<Vec<PartitionKey>>,
 }
 
-/// A stored offset; partitions without one are absent.
+/// How far a group is in a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedOffset {
     /// The partition.

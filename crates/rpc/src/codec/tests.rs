@@ -19,15 +19,15 @@ fn request(
     id: u64,
     ttl: Duration,
     request: ClientApiRequest,
-) -> ClientMessage<Timed<ClientApiRequest>> {
+) -> ClientMessage<TimedRequest<ClientApiRequest>> {
     ClientMessage::Request(Request {
         context: context::current(),
         id,
-        message: Timed { ttl, request },
+        message: TimedRequest { ttl, request },
     })
 }
 
-fn written(codec: &mut Codec, message: ClientMessage<Timed<ClientApiRequest>>) -> BytesMut {
+fn written(codec: &mut Codec, message: ClientMessage<TimedRequest<ClientApiRequest>>) -> BytesMut {
     let mut out = BytesMut::new();
     codec.encode(message, &mut out).unwrap();
     out
@@ -132,7 +132,7 @@ fn a_reply_too_large_for_a_frame_becomes_an_error_under_its_id() {
     assert!(failure.detail.contains("1048576"), "{failure}");
 }
 
-fn samples_fetch(id: u64) -> ClientMessage<Timed<ClientApiRequest>> {
+fn samples_fetch(id: u64) -> ClientMessage<TimedRequest<ClientApiRequest>> {
     let mut requests = samples::client_requests().into_iter();
     let fetch = requests.find(|request| matches!(request, ClientApiRequest::Fetch { .. }));
     request(id, Duration::from_secs(1), fetch.unwrap())

@@ -6,7 +6,10 @@ use floe_env::{Env, Port, node_uri};
 use floe_model::NodeId;
 use floe_rpc::{LinkLimits, LinkState, PeerIdentity};
 pub(crate) use floe_tls::Mode;
-use floe_tls::{ClientPorts, Issued, NodeTls, NodeTlsSettings, PeerPort, TlsFiles, Validity};
+use floe_tls::{
+    ClientPorts, IssuedCertificate, NodeTls, NodeTlsSettings, PeerPort, PrincipalRules, TlsFiles,
+    Validity,
+};
 use tempfile::TempDir;
 
 use crate::links::{answer, is_up, link_in, state};
@@ -37,7 +40,7 @@ impl Authority {
         self.dir.path().join("ca.pem")
     }
 
-    fn files(&self, name: &str, issued: &Issued) -> TlsFiles {
+    fn files(&self, name: &str, issued: &IssuedCertificate) -> TlsFiles {
         let path = |end: &str| self.dir.path().join(format!("{name}.{end}"));
         std::fs::write(path("pem"), &issued.certificate).unwrap();
         std::fs::write(path("key"), issued.key.as_bytes()).unwrap();
@@ -54,7 +57,7 @@ impl Authority {
         machine(node, self.files(&format!("node-{node}"), &issued), mode)
     }
 
-    fn signed_for(&self, node: u32, begins_days_ago: i64) -> Issued {
+    fn signed_for(&self, node: u32, begins_days_ago: i64) -> IssuedCertificate {
         let hosts = ["pipe".to_owned()];
         let signed =
             self.signs
@@ -74,6 +77,7 @@ fn machine(node: u32, files: TlsFiles, mode: Mode) -> Env {
             files: files.clone(),
             ports: vec![(Port::Client, mode)],
             hosts: Vec::new(),
+            principals: PrincipalRules::CommonName,
         }),
         peers: Some(PeerPort {
             files,

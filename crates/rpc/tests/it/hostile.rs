@@ -330,12 +330,12 @@ async fn who_takes_no_replies_is_let_go_once_others_want_their_memory() {
 }
 
 /// Bytes whose owner can tell whether they are gone.
-struct Owned {
+struct OwnedBytes {
     bytes: Vec<u8>,
     _owner: Arc<()>,
 }
 
-impl AsRef<[u8]> for Owned {
+impl AsRef<[u8]> for OwnedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -347,7 +347,7 @@ async fn payloads_of_a_reply_end_when_the_client_took_it_and_not_before() {
     let owned = Arc::clone(&owner);
     let node = client_node(ServerLimits::default(), move |_, _| {
         // More than the sockets hold.
-        let records = Owned {
+        let records = OwnedBytes {
             bytes: vec![7; 12 << 20],
             _owner: Arc::clone(&owned),
         };

@@ -6,5 +6,6 @@ mod clients;
 mod hostile;
 mod levels;
 mod links;
+mod logins;
 mod streams;
 mod support;

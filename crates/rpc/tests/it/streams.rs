@@ -9,9 +9,9 @@ use std::time::Duration;
 use floe_env::{Connection, Env, Listener, Net, Port, Tls};
 use floe_model::{Acks, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use floe_rpc::{
-    ClientApiRequest, ClientApiResponse, Context, Fetch, FetchPartReply, PartitionKey, Payload,
-    Produce, ProducePart, ProducePartReply, Produced, ServerError, ServerLimits, WireBatch,
-    connect_client, serve_client,
+    ClientApiRequest, ClientApiResponse, ClientPort, Context, Fetch, FetchPartReply, PartitionKey,
+    Payload, Produce, ProducePart, ProducePartReply, Produced, ServerError, ServerLimits,
+    WireBatch, connect_client, serve_client,
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -129,16 +129,13 @@ async fn calls_cross_pipes(machines: Option<(Env, Env)>) {
         let tls = node.and_then(|(node, _)| node.net.tls(Port::Client));
         serving.spawn(async move {
             let limits = ServerLimits::default();
-            serve_client(
-                connection(server_end),
-                tls,
-                &identity(1),
-                limits,
-                answer,
-                pending::<()>,
-                stopped,
-            )
-            .await
+            let port = ClientPort {
+                me: &identity(1),
+                tls: tls.as_ref(),
+                gate: None,
+            };
+            let accepted = connection(server_end);
+            serve_client(accepted, port, limits, |_| answer, pending::<()>, stopped).await
         });
         let connection = connect_client(&env, "pipe:1", None).await.unwrap();
 

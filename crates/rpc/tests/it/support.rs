@@ -7,8 +7,9 @@ use std::time::Duration;
 use floe_env::{Env, Listener, Port};
 use floe_model::{ClusterId, Incarnation, NodeId, NodeUuid};
 use floe_rpc::{
-    Channel, ClientApiRequest, ClientApiResponse, ConnectionError, Context, PeerApiRequest,
-    PeerApiResponse, PeerIdentity, ServerError, ServerLimits, serve_client, serve_peer,
+    Caller, Channel, ClientApiRequest, ClientApiResponse, ClientGate, ClientPort, ConnectionError,
+    Context, PeerApiRequest, PeerApiResponse, PeerIdentity, ServerError, ServerLimits,
+    serve_client, serve_peer,
 };
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -86,6 +87,29 @@ where
     }
 }
 
+/// A node that lets in whom `gate` does, and answers as `handler` of who came in.
+pub(crate) async fn guarded_node<G, H, F>(gate: G, me: PeerIdentity, handler: H) -> Node
+where
+    G: ClientGate + Clone + 'static,
+    H: Fn(Caller, ClientApiRequest) -> F + Clone + Send + Sync + 'static,
+    F: Future<Output = Result<ClientApiResponse, ServerError>> + Send + 'static,
+{
+    accepting(bind("127.0.0.1:0").await, move |connection, stop| {
+        let (gate, me, handler) = (gate.clone(), me.clone(), handler.clone());
+        async move {
+            let port = ClientPort {
+                me: &me,
+                tls: None,
+                gate: Some(&gate),
+            };
+            let limits = ServerLimits::default();
+            let make_handler = |caller: Caller| move |_, request| handler(caller.clone(), request);
+            let wanted = std::future::pending::<()>;
+            serve_client(connection, port, limits, make_handler, wanted, stop).await
+        }
+    })
+}
+
 pub(crate) async fn client_node<H, F>(limits: ServerLimits, handler: H) -> Node
 where
     H: Fn(Context, ClientApiRequest) -> F + Clone + Send + 'static,
@@ -104,20 +128,44 @@ where
     H: Fn(Context, ClientApiRequest) -> F + Clone + Send + 'static,
     F: Future<Output = Result<ClientApiResponse, ServerError>> + Send + 'static,
 {
+    ungated_node(identity(1), limits, crowded, handler).await
+}
+
+/// A node that knows no users.
+pub(crate) async fn node_of<H, F>(me: PeerIdentity, handler: H) -> Node
+where
+    H: Fn(Context, ClientApiRequest) -> F + Clone + Send + 'static,
+    F: Future<Output = Result<ClientApiResponse, ServerError>> + Send + 'static,
+{
+    ungated_node(
+        me,
+        ServerLimits::default(),
+        CancellationToken::new(),
+        handler,
+    )
+    .await
+}
+
+async fn ungated_node<H, F>(
+    me: PeerIdentity,
+    limits: ServerLimits,
+    crowded: CancellationToken,
+    handler: H,
+) -> Node
+where
+    H: Fn(Context, ClientApiRequest) -> F + Clone + Send + 'static,
+    F: Future<Output = Result<ClientApiResponse, ServerError>> + Send + 'static,
+{
     accepting(bind("127.0.0.1:0").await, move |connection, stop| {
-        let (handler, crowded) = (handler.clone(), crowded.clone());
+        let (me, handler, crowded) = (me.clone(), handler.clone(), crowded.clone());
         async move {
             let wanted = || crowded.cancelled();
-            serve_client(
-                connection,
-                None,
-                &identity(1),
-                limits,
-                handler,
-                wanted,
-                stop,
-            )
-            .await
+            let port = ClientPort {
+                me: &me,
+                tls: None,
+                gate: None,
+            };
+            serve_client(connection, port, limits, |_| handler, wanted, stop).await
         }
     })
 }

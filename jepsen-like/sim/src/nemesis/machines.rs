@@ -110,9 +110,6 @@ impl Machines {
     /// Inflicts a fault.
     pub fn land(&self, sim: &mut Sim<'_>, fault: Fault) -> Landing {
         use Fault as F;
-        if floe_model::mutant!("nemesis-idle") {
-            return Landing::on("nobody".to_owned(), Undo::Nothing);
-        }
         match fault {
             F::Kill { victim } => self.crash(sim, &[self.resolve(victim)], None),
             F::Stop { victim } => self.stop(sim, self.resolve(victim)),

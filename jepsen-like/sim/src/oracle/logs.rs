@@ -14,17 +14,17 @@ const KEPT: usize = 64;
 /// What is committed.
 #[derive(Default)]
 pub struct Logs {
-    groups: BTreeMap<RaftGroupId, Committed>,
+    groups: BTreeMap<RaftGroupId, CommittedEntries>,
     compared: u64,
 }
 
 /// Some committed entries of one group, the newest among them.
 #[derive(Default)]
-struct Committed {
+struct CommittedEntries {
     ids: BTreeMap<LogIndex, LogId>,
 }
 
-impl Committed {
+impl CommittedEntries {
     fn newest(&self) -> Option<LogId> {
         self.ids.last_key_value().map(|(_, id)| *id)
     }
@@ -65,7 +65,7 @@ impl Logs {
         }
         for (&group, sight) in all(nodes) {
             self.compared += 1;
-            let Some(newest) = self.groups.get(&group).and_then(Committed::newest) else {
+            let Some(newest) = self.groups.get(&group).and_then(CommittedEntries::newest) else {
                 continue;
             };
             check_prefix(group, sight, newest, book);

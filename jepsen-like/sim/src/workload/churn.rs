@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use floe_client::{Client, ErrorKind, Producer};
 use floe_env::{Env, Rng};
+use floe_jepsen::live::{drain_once, values_of};
 use floe_jepsen::{Action, Sent, Stage, TopicChange};
 
 use super::contents::Contents;
-use super::drain::drain_topic;
-use super::produce::{build, choose, send, values_of};
+use super::produce::{build, choose, write};
 use super::{RETRY, Topic, Workload};
 use crate::signals::Phase;
 
@@ -28,7 +28,8 @@ pub async fn churn(workload: &Workload, env: &Env) {
     let rng = env.rng.fork();
     let mut old: Option<Producer> = None;
     for life in 1.. {
-        let mut topic = Topic {
+        let mut workload = workload.clone();
+        workload.topic = Topic {
             name: NAME,
             label: format!("{NAME}#{life}"),
             partitions: 1 + u32::try_from(rng.below(3)).unwrap_or(0),
@@ -39,25 +40,27 @@ pub async fn churn(workload: &Workload, env: &Env) {
             incarnation: life,
         };
         let process = workload.book.new_process();
+        let label = workload.topic.label.clone();
+        let (book, signals) = (workload.book.clone(), workload.signals.clone());
         let living = async {
             let open = workload.book.begin(process, change(TopicChange::Create));
-            make(workload, &topic, &client).await;
+            make(&workload, &client).await;
             let made = change(TopicChange::Create);
             workload.book.end(open, Stage::Ok, made, None);
-            let mut producer = write(workload, &topic, &client, &rng).await;
+            let mut producer = fill(&workload, &client, &rng).await;
             if rng.chance(0.5) {
-                grow(&mut topic, &client).await;
-                producer = write(workload, &topic, &client, &rng).await.or(producer);
+                grow(&mut workload.topic, &client).await;
+                producer = fill(&workload, &client, &rng).await.or(producer);
             }
             if let Some(old) = old.take() {
-                write_late(workload, &topic, &old, &rng).await;
+                write_late(&workload, &old, &rng).await;
             }
-            while let Err(error) = drain_topic(workload, &topic, &client).await {
+            while let Err(error) = drain_once(&workload, &client).await {
                 tracing::debug!(?error, "reading the life of a topic again");
                 tokio::time::sleep(RETRY).await;
             }
             let open = workload.book.begin(process, change(TopicChange::Delete));
-            let stage = match delete(workload, &client).await {
+            let stage = match delete(&workload, &client).await {
                 true => Stage::Ok,
                 false => Stage::Info,
             };
@@ -66,14 +69,14 @@ pub async fn churn(workload: &Workload, env: &Env) {
             old = producer;
         };
         let patience = async {
-            workload.signals.until(Phase::Converge).await;
+            signals.until(Phase::Converge).await;
             tokio::time::sleep(LIFE_LIMIT).await;
         };
         tokio::select! {
             biased;
             () = living => {}
             () = patience => {
-                workload.book.trouble(format!("{} did not come to its end", topic.label));
+                book.trouble(format!("{label} did not come to its end"));
                 return;
             }
         }
@@ -85,7 +88,8 @@ pub async fn churn(workload: &Workload, env: &Env) {
 }
 
 /// Makes the topic. The one before was deleted for certain.
-async fn make(workload: &Workload, topic: &Topic, client: &Client) {
+async fn make(workload: &Workload, client: &Client) {
+    let topic = &workload.topic;
     let mut is_unsure = false;
     loop {
         let request = client.admin().create_topic(topic.name);
@@ -135,14 +139,14 @@ async fn grow(topic: &mut Topic, client: &Client) {
 }
 
 /// Sends some records; the producer is kept for later.
-async fn write(workload: &Workload, topic: &Topic, client: &Client, rng: &Rng) -> Option<Producer> {
+async fn fill(workload: &Workload, client: &Client, rng: &Rng) -> Option<Producer> {
     let mut process = workload.book.new_process();
     let mut values = values_of(process);
-    let producer = build(client, topic, rng).await?;
+    let producer = build(client, &workload.topic, rng).await?;
     for _ in 0..3 + rng.below(10) {
         let count = usize::try_from(1 + rng.below(8)).unwrap_or(1);
-        let sends = choose(topic, values.by_ref().take(count), rng);
-        if !send(workload, topic, &producer, process, sends).await {
+        let values = values.by_ref().take(count);
+        if !write(workload, &producer, process, values, rng).await {
             process = workload.book.new_process();
         }
     }
@@ -151,7 +155,8 @@ async fn write(workload: &Workload, topic: &Topic, client: &Client, rng: &Rng) -
 
 /// Sends with a producer from before the topic was deleted and made again. It goes by the name:
 /// the record gets into the new topic or, at a node that has not heard of the deletion, nowhere.
-async fn write_late(workload: &Workload, topic: &Topic, producer: &Producer, rng: &Rng) {
+async fn write_late(workload: &Workload, producer: &Producer, rng: &Rng) {
+    let topic = &workload.topic;
     let process = workload.book.new_process();
     for (partition, value) in choose(topic, values_of(process).take(2), rng) {
         let action = || {

@@ -12,8 +12,8 @@ use floe_client::{ErrorCode, Generation, GroupName, LeaderEpoch, Offset, Partiti
 use floe_env::Env;
 use floe_model::FencingToken;
 use floe_rpc::{
-    Assignor, CommitOffsets, GroupHeartbeat, GroupHeartbeatReply, JoinGroup, LeaveGroup,
-    OffsetToCommit,
+    Assignor, CommitOffsets, CommittedOffset, GroupHeartbeat, GroupHeartbeatReply, JoinGroup,
+    LeaveGroup,
 };
 use tokio::time::{Instant, sleep};
 
@@ -208,12 +208,14 @@ impl House<'_> {
                 group: self.group.clone(),
                 member_id: member.id.clone(),
                 number: 1,
-                offsets: vec![OffsetToCommit {
-                    key,
-                    offset: Offset(1),
-                    leader_epoch: LeaderEpoch(-1),
+                offsets: vec![(
+                    CommittedOffset {
+                        key,
+                        offset: Offset(1),
+                        leader_epoch: LeaderEpoch(-1),
+                    },
                     token,
-                }],
+                )],
             };
             if let Some(connection) = self.caller.connect().await {
                 let call = connection.call(TIMEOUT, |api, context| async move {

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use floe_client::{Acks, ErrorCode, Offset, PartitionKey};
 use floe_env::Env;
+use floe_jepsen::live::values_of;
 use floe_jepsen::{Action, Sent, Stage, Value};
 use floe_model::{ProducerEpoch, Sequence};
 use floe_record::{BatchBuilder, Compression, Record};
@@ -16,7 +17,6 @@ use floe_rpc::{Produce, ProducePart, ProducerIdentity};
 
 use super::caller::{Caller, TIMEOUT};
 use super::contents::Contents;
-use super::produce::values_of;
 use super::{RETRY, TOPIC, Workload};
 use crate::cluster::wall_now_ms;
 use crate::signals::Phase;

@@ -1,19 +1,13 @@
 //! Makes the topic.
 
-use floe_client::{Client, ErrorKind};
+use floe_client::ErrorKind;
 use floe_env::Env;
 
-use super::{RETRY, TOPIC, Workload};
+use super::{RETRY, TOPIC, Workload, connect};
 
 /// Makes the topic, however long it takes, and says so.
 pub async fn make_topic(workload: &Workload, env: &Env, replication: u32) {
-    let client = loop {
-        match Client::connect_in(env.clone(), &workload.seeds).await {
-            Ok(client) => break client,
-            Err(error) => tracing::debug!(%error, "not connected"),
-        }
-        tokio::time::sleep(RETRY).await;
-    };
+    let client = connect(&workload.seeds, env).await;
     loop {
         let request = client.admin().create_topic(TOPIC);
         let request = request

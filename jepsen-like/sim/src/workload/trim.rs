@@ -34,7 +34,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 
 /// What is known of the log.
 #[derive(Default)]
-struct Known {
+struct KnownLog {
     acknowledged: BTreeMap<Offset, Value>,
     /// Everything below may be gone.
     trimmed: Offset,
@@ -53,9 +53,9 @@ pub async fn trim(workload: &Workload, env: &Env) {
     let Some(client) = workload.connect(env).await else {
         return;
     };
-    let mut known = Known {
+    let mut known = KnownLog {
         is_by_size: env.rng.chance(0.5),
-        ..Known::default()
+        ..KnownLog::default()
     };
     if !make(workload, &client, known.is_by_size).await {
         return;
@@ -96,7 +96,7 @@ pub async fn trim(workload: &Workload, env: &Env) {
     workload.book.trouble(what.to_owned());
 }
 
-impl Known {
+impl KnownLog {
     /// Whatever is not among the newest records may be gone.
     fn is_cut(&mut self) {
         if let Some((&last, _)) = self.acknowledged.last_key_value() {
@@ -128,7 +128,7 @@ async fn make(workload: &Workload, client: &Client, is_by_size: bool) -> bool {
     false
 }
 
-async fn send(known: &mut Known, producer: &Producer, rng: &Rng) -> bool {
+async fn send(known: &mut KnownLog, producer: &Producer, rng: &Rng) -> bool {
     let mut deliveries = Vec::new();
     for _ in 0..1 + rng.below(RECORDS) {
         known.next_value += 1;
@@ -155,7 +155,7 @@ async fn send(known: &mut Known, producer: &Producer, rng: &Rng) -> bool {
     all
 }
 
-async fn cut(known: &mut Known, client: &Client) {
+async fn cut(known: &mut KnownLog, client: &Client) {
     let Some((&last, _)) = known.acknowledged.last_key_value() else {
         return;
     };
@@ -171,7 +171,7 @@ async fn cut(known: &mut Known, client: &Client) {
 }
 
 /// Reads from the start to the last record that is known; `false` when that was not possible.
-async fn read(workload: &Workload, known: &mut Known, client: &Client) -> bool {
+async fn read(workload: &Workload, known: &mut KnownLog, client: &Client) -> bool {
     let reader = client
         .reader()
         .topic(TOPIC, Start::Start)

@@ -9,7 +9,7 @@ use floe_env::{Env, SimClock};
 use super::*;
 use crate::live::{FOLLOWERS, Follower};
 use crate::{
-    AnomalyKind, Doubt, Header, Key, Plan, Polled, Report, SCHEMA, Sent, Verdict, check,
+    AnomalyKind, Doubt, Header, Key, Plan, Polled, Report, SCHEMA, Sent, Stage, Verdict, check,
     read_history,
 };
 
@@ -78,7 +78,8 @@ impl Run {
         let draining = self.book.begin(self.book.new_process(), ends());
         let polled = (0..end.0).map(|place| (Offset(place), u64::try_from(place).unwrap()));
         let polled: Polled = [(Self::key(), polled.collect())].into();
-        note(&self.book, &Action::Poll(polled));
+        self.book
+            .note(self.book.new_process(), Action::Poll(polled));
         self.book.end(draining, Stage::Ok, ends(), None);
         self.book.finish().unwrap();
         let file = std::fs::File::open(self.dir.path().join("history")).unwrap();

@@ -6,16 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Action, Sent, Stage};
-use floe_client::{Error, PartitionIndex, Producer, Record};
+use floe_client::{PartitionIndex, Producer, Record};
 use floe_env::Rng;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use super::{RETRY, Workload};
+use super::Workload;
+use crate::live::run::{RETRY, Run as _, send, values_of};
 
-/// No two processes send the same value.
-const VALUES_PER_PROCESS: u64 = 1 << 24;
 const RECORDS_MAX: u32 = 12;
 /// Of a producer, in one send to every partition.
 const RECORDS_MAX_OF_ALL: u32 = 48;
@@ -96,62 +94,22 @@ impl Lane {
     /// is promised of its order with what follows.
     async fn life(&self) {
         let process = self.workload.book.new_process();
-        let first = process * VALUES_PER_PROCESS;
-        let mut next = first;
-        while !self.workload.is_over() && next < first + VALUES_PER_PROCESS - u64::from(RECORDS_MAX)
-        {
-            let count = 1 + self.rng.below(u64::from(self.records_max));
-            if !self.send(process, next..next + count).await {
+        let mut values = values_of(process);
+        while !self.workload.is_over() && !values.is_empty() {
+            let count = usize::try_from(1 + self.rng.below(u64::from(self.records_max)));
+            let records = values.by_ref().take(count.unwrap_or(1)).map(|value| {
+                let record = Record::new(self.workload.bytes_of(value, &self.rng))
+                    .key(format!("{}/{process}", self.workload.run))
+                    .partition(self.partition.0);
+                (self.partition, value, record)
+            });
+            let records = records.collect();
+            let producer = self.producer.lock().clone();
+            if !send(&self.workload, &producer, process, records).await {
                 return;
             }
-            next += count;
             tokio::time::sleep(self.rng.jitter(Duration::ZERO, self.pause_max)).await;
         }
-    }
-
-    /// Sends and writes down what came of it. `true` when all was acknowledged.
-    async fn send(&self, process: u64, values: std::ops::Range<u64>) -> bool {
-        let Workload { book, pulse, .. } = &self.workload;
-        let key = self.workload.target.key(self.partition);
-        let sent = values.map(|value| Sent {
-            key: key.clone(),
-            value,
-            offset: None,
-        });
-        let mut sent: Vec<Sent> = sent.collect();
-        let open = book.begin(process, Action::Send(sent.clone()));
-        let producer = self.producer.lock().clone();
-        let mut deliveries = Vec::new();
-        for Sent { value, .. } in &sent {
-            let record = Record::new(self.workload.bytes_of(*value, &self.rng))
-                .key(format!("{}/{process}", self.workload.run))
-                .partition(self.partition.0);
-            deliveries.push(producer.enqueue(record).await);
-        }
-        let mut errors: Vec<Error> = Vec::new();
-        for (sent, delivery) in sent.iter_mut().zip(deliveries) {
-            let outcome = match delivery {
-                Ok(delivery) => delivery.await,
-                Err(error) => Err(error),
-            };
-            match outcome {
-                Ok(ack) => {
-                    sent.offset = Some(ack.offset);
-                    pulse.acked(ack.partition, ack.offset, book.elapsed());
-                }
-                Err(error) => errors.push(error),
-            }
-        }
-        let is_certain = errors.iter().all(|error| !error.is_outcome_unknown());
-        let stage = match (errors.len(), is_certain) {
-            (0, _) => Stage::Ok,
-            (failed, true) if failed == sent.len() => Stage::Fail,
-            _ => Stage::Info,
-        };
-        let error = errors.first().map(ToString::to_string);
-        book.end(open, stage, Action::Send(sent), error);
-        pulse.operation_ended();
-        stage == Stage::Ok
     }
 }
 

@@ -2,51 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use floe_group::classic;
+use floe_group::{CONSUMER, Description, GroupState};
 use floe_metadata::offsets_partition_of;
 use floe_model::{ErrorCode, GroupKind, GroupName};
 use floe_rpc::Failure;
 
 use super::Tenure;
-use crate::coordinator::ask::{
-    Described, DescribedMember, DescribedNative, GroupState, ListedGroup, Readership,
-};
-use crate::coordinator::membership::Membership;
+use crate::coordinator::ask::{ListedGroup, Readership};
 
 impl Tenure {
-    pub(super) fn describe(&mut self, name: &GroupName) -> Result<Described, Failure> {
+    pub(super) fn describe(&mut self, name: &GroupName) -> Result<Description, Failure> {
         if !self.is_known(name) {
             return Err(ErrorCode::UnknownGroup.into());
         }
         self.find_as_it_is(name)?;
-        let group = match self.groups.get(name).ok_or(ErrorCode::Internal)? {
-            Membership::Native(group) => group,
-            Membership::Classic(group) => return Ok(Described::Classic(group.describe())),
-            Membership::Consumer(group) => return Ok(Described::Consumer(group.describe())),
-        };
-        let mut assignor = None;
-        let members = group
-            .members()
-            .map(|(member_id, subscription, instance_id)| {
-                assignor.get_or_insert(subscription.assignor);
-                let owned = group
-                    .owners()
-                    .iter()
-                    .filter(|(_, owned)| owned.member_id == *member_id);
-                DescribedMember {
-                    member_id: member_id.clone(),
-                    instance_id: instance_id.map(str::to_owned),
-                    subscription: subscription.clone(),
-                    partitions: owned.map(|(&id, _)| id).collect(),
-                }
-            });
-        let members = members.collect();
-        Ok(Described::Native(DescribedNative {
-            phase: group.phase(),
-            generation: group.generation(),
-            assignor: assignor.unwrap_or_default(),
-            members,
-        }))
+        let group = self.groups.get(name).ok_or(ErrorCode::Internal)?;
+        Ok(group.describe())
     }
 
     /// Which of `topics` members of the group read. Of members that are no consumers nobody knows.
@@ -62,12 +33,12 @@ impl Tenure {
                 is_read: vec![false; topics.len()],
             });
         };
-        if !group.is_of_consumers() {
+        if group.protocol_type() != CONSUMER {
             return Err(ErrorCode::GroupNotEmpty.into());
         }
         let is_read = topics.iter().map(|topic| group.is_subscribed(topic));
         Ok(Readership {
-            generation: Some(group.generation()),
+            generation: Some(group.replication().generation()),
             is_read: is_read.collect(),
         })
     }
@@ -88,7 +59,7 @@ impl Tenure {
         }
         for (name, record) in state.groups() {
             if offsets_partition_of(name) == self.replica.index {
-                listed.insert(name.clone(), empty(name, record.kind, classic::CONSUMER));
+                listed.insert(name.clone(), empty(name, record.kind, CONSUMER));
             }
         }
         for (name, group) in &self.groups {
@@ -96,13 +67,9 @@ impl Tenure {
             if members > 0 || listed.contains_key(name) {
                 let group = ListedGroup {
                     group: name.clone(),
-                    kind: group.kind(),
+                    kind: group.replication().kind(),
                     protocol_type: group.protocol_type().to_owned(),
-                    // The generation without members may be on its way.
-                    state: match members {
-                        0 => GroupState::Empty,
-                        _ => group.state(),
-                    },
+                    state: group.state(),
                     members,
                 };
                 listed.insert(name.clone(), group);

@@ -48,10 +48,10 @@ fn offer_of(value: &Bytes, records: i32, sequence: Option<i32>) -> Offer {
     }
 }
 
-fn waiting(offered: Result<Offered, ErrorCode>) -> Answer {
+fn waiting(offered: Result<OfferOutcome, ErrorCode>) -> Answer {
     match offered.unwrap() {
-        Offered::Waiting(answer) => answer,
-        Offered::Placed(placed) => panic!("{placed:?} already"),
+        OfferOutcome::Waiting(answer) => answer,
+        OfferOutcome::Placed(placed) => panic!("{placed:?} already"),
     }
 }
 
@@ -129,7 +129,7 @@ fn a_batch_is_next_though_entries_before_it_are_told_out_of_order() {
     sequencer.committed(&entries[1].ids, Offset(1), EPOCH);
     answers.push(waiting(sequencer.offer(offer(1, Some(2)), &applied, NOW)));
     let again = sequencer.offer(offer(1, Some(0)), &applied, NOW).unwrap();
-    assert!(matches!(again, Offered::Placed(at) if at.base_offset == Offset(0)));
+    assert!(matches!(again, OfferOutcome::Placed(at) if at.base_offset == Offset(0)));
     sequencer.committed(&entries[0].ids, Offset(0), EPOCH);
     let told: Vec<_> = answers.iter_mut().map(outcome).collect();
     assert_eq!(told, [Some(Ok(0)), Some(Ok(1)), None]);
@@ -193,7 +193,7 @@ fn an_epoch_that_is_over_is_not_entered_again() {
     );
     let again = sequencer.offer(offer(1, Some(0)), &none, NOW);
     assert!(
-        matches!(again, Ok(Offered::Waiting(_))),
+        matches!(again, Ok(OfferOutcome::Waiting(_))),
         "it is still on its way"
     );
     assert_eq!(sequencer.next_entry().unwrap().batches.len(), 1);
@@ -257,12 +257,12 @@ impl World {
             .sequencer
             .offer(offer(1, Some(sequence)), &self.producers, NOW)
         {
-            Ok(Offered::Placed(placed)) => {
+            Ok(OfferOutcome::Placed(placed)) => {
                 let at = usize::try_from(placed.base_offset.0).unwrap();
                 assert_eq!(self.log[at], sequence, "a duplicate names another batch");
                 None
             }
-            Ok(Offered::Waiting(answer)) => {
+            Ok(OfferOutcome::Waiting(answer)) => {
                 self.answers.push((sequence, answer));
                 None
             }

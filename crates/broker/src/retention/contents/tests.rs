@@ -2,7 +2,7 @@ use floe_model::LogIndex;
 
 use super::super::age::JumpWatch;
 use super::*;
-use crate::cluster_clock::DeletionTime;
+use crate::core::DeletionTime;
 
 /// A partition whose segments have ten records each, with these sizes and newest timestamps.
 fn contents(sizes_and_times: &[(u64, i64)]) -> Contents {

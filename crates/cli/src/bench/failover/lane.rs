@@ -16,7 +16,7 @@ use crate::failure::CommandError;
 const VALUE_BYTES: usize = 128;
 
 /// A record that is no longer on its way.
-pub(super) struct Done {
+pub(super) struct RecordOutcome {
     partition: u32,
     number: u64,
     is_probe: bool,
@@ -44,7 +44,7 @@ pub(super) struct Lanes {
     producer: Producer,
     clock: Arc<dyn Clock>,
     pub(super) lanes: Vec<Lane>,
-    pub(super) in_flight: FuturesUnordered<BoxFuture<'static, Done>>,
+    pub(super) in_flight: FuturesUnordered<BoxFuture<'static, RecordOutcome>>,
     next_number: u64,
     command_began: Option<Duration>,
 }
@@ -122,7 +122,7 @@ impl Lanes {
         self.lanes[index].in_flight += 1;
         self.in_flight.push(Box::pin(async move {
             let outcome = delivery.await;
-            Done {
+            RecordOutcome {
                 partition,
                 number,
                 is_probe,
@@ -134,7 +134,7 @@ impl Lanes {
         Ok(())
     }
 
-    pub(super) fn settle(&mut self, done: Done) {
+    pub(super) fn settle(&mut self, done: RecordOutcome) {
         let lane = &mut self.lanes[done.partition as usize];
         lane.in_flight -= 1;
         match done.outcome {

@@ -10,7 +10,7 @@ use floe_env::Rng;
 use floe_model::ErrorCode;
 use floe_rpc::FailureDetail;
 
-use super::{Lane, Sealed, Settled, Wants};
+use super::{Lane, SealedBatch, SettledBatch, Wants};
 use crate::Error;
 use crate::error::Cause;
 
@@ -33,7 +33,7 @@ impl Lane {
         error: Error,
         now: Duration,
         rng: &Rng,
-    ) -> (Vec<Settled>, Wants) {
+    ) -> (Vec<SettledBatch>, Wants) {
         let pause = self.backoff.next(rng);
         self.not_before = now + pause;
         let verdict = self.judge(&error);
@@ -125,7 +125,12 @@ impl Lane {
     /// those before it get their offsets that way. The next ones take its place in the sequence,
     /// but only if it is certain that it was never appended; else it is given up with all that may
     /// have been, and the others need another identity.
-    fn refused(&mut self, error: Error, is_disorder: bool, now: Duration) -> (Vec<Settled>, Wants) {
+    fn refused(
+        &mut self,
+        error: Error,
+        is_disorder: bool,
+        now: Duration,
+    ) -> (Vec<SettledBatch>, Wants) {
         self.not_before = now;
         if self.sent_count > 1 {
             self.one_at_a_time = true;
@@ -155,7 +160,7 @@ impl Lane {
             self.resequence();
         }
         self.rest();
-        let settled = Settled {
+        let settled = SettledBatch {
             sealed,
             outcome: Err(error),
         };
@@ -167,8 +172,8 @@ impl Lane {
         &mut self,
         oldest: Duration,
         timeout: Duration,
-    ) -> Vec<Settled> {
-        let is_over = |sealed: &Sealed| sealed.called_at <= oldest;
+    ) -> Vec<SettledBatch> {
+        let is_over = |sealed: &SealedBatch| sealed.called_at <= oldest;
         if !self.unacked.front().is_some_and(is_over) {
             return Vec::new();
         }
@@ -185,7 +190,7 @@ impl Lane {
     }
 
     /// Gives up every batch, as there is nowhere to send it or nobody to do so.
-    pub(in crate::producer) fn end(&mut self, error: &Error) -> Vec<Settled> {
+    pub(in crate::producer) fn end(&mut self, error: &Error) -> Vec<SettledBatch> {
         let unknown = Error::from(Cause::Entangled {
             refusal: error.clone(),
         });
@@ -198,27 +203,27 @@ impl Lane {
     /// left, certainly not appended, go on under another identity.
     fn give_up(
         &mut self,
-        is_over: impl Fn(&Sealed) -> bool,
+        is_over: impl Fn(&SealedBatch) -> bool,
         why: impl Fn(bool) -> Error,
-    ) -> Vec<Settled> {
+    ) -> Vec<SettledBatch> {
         if self.in_flight.take().is_some() {
             self.doubt_first(self.sent_count);
         }
         self.sent_count = 0;
-        let ends = |sealed: &&Sealed| sealed.is_doubted || is_over(sealed);
+        let ends = |sealed: &&SealedBatch| sealed.is_doubted || is_over(sealed);
         let count = self.unacked.iter().take_while(ends).count();
         if count > 0 {
             self.retire();
         }
         let (certain, unknown) = (why(false), why(true));
-        let settle = |sealed: Sealed| {
+        let settle = |sealed: SealedBatch| {
             let error = if sealed.is_doubted {
                 &unknown
             } else {
                 &certain
             };
             let outcome = Err(error.clone());
-            Settled { sealed, outcome }
+            SettledBatch { sealed, outcome }
         };
         let settled = self.unacked.drain(..count).map(settle).collect();
         self.rest();

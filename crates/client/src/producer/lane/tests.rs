@@ -15,12 +15,12 @@ fn identity(id: i64) -> Option<ProducerIdentity> {
     })
 }
 
-fn gathered(record_count: u32) -> Gathered {
+fn gathered(record_count: u32) -> OpenBatch {
     let mut builder = BatchBuilder::new(Compression::None);
     for _ in 0..record_count {
         builder.push(&floe_record::Record::default());
     }
-    Gathered {
+    OpenBatch {
         builder,
         slot: BatchSlot::new(PartitionIndex(0)),
         number: 0,
@@ -46,12 +46,12 @@ fn send(lane: &mut Lane, request: u64) -> Vec<(i64, i32, i32)> {
     sent.into_iter().map(header).collect()
 }
 
-fn fail(lane: &mut Lane, code: ErrorCode) -> (Vec<Settled>, Wants) {
+fn fail(lane: &mut Lane, code: ErrorCode) -> (Vec<SettledBatch>, Wants) {
     lane.failed(Error::code_error(code), NOW, &floe_env::Rng::from_seed(1))
 }
 
 /// A node refuses the batch at `place` for one of its records.
-fn refuse(lane: &mut Lane, place: usize) -> (Vec<Settled>, Wants) {
+fn refuse(lane: &mut Lane, place: usize) -> (Vec<SettledBatch>, Wants) {
     let detail = FailureDetail::Records {
         batch: u32::try_from(place).expect("a place"),
         places: RecordPlaces::new([0]),
@@ -63,8 +63,8 @@ fn refuse(lane: &mut Lane, place: usize) -> (Vec<Settled>, Wants) {
 }
 
 /// Of each batch: record count, whether its outcome is unknown.
-fn ends(settled: Vec<Settled>) -> Vec<(u32, bool)> {
-    let end = |Settled { sealed, outcome }| {
+fn ends(settled: Vec<SettledBatch>) -> Vec<(u32, bool)> {
+    let end = |SettledBatch { sealed, outcome }| {
         let error = outcome.expect_err("given up");
         (sealed.record_count, error.is_outcome_unknown())
     };

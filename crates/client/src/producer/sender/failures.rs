@@ -7,8 +7,8 @@ use floe_model::PartitionIndex;
 use super::Sender;
 use crate::Error;
 use crate::error::Cause;
-use crate::producer::buffers::Gathered;
-use crate::producer::lane::{Lane, Sealed, Settled};
+use crate::producer::buffers::OpenBatch;
+use crate::producer::lane::{Lane, SealedBatch, SettledBatch};
 
 impl Sender {
     /// When the oldest batch expires, or earlier.
@@ -48,7 +48,7 @@ impl Sender {
     }
 
     /// Lets every lane give up what it has to.
-    fn fail_sealed(&mut self, give_up: impl Fn(&mut Lane) -> Vec<Settled>) {
+    fn fail_sealed(&mut self, give_up: impl Fn(&mut Lane) -> Vec<SettledBatch>) {
         let mut failed = Vec::new();
         for (partition, lane) in &mut self.lanes {
             let settled = give_up(lane);
@@ -66,18 +66,18 @@ impl Sender {
     /// Fails batches that were never sent.
     pub(super) fn fail_gathered(
         &self,
-        gathered: Vec<Gathered>,
+        gathered: Vec<OpenBatch>,
         why: impl Fn(PartitionIndex) -> Error,
     ) {
         for batch in gathered {
-            let sealed = Sealed::from(batch);
+            let sealed = SealedBatch::from(batch);
             let outcome = Err(why(sealed.partition));
-            self.settle(vec![Settled { sealed, outcome }]);
+            self.settle(vec![SettledBatch { sealed, outcome }]);
         }
     }
 
-    pub(super) fn settle(&self, settled: Vec<Settled>) {
-        for Settled { sealed, outcome } in settled {
+    pub(super) fn settle(&self, settled: Vec<SettledBatch>) {
+        for SettledBatch { sealed, outcome } in settled {
             let place = |error: Error| error.in_partition(&self.shared.topic, sealed.partition);
             let outcome = outcome.map_err(place);
             self.shared.settle(sealed, outcome);

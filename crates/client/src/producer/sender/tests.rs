@@ -89,7 +89,7 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
         rng: Rng::from_seed(1),
         ..Env::real().expect("random numbers")
     };
-    let dialler = Arc::new(Dialler::new(env.clone()));
+    let dialler = Arc::new(Dialler::new(env.clone(), None));
     let core = Core {
         control: Connections::new(Arc::clone(&dialler)),
         newer: NewerQuestions::new(Arc::clone(&dialler)),

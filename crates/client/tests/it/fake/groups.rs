@@ -102,8 +102,8 @@ impl Groups {
     }
 
     pub(crate) fn commit(&mut self, request: &CommitOffsets) -> Result<(), ErrorCode> {
-        for offset in &request.offsets {
-            match offset.token {
+        for (offset, token) in &request.offsets {
+            match *token {
                 Some(token) if !self.may_read(offset.key, token) => {
                     return Err(ErrorCode::FencedToken);
                 }
@@ -111,7 +111,7 @@ impl Groups {
                 _ => {}
             }
         }
-        for offset in &request.offsets {
+        for (offset, _) in &request.offsets {
             let committer = (request.member_id.clone(), offset.key);
             let newest = self.newest.entry(committer).or_default();
             if request.number < *newest {

@@ -11,15 +11,15 @@ use floe_client::{
 use floe_model::{NodeAddress, ProducerEpoch, ProducerId};
 use floe_record::StampedBatch;
 use floe_rpc::{
-    AlterTopic, ClientApi, ClusterLevel, CommitOffsets, Context, CreateTopic, Failure, Fetch,
-    FetchOffsets, FetchPartReply, GroupHeartbeat, GroupHeartbeatReply, JoinGroup, JoinGroupReply,
-    LeaderHint, LeaveGroup, ListOffsets, ListedOffset, MovePlan, NodeState, OffsetAt, OrderMoves,
-    PositionsPage, PositionsRequest, Produce, ProducePart, ProducePartReply, Produced,
-    ProducerIdentity, RecordTime, RecordTimes, SetReplication, Topics, TopicsRequest, Trim,
-    UpgradeCluster, WireBatch,
+    AccessEdits, AccessQuestion, AccessReport, AlterTopic, ClientApi, ClusterLevel, CommitOffsets,
+    Context, CreateTopic, Failure, Fetch, FetchOffsets, FetchPartReply, GroupHeartbeat,
+    GroupHeartbeatReply, JoinGroup, JoinGroupReply, LeaderHint, LeaveGroup, ListOffsets,
+    ListedOffset, MovePlan, NodeState, OffsetAt, OrderMoves, PositionsPage, PositionsRequest,
+    Produce, ProducePart, ProducePartReply, Produced, ProducerIdentity, RecordTime, RecordTimes,
+    SetReplication, Topics, TopicsRequest, Trim, UpgradeCluster, WireBatch,
 };
 
-use super::{CLUSTER, Fault, Seen, Shared, State, Topic};
+use super::{CLUSTER, Fault, SeenRequest, Shared, State, Topic};
 
 #[derive(Clone)]
 pub(super) struct Service {
@@ -303,7 +303,7 @@ impl ClientApi for Service {
             });
             headers.collect::<Vec<_>>()
         });
-        let seen = Seen {
+        let seen = SeenRequest {
             batches: batches.collect(),
         };
         self.shared.state.lock().seen.push(seen);
@@ -499,6 +499,14 @@ impl ClientApi for Service {
             groups: Vec::new(),
             has_more: false,
         })
+    }
+
+    async fn describe_access(self, _: Context, _: AccessQuestion) -> Result<AccessReport, Failure> {
+        Err(ErrorCode::InvalidRequest.into())
+    }
+
+    async fn alter_access(self, _: Context, _: AccessEdits) -> Result<(), Failure> {
+        Err(ErrorCode::InvalidRequest.into())
     }
 
     async fn record_times(self, _: Context, _: RecordTimes) -> Result<Vec<RecordTime>, Failure> {

@@ -7,8 +7,10 @@ mod world;
 use proptest::prelude::*;
 use world::{Act, World};
 
-use super::super::{Failure, Join, Joined, Leaving, Proposal, Protocol, Sync, Synced};
+use super::super::{Join, JoinReply, Protocol, Sync, SyncReply};
 use super::*;
+use crate::offsets::Committer;
+use crate::{Answer, Claim, Client, Departure, Failure, Proposal, StandaloneCommits};
 
 pub(super) fn member(name: &str) -> MemberId {
     MemberId::new(name).unwrap()
@@ -35,23 +37,24 @@ pub(super) fn join(member_id: Option<&str>, new_member_id: &str) -> Join {
     Join {
         member_id: member_id.map(member),
         new_member_id: member(new_member_id),
-        instance_id: None,
-        client_id: "client".to_owned(),
-        client_host: "/127.0.0.1".to_owned(),
+        client: Client {
+            instance_id: None,
+            client_id: "client".to_owned(),
+            client_host: "/127.0.0.1".to_owned(),
+            session_timeout_ms: 10_000,
+            rebalance_timeout_ms: 30_000,
+        },
         protocol_type: "consumer".to_owned(),
         protocols: vec![protocol("range"), protocol("roundrobin")],
-        session_timeout_ms: 10_000,
-        rebalance_timeout_ms: 30_000,
         is_id_required: false,
         may_skip_assignment: false,
     }
 }
 
 fn instance(new_member_id: &str, instance_id: &str) -> Join {
-    Join {
-        instance_id: Some(instance_id.to_owned()),
-        ..join(None, new_member_id)
-    }
+    let mut join = join(None, new_member_id);
+    join.client.instance_id = Some(instance_id.to_owned());
+    join
 }
 
 pub(super) fn claim(name: &str, generation: i32) -> Claim {
@@ -72,19 +75,28 @@ pub(super) fn sync(name: &str, generation: i32, assignments: &[(&str, u8)]) -> S
     }
 }
 
+fn asked(ticket: u64, question: Question) -> Event {
+    Event::Question(Ticket(ticket), question)
+}
+
+type Reply = Result<Answer, Refusal>;
+
 /// Carries out what the group wants of metadata and of the offsets log, at once; gives back the
 /// answers.
-fn settle(group: &mut ClassicGroup, now_ms: u64, event: Event) -> Vec<(u64, Answer)> {
+fn settle(group: &mut ClassicGroup, now_ms: u64, event: Event) -> Vec<(u64, Reply)> {
     let mut answers = Vec::new();
     let mut events = vec![event];
     while let Some(event) = events.pop() {
         for action in group.on_event(now_ms, event) {
             match action {
                 Action::Answer(Ticket(ticket), answer) => answers.push((ticket, answer)),
-                Action::Propose(Proposal::Rebalance { expected, .. }) => {
-                    events.push(Event::ProposalCommitted(Generation(expected.0 + 1)));
+                Action::Propose(proposal) => {
+                    let generation = match proposal {
+                        Proposal::Rebalance { expected, .. } => Generation(expected.0 + 1),
+                        _ => group.replication.generation(),
+                    };
+                    events.push(Event::ProposalCommitted(generation, BTreeMap::new()));
                 }
-                Action::Propose(_) => events.push(Event::ProposalCommitted(group.generation())),
                 Action::Fence(fence) => events.push(Event::FenceApplied(fence.generation)),
                 Action::ReadRecord | Action::Close => panic!("unexpected {action:?}"),
             }
@@ -93,73 +105,89 @@ fn settle(group: &mut ClassicGroup, now_ms: u64, event: Event) -> Vec<(u64, Answ
     answers
 }
 
-fn joined(answer: &Answer) -> &Joined {
+fn joined(answer: &Reply) -> &JoinReply {
     match answer {
-        Answer::Joined(joined) => joined,
+        Ok(Answer::Join(joined)) => joined,
         other => panic!("not joined: {other:?}"),
     }
 }
 
-fn heartbeat(group: &mut ClassicGroup, now_ms: u64, claim: Claim) -> Answer {
-    let answers = settle(group, now_ms, Event::Heartbeat(Ticket(99), claim));
+fn heartbeat(group: &mut ClassicGroup, now_ms: u64, claim: Claim) -> Reply {
+    let answers = settle(group, now_ms, asked(99, Question::Heartbeat(claim)));
     answers[0].1.clone()
 }
 
-fn refused(why: Refused) -> Vec<(u64, Answer)> {
-    vec![(1, Answer::Refused(why))]
+fn refused(why: Refusal) -> Vec<(u64, Reply)> {
+    vec![(1, Err(why))]
 }
 
 /// A stable group of `a` and `b`, in generation 2; `a` leads.
 fn group_of_two() -> ClassicGroup {
     let mut group = group(0);
-    settle(&mut group, 0, Event::Join(Ticket(1), join(None, "a")));
+    settle(&mut group, 0, asked(1, Question::Join(join(None, "a"))));
     settle(
         &mut group,
         0,
-        Event::Sync(Ticket(2), sync("a", 1, &[("a", 1)])),
+        asked(2, Question::Sync(sync("a", 1, &[("a", 1)]))),
     );
     assert_eq!(
-        settle(&mut group, 0, Event::Join(Ticket(3), join(None, "b"))),
+        settle(&mut group, 0, asked(3, Question::Join(join(None, "b")))),
         []
     );
-    let answers = settle(&mut group, 0, Event::Join(Ticket(4), join(Some("a"), "x")));
+    let answers = settle(
+        &mut group,
+        0,
+        asked(4, Question::Join(join(Some("a"), "x"))),
+    );
     assert_eq!(answers.len(), 2);
     assert_eq!(
-        settle(&mut group, 0, Event::Sync(Ticket(5), sync("b", 2, &[]))),
+        settle(&mut group, 0, asked(5, Question::Sync(sync("b", 2, &[])))),
         []
     );
     let assignments = [("a", 7), ("b", 8)];
     let answers = settle(
         &mut group,
         0,
-        Event::Sync(Ticket(6), sync("a", 2, &assignments)),
+        asked(6, Question::Sync(sync("a", 2, &assignments))),
     );
     assert_eq!(answers.len(), 2);
-    assert_eq!(group.phase(), Phase::Stable);
+    assert_eq!(group.phase, Phase::Stable);
     group
 }
 
 #[test]
 fn the_leader_alone_sees_the_members_and_everybody_gets_its_assignment() {
     let mut group = group_of_two();
-    let answers = settle(&mut group, 0, Event::Join(Ticket(1), join(Some("b"), "x")));
+    let answers = settle(
+        &mut group,
+        0,
+        asked(1, Question::Join(join(Some("b"), "x"))),
+    );
     let b = joined(&answers[0].1);
     assert_eq!((b.generation, b.members.len()), (Generation(2), 0));
     assert_eq!((&b.leader, b.protocol.as_str()), (&member("a"), "range"));
-    let answers = settle(&mut group, 0, Event::Sync(Ticket(1), sync("b", 2, &[])));
-    let Answer::Synced(Synced { assignment, .. }) = &answers[0].1 else {
+    let answers = settle(&mut group, 0, asked(1, Question::Sync(sync("b", 2, &[]))));
+    let Ok(Answer::Sync(SyncReply { assignment, .. })) = &answers[0].1 else {
         panic!("{answers:?}");
     };
     assert_eq!(assignment, &[8]);
-    assert_eq!(heartbeat(&mut group, 0, claim("b", 2)), Answer::Alive);
+    assert_eq!(heartbeat(&mut group, 0, claim("b", 2)), Ok(Answer::Done));
     // The leader joins again: everybody has to.
     assert_eq!(
-        settle(&mut group, 0, Event::Join(Ticket(1), join(Some("a"), "x"))),
+        settle(
+            &mut group,
+            0,
+            asked(1, Question::Join(join(Some("a"), "x")))
+        ),
         []
     );
-    let again = Answer::Refused(Refused::RebalanceInProgress);
+    let again = Err(Refusal::RebalanceInProgress);
     assert_eq!(heartbeat(&mut group, 0, claim("b", 2)), again);
-    let answers = settle(&mut group, 0, Event::Join(Ticket(2), join(Some("b"), "x")));
+    let answers = settle(
+        &mut group,
+        0,
+        asked(2, Question::Join(join(Some("b"), "x"))),
+    );
     let a = answers.iter().find(|(ticket, _)| *ticket == 1).unwrap();
     assert_eq!(joined(&a.1).members.len(), 2);
     assert_eq!(joined(&a.1).generation, Generation(3));
@@ -172,22 +200,22 @@ fn a_new_member_of_version_4_gets_an_id_first_and_an_older_one_joins_at_once() {
         is_id_required: true,
         ..join(None, "a")
     };
-    let answers = settle(&mut group, 0, Event::Join(Ticket(1), first.clone()));
-    assert_eq!(answers, [(1, Answer::MemberIdRequired(member("a")))]);
+    let answers = settle(&mut group, 0, asked(1, Question::Join(first.clone())));
+    assert_eq!(answers, [(1, Ok(Answer::MemberIdRequired(member("a"))))]);
     assert_eq!(group.member_count(), 0);
     let second = Join {
         member_id: Some(member("a")),
         new_member_id: member("b"),
         ..first
     };
-    let answers = settle(&mut group, 0, Event::Join(Ticket(2), second.clone()));
+    let answers = settle(&mut group, 0, asked(2, Question::Join(second.clone())));
     assert_eq!(joined(&answers[0].1).member_id, member("a"));
     let stranger = Join {
         member_id: Some(member("z")),
         ..second
     };
-    let answers = settle(&mut group, 0, Event::Join(Ticket(1), stranger));
-    assert_eq!(answers, refused(Refused::UnknownMember));
+    let answers = settle(&mut group, 0, asked(1, Question::Join(stranger)));
+    assert_eq!(answers, refused(Refusal::UnknownMember));
 }
 
 #[test]
@@ -197,9 +225,9 @@ fn a_promised_id_holds_the_rebalance_up_until_it_expires() {
         is_id_required: true,
         ..join(None, "slow")
     };
-    settle(&mut group, 0, Event::Join(Ticket(1), promised));
+    settle(&mut group, 0, asked(1, Question::Join(promised)));
     assert_eq!(
-        settle(&mut group, 0, Event::Join(Ticket(2), join(None, "a"))),
+        settle(&mut group, 0, asked(2, Question::Join(join(None, "a")))),
         []
     );
     assert_eq!(settle(&mut group, 9_999, Event::Tick), []);
@@ -212,78 +240,108 @@ fn a_promised_id_holds_the_rebalance_up_until_it_expires() {
 fn an_empty_group_gathers_members_as_long_as_more_come() {
     let mut group = group(3_000);
     assert_eq!(
-        settle(&mut group, 0, Event::Join(Ticket(1), join(None, "a"))),
+        settle(&mut group, 0, asked(1, Question::Join(join(None, "a")))),
         []
     );
     assert_eq!(group.next_deadline_ms(), Some(3_000));
     assert_eq!(
-        settle(&mut group, 2_000, Event::Join(Ticket(2), join(None, "b"))),
+        settle(&mut group, 2_000, asked(2, Question::Join(join(None, "b")))),
         []
     );
     assert_eq!(settle(&mut group, 3_000, Event::Tick), []);
     let answers = settle(&mut group, 6_000, Event::Tick);
     assert_eq!(answers.len(), 2);
-    assert_eq!(group.generation(), Generation(1));
+    assert_eq!(group.replication.generation(), Generation(1));
 }
 
 #[test]
 fn who_does_not_rejoin_or_sync_in_time_is_out() {
     let mut group = group_of_two();
     assert_eq!(
-        settle(&mut group, 0, Event::Join(Ticket(1), join(Some("a"), "x"))),
+        settle(
+            &mut group,
+            0,
+            asked(1, Question::Join(join(Some("a"), "x")))
+        ),
         []
     );
     for now_ms in [9_000, 18_000, 27_000] {
-        heartbeat(&mut group, now_ms, claim("b", 2));
+        let again = Err(Refusal::RebalanceInProgress);
+        assert_eq!(heartbeat(&mut group, now_ms, claim("b", 2)), again);
         settle(&mut group, now_ms, Event::Tick);
     }
     let answers = settle(&mut group, 30_000, Event::Tick);
     assert_eq!(joined(&answers[0].1).members.len(), 1);
     assert_eq!(
         heartbeat(&mut group, 30_000, claim("b", 2)),
-        Answer::Refused(Refused::UnknownMember)
+        Err(Refusal::UnknownMember)
     );
     for now_ms in [39_000, 48_000, 57_000] {
-        assert_eq!(heartbeat(&mut group, now_ms, claim("a", 3)), Answer::Alive);
+        assert_eq!(
+            heartbeat(&mut group, now_ms, claim("a", 3)),
+            Ok(Answer::Done)
+        );
     }
     settle(&mut group, 60_000, Event::Tick);
-    assert_eq!((group.phase(), group.member_count()), (Phase::Empty, 0));
-    assert_eq!(group.generation(), Generation(4));
+    assert_eq!((group.phase, group.member_count()), (Phase::Empty, 0));
+    assert_eq!(group.replication.generation(), Generation(4));
 }
 
 #[test]
 fn a_silent_member_is_out_after_its_session() {
     let mut group = group_of_two();
-    heartbeat(&mut group, 5_000, claim("a", 2));
+    let alive = Ok(Answer::Done);
+    assert_eq!(heartbeat(&mut group, 5_000, claim("a", 2)), alive);
     assert_eq!(group.next_deadline_ms(), Some(10_000));
     settle(&mut group, 10_000, Event::Tick);
-    assert_eq!((group.phase(), group.member_count()), (Phase::Preparing, 1));
+    assert_eq!((group.phase, group.member_count()), (Phase::Preparing, 1));
 }
 
 #[test]
 fn commits_pass_while_members_join_and_not_before_they_synced() {
     let mut group = group_of_two();
-    let commit =
-        |group: &mut ClassicGroup, claim| settle(group, 0, Event::Commit(Ticket(1), claim));
-    assert_eq!(commit(&mut group, claim("a", 2)), [(1, Answer::MayCommit)]);
+    let commit = |group: &mut ClassicGroup, claim| {
+        settle(group, 0, asked(1, Question::Commit(claim, Vec::new())))
+    };
+    let may_commit = |name| {
+        let Claim {
+            member_id,
+            generation,
+            ..
+        } = claim(name, 2);
+        let committer = Committer::Classic {
+            member_id,
+            generation,
+        };
+        [(1, Ok(Answer::Commit(committer)))]
+    };
+    assert_eq!(commit(&mut group, claim("a", 2)), may_commit("a"));
     assert_eq!(
         commit(&mut group, claim("a", 1)),
-        refused(Refused::IllegalGeneration)
+        refused(Refusal::IllegalGeneration)
     );
     assert_eq!(
         commit(&mut group, claim("z", 2)),
-        refused(Refused::UnknownMember)
+        refused(Refusal::UnknownMember)
     );
-    settle(&mut group, 0, Event::Join(Ticket(2), join(Some("a"), "x")));
-    assert_eq!(commit(&mut group, claim("b", 2)), [(1, Answer::MayCommit)]);
-    settle(&mut group, 0, Event::Join(Ticket(3), join(Some("b"), "x")));
+    settle(
+        &mut group,
+        0,
+        asked(2, Question::Join(join(Some("a"), "x"))),
+    );
+    assert_eq!(commit(&mut group, claim("b", 2)), may_commit("b"));
+    settle(
+        &mut group,
+        0,
+        asked(3, Question::Join(join(Some("b"), "x"))),
+    );
     assert_eq!(
         commit(&mut group, claim("b", 3)),
-        refused(Refused::RebalanceInProgress)
+        refused(Refusal::RebalanceInProgress)
     );
     assert_eq!(
         commit(&mut group, claim("b", 2)),
-        refused(Refused::IllegalGeneration)
+        refused(Refusal::IllegalGeneration)
     );
 }
 
@@ -302,40 +360,36 @@ fn protocols_must_agree_and_session_timeouts_be_allowed() {
         ..join(None, "c")
     };
     for odd in [connect, stranger] {
-        let answers = settle(&mut group, 0, Event::Join(Ticket(1), odd));
-        assert_eq!(answers, refused(Refused::InconsistentProtocol));
+        let answers = settle(&mut group, 0, asked(1, Question::Join(odd)));
+        assert_eq!(answers, refused(Refusal::InconsistentProtocol));
     }
     for session_timeout_ms in [5_999, 1_800_001] {
-        let odd = Join {
-            session_timeout_ms,
-            ..join(None, "c")
-        };
-        let answers = settle(&mut group, 0, Event::Join(Ticket(1), odd));
-        assert_eq!(answers, refused(Refused::InvalidSessionTimeout));
+        let mut odd = join(None, "c");
+        odd.client.session_timeout_ms = session_timeout_ms;
+        let answers = settle(&mut group, 0, asked(1, Question::Join(odd)));
+        assert_eq!(answers, refused(Refusal::InvalidSessionTimeout));
     }
-    let huge = Join {
-        client_id: "x".repeat(600_000),
-        ..join(None, "c")
-    };
-    let answers = settle(&mut group, 0, Event::Join(Ticket(1), huge));
-    assert_eq!(answers, refused(Refused::GroupFull));
+    let mut huge = join(None, "c");
+    huge.client.client_id = "x".repeat(600_000);
+    let answers = settle(&mut group, 0, asked(1, Question::Join(huge)));
+    assert_eq!(answers, refused(Refusal::GroupFull));
     let other = Sync {
         protocol: Some("roundrobin".to_owned()),
         ..sync("b", 2, &[])
     };
-    let answers = settle(&mut group, 0, Event::Sync(Ticket(1), other));
-    assert_eq!(answers, refused(Refused::InconsistentProtocol));
-    assert_eq!(group.phase(), Phase::Stable);
+    let answers = settle(&mut group, 0, asked(1, Question::Sync(other)));
+    assert_eq!(answers, refused(Refusal::InconsistentProtocol));
+    assert_eq!(group.phase, Phase::Stable);
 }
 
 /// A stable group of the static member `i` as `a`, in generation 1.
 fn group_of_i() -> ClassicGroup {
     let mut group = group(0);
-    settle(&mut group, 0, Event::Join(Ticket(1), instance("a", "i")));
+    settle(&mut group, 0, asked(1, Question::Join(instance("a", "i"))));
     settle(
         &mut group,
         0,
-        Event::Sync(Ticket(2), sync("a", 1, &[("a", 7)])),
+        asked(2, Question::Sync(sync("a", 1, &[("a", 7)]))),
     );
     group
 }
@@ -347,7 +401,7 @@ fn a_static_member_that_returns_unchanged_keeps_generation_and_assignment() {
         may_skip_assignment: true,
         ..instance("b", "i")
     };
-    let answers = settle(&mut group, 0, Event::Join(Ticket(1), returned));
+    let answers = settle(&mut group, 0, asked(1, Question::Join(returned)));
     let back = joined(&answers[0].1);
     assert_eq!(
         (back.generation, &back.member_id),
@@ -360,14 +414,18 @@ fn a_static_member_that_returns_unchanged_keeps_generation_and_assignment() {
     };
     assert_eq!(
         heartbeat(&mut group, 0, former.clone()),
-        Answer::Refused(Refused::FencedInstance)
+        Err(Refusal::FencedInstance)
     );
-    let answers = settle(&mut group, 0, Event::Commit(Ticket(1), former));
-    assert_eq!(answers, refused(Refused::FencedInstance));
-    let answers = settle(&mut group, 0, Event::Sync(Ticket(1), sync("b", 1, &[])));
-    assert!(matches!(&answers[0].1, Answer::Synced(synced) if synced.assignment == [7]));
+    let answers = settle(
+        &mut group,
+        0,
+        asked(1, Question::Commit(former, Vec::new())),
+    );
+    assert_eq!(answers, refused(Refusal::FencedInstance));
+    let answers = settle(&mut group, 0, asked(1, Question::Sync(sync("b", 1, &[]))));
+    assert!(matches!(&answers[0].1, Ok(Answer::Sync(synced)) if synced.assignment == [7]));
     // One that knows no skipping is told that somebody else leads.
-    let answers = settle(&mut group, 0, Event::Join(Ticket(1), instance("c", "i")));
+    let answers = settle(&mut group, 0, asked(1, Question::Join(instance("c", "i"))));
     assert_eq!(joined(&answers[0].1).leader, member("b"));
 }
 
@@ -378,7 +436,7 @@ fn a_static_member_that_returns_with_other_topics_rebalances() {
     for protocol in &mut changed.protocols {
         protocol.metadata = b"\0\0\0\0\0\x01\0\x01u".to_vec();
     }
-    let answers = settle(&mut group, 0, Event::Join(Ticket(1), changed));
+    let answers = settle(&mut group, 0, asked(1, Question::Join(changed)));
     assert_eq!(joined(&answers[0].1).generation, Generation(2));
     assert_eq!(group.member_count(), 1);
 }
@@ -386,7 +444,7 @@ fn a_static_member_that_returns_with_other_topics_rebalances() {
 #[test]
 fn members_leave_by_id_or_by_instance_each_with_its_own_answer() {
     let mut group = group_of_i();
-    let leaving = |member_id: Option<&str>, instance_id: Option<&str>| Leaving {
+    let leaving = |member_id: Option<&str>, instance_id: Option<&str>| Departure {
         member_id: member_id.map(member),
         instance_id: instance_id.map(str::to_owned),
     };
@@ -396,16 +454,16 @@ fn members_leave_by_id_or_by_instance_each_with_its_own_answer() {
         leaving(None, Some("j")),
         leaving(None, Some("i")),
     ];
-    let answers = settle(&mut group, 0, Event::Leave(Ticket(1), all));
+    let answers = settle(&mut group, 0, asked(1, Question::Leave(all)));
     let outcomes = vec![
-        Err(Refused::UnknownMember),
-        Err(Refused::FencedInstance),
-        Err(Refused::UnknownMember),
+        Err(Refusal::UnknownMember),
+        Err(Refusal::FencedInstance),
+        Err(Refusal::UnknownMember),
         Ok(()),
     ];
-    assert_eq!(answers[0].1, Answer::Left(outcomes));
+    assert_eq!(answers[0].1, Ok(Answer::Leave(outcomes)));
     assert_eq!(
-        (group.phase(), group.generation()),
+        (group.phase, group.replication.generation()),
         (Phase::Empty, Generation(2))
     );
     assert_eq!(group.standalone_commits(), StandaloneCommits::Ready);
@@ -414,13 +472,13 @@ fn members_leave_by_id_or_by_instance_each_with_its_own_answer() {
 #[test]
 fn joins_are_answered_only_when_metadata_and_the_fence_have_the_generation() {
     let mut group = group(0);
-    let actions = group.on_event(0, Event::Join(Ticket(1), join(None, "a")));
+    let actions = group.on_event(0, asked(1, Question::Join(join(None, "a"))));
     assert!(matches!(
         &actions[..],
         [Action::Propose(Proposal::Rebalance { .. })]
     ));
     assert_eq!(
-        group.on_event(0, Event::Join(Ticket(2), join(None, "b"))),
+        group.on_event(0, asked(2, Question::Join(join(None, "b")))),
         []
     );
     let actions = group.on_event(0, Event::ProposalFailed(Failure::Unknown));
@@ -449,10 +507,10 @@ fn joins_are_answered_only_when_metadata_and_the_fence_have_the_generation() {
     let actions = group.on_event(200, Event::FenceApplied(Generation(1)));
     assert!(matches!(
         &actions[..],
-        [Action::Answer(Ticket(1), Answer::Joined(_))]
+        [Action::Answer(Ticket(1), Ok(Answer::Join(_)))]
     ));
     assert_eq!(
-        group.phase(),
+        group.phase,
         Phase::Preparing,
         "the second join waited its turn"
     );

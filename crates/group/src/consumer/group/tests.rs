@@ -4,12 +4,15 @@
 
 mod world;
 
-use floe_model::{PartitionIndex, TopicId};
+use std::collections::BTreeSet;
+
+use floe_model::{PartitionIndex, TopicId, TopicName};
 use proptest::prelude::*;
 use world::{Act, World};
 
-use super::super::{Beaten, Failure, TopicShape};
+use super::super::HeartbeatReply;
 use super::*;
+use crate::{Assignor, Failure, StandaloneCommits, TopicShape};
 
 pub(super) fn member(name: &str) -> MemberId {
     MemberId::new(name).unwrap()
@@ -51,9 +54,13 @@ pub(super) fn group_name() -> GroupName {
     GroupName::new("g").unwrap()
 }
 
+pub(super) fn group_at(generation: Generation, topics: Topics) -> ConsumerGroup {
+    let (kind, limits) = (GroupKind::Consumer, Limits::default());
+    ConsumerGroup::new(group_name(), kind, generation, topics, limits)
+}
+
 fn group(partitions: &[u32]) -> ConsumerGroup {
-    let limits = Limits::default();
-    ConsumerGroup::new(group_name(), Generation(0), topics(partitions), limits)
+    group_at(Generation(0), topics(partitions))
 }
 
 /// A heartbeat that says nothing new.
@@ -89,19 +96,59 @@ fn holding(name: &str, member_epoch: i32, indexes: &[u32]) -> Heartbeat {
     }
 }
 
+pub(super) type Reply = Result<HeartbeatReply, Refusal>;
+
+pub(super) fn reply(answer: Result<Answer, Refusal>) -> Reply {
+    match answer? {
+        Answer::ConsumerHeartbeat(reply) => Ok(reply),
+        other => panic!("not to a heartbeat: {other:?}"),
+    }
+}
+
+/// The group as metadata has it after a proposal.
+fn recorded(proposal: &Proposal) -> Record {
+    let Proposal::Rebalance {
+        expected,
+        kind: GroupKind::Consumer,
+        protocol,
+        members,
+        ..
+    } = proposal
+    else {
+        panic!("{proposal:?}");
+    };
+    Record {
+        generation: Generation(expected.0 + 1),
+        protocol: protocol.clone(),
+        members: members.clone(),
+        ..Record::default()
+    }
+}
+
+pub(super) fn asked(ticket: u64, beat: Heartbeat) -> Event {
+    Event::Question(Ticket(ticket), Question::ConsumerHeartbeat(beat))
+}
+
+fn committed(generation: i32) -> Event {
+    Event::ProposalCommitted(Generation(generation), BTreeMap::new())
+}
+
+fn answer(ticket: u64, reply: Reply) -> Action {
+    Action::Answer(Ticket(ticket), reply.map(Answer::ConsumerHeartbeat))
+}
+
 /// Carries out what the group wants of metadata and of the offsets log, at once; gives back the
 /// answers.
-fn settle(group: &mut ConsumerGroup, now_ms: u64, event: Event) -> Vec<Answer> {
+fn settle(group: &mut ConsumerGroup, now_ms: u64, event: Event) -> Vec<Reply> {
     let mut answers = Vec::new();
     let mut events = vec![event];
     while let Some(event) = events.pop() {
         for action in group.on_event(now_ms, event) {
             match action {
-                Action::Answer(_, answer) => answers.push(answer),
+                Action::Answer(_, answer) => answers.push(reply(answer)),
                 Action::Propose(proposal) => {
-                    events.push(Event::ProposalCommitted(Generation(
-                        proposal.expected.0 + 1,
-                    )));
+                    let generation = recorded(&proposal).generation;
+                    events.push(Event::ProposalCommitted(generation, BTreeMap::new()));
                 }
                 Action::Fence(fence) => events.push(Event::FenceApplied(fence.generation)),
                 Action::ReadRecord | Action::Close => panic!("unexpected {action:?}"),
@@ -111,22 +158,21 @@ fn settle(group: &mut ConsumerGroup, now_ms: u64, event: Event) -> Vec<Answer> {
     answers
 }
 
-fn said(group: &mut ConsumerGroup, now_ms: u64, beat: Heartbeat) -> Answer {
-    let event = Event::Heartbeat(Ticket(1), Box::new(beat));
-    let mut answers = settle(group, now_ms, event);
+fn said(group: &mut ConsumerGroup, now_ms: u64, beat: Heartbeat) -> Reply {
+    let mut answers = settle(group, now_ms, asked(1, beat));
     assert_eq!(answers.len(), 1);
     answers.remove(0)
 }
 
-fn told(member_epoch: i32, indexes: &[u32]) -> Answer {
-    Ok(Beaten {
+fn told(member_epoch: i32, indexes: &[u32]) -> Reply {
+    Ok(HeartbeatReply {
         member_epoch,
         assignment: Some(parts(indexes)),
     })
 }
 
-fn unchanged(member_epoch: i32) -> Answer {
-    Ok(Beaten {
+fn unchanged(member_epoch: i32) -> Reply {
+    Ok(HeartbeatReply {
         member_epoch,
         assignment: None,
     })
@@ -137,7 +183,7 @@ fn group_of_two() -> ConsumerGroup {
     let mut group = group(&[4]);
     assert_eq!(said(&mut group, 0, join("a")), told(1, &[0, 1, 2, 3]));
     assert_eq!(said(&mut group, 0, join("b")), told(2, &[]));
-    let Ok(Beaten {
+    let Ok(HeartbeatReply {
         member_epoch: 1,
         assignment: Some(kept),
     }) = said(&mut group, 0, beat("a", 1))
@@ -150,7 +196,7 @@ fn group_of_two() -> ConsumerGroup {
         ..beat("a", 1)
     };
     assert_eq!(said(&mut group, 0, freed), unchanged(2));
-    let Ok(Beaten {
+    let Ok(HeartbeatReply {
         member_epoch: 2,
         assignment: Some(gained),
     }) = said(&mut group, 0, beat("b", 2))
@@ -158,7 +204,7 @@ fn group_of_two() -> ConsumerGroup {
         panic!("b was to get two");
     };
     assert!(kept.is_disjoint(&gained));
-    assert_eq!(group.phase(), Phase::Stable);
+    assert_eq!(group.state(), GroupState::Stable);
     group
 }
 
@@ -171,7 +217,7 @@ fn a_partition_is_handed_over_only_when_its_holder_says_it_gave_it_up() {
     let mut group = group(&[2]);
     assert_eq!(said(&mut group, 0, join("a")), told(1, &[0, 1]));
     assert_eq!(said(&mut group, 0, join("b")), told(2, &[]));
-    let Ok(Beaten {
+    let Ok(HeartbeatReply {
         assignment: Some(kept),
         ..
     }) = said(&mut group, 0, beat("a", 1))
@@ -182,41 +228,40 @@ fn a_partition_is_handed_over_only_when_its_holder_says_it_gave_it_up() {
     assert_eq!(said(&mut group, 0, holding("a", 1, &[0, 1])), unchanged(1));
     assert_eq!(said(&mut group, 0, beat("a", 1)), unchanged(1));
     assert_eq!(said(&mut group, 0, beat("b", 2)), unchanged(2));
-    assert_eq!(group.phase(), Phase::Reconciling);
+    assert_eq!(group.state(), GroupState::Reconciling);
     let freed = Heartbeat {
         owned: Some(kept.clone()),
         ..beat("a", 1)
     };
     assert_eq!(said(&mut group, 0, freed), unchanged(2));
     let rest: BTreeSet<_> = parts(&[0, 1]).difference(&kept).copied().collect();
-    let expected = Ok(Beaten {
+    let expected = Ok(HeartbeatReply {
         member_epoch: 2,
         assignment: Some(rest),
     });
     assert_eq!(said(&mut group, 0, beat("b", 2)), expected);
-    assert_eq!(group.phase(), Phase::Stable);
+    assert_eq!(group.state(), GroupState::Stable);
 }
 
 #[test]
 fn members_that_join_while_a_decision_is_on_its_way_share_the_next_one() {
     let mut group = group(&[6]);
-    let arrive = |group: &mut ConsumerGroup, ticket, name| {
-        group.on_event(0, Event::Heartbeat(Ticket(ticket), Box::new(join(name))))
-    };
+    let arrive =
+        |group: &mut ConsumerGroup, ticket, name| group.on_event(0, asked(ticket, join(name)));
     assert!(matches!(
         arrive(&mut group, 1, "a")[..],
         [Action::Propose(_)]
     ));
     assert_eq!(arrive(&mut group, 2, "b"), []);
     assert_eq!(arrive(&mut group, 3, "c"), []);
-    let fence = group.on_event(0, Event::ProposalCommitted(Generation(1)));
+    let fence = group.on_event(0, committed(1));
     assert!(matches!(&fence[..], [Action::Fence(fence)] if fence.members.len() == 1));
     let next = group.on_event(0, Event::FenceApplied(Generation(1)));
     let [Action::Answer(Ticket(1), Ok(_)), Action::Propose(proposal)] = &next[..] else {
         panic!("{next:?}");
     };
-    assert_eq!(proposal.members.len(), 3);
-    group.on_event(0, Event::ProposalCommitted(Generation(2)));
+    assert_eq!(recorded(proposal).members.len(), 3);
+    group.on_event(0, committed(2));
     assert_eq!(
         group.on_event(0, Event::FenceApplied(Generation(2))).len(),
         2
@@ -228,25 +273,25 @@ fn an_epoch_that_is_not_the_current_one_is_fenced_except_for_one_lost_answer() {
     let mut group = group_of_two();
     let kept = held_by(&group, "a");
     let ahead = said(&mut group, 0, beat("a", 9));
-    assert_eq!(ahead, Err(Refused::FencedMemberEpoch));
+    assert_eq!(ahead, Err(Refusal::FencedMemberEpoch));
     let late = Heartbeat {
         owned: Some(kept.clone()),
         ..beat("a", 1)
     };
-    let again = Ok(Beaten {
+    let again = Ok(HeartbeatReply {
         member_epoch: 2,
         assignment: Some(kept),
     });
     assert_eq!(said(&mut group, 0, late), again);
     // With more than it may hold, or without saying, it is not that.
     let zombie = said(&mut group, 0, holding("a", 1, &[0, 1, 2, 3]));
-    assert_eq!(zombie, Err(Refused::FencedMemberEpoch));
+    assert_eq!(zombie, Err(Refusal::FencedMemberEpoch));
     let silent = said(&mut group, 0, beat("a", 1));
-    assert_eq!(silent, Err(Refused::FencedMemberEpoch));
+    assert_eq!(silent, Err(Refusal::FencedMemberEpoch));
     let stranger = said(&mut group, 0, beat("z", 2));
-    assert_eq!(stranger, Err(Refused::UnknownMember));
+    assert_eq!(stranger, Err(Refusal::UnknownMember));
     let nonsense = said(&mut group, 0, beat("a", -3));
-    assert_eq!(nonsense, Err(Refused::Invalid));
+    assert_eq!(nonsense, Err(Refusal::Invalid));
 }
 
 #[test]
@@ -266,7 +311,7 @@ fn a_join_that_is_repeated_changes_nothing_and_one_of_a_fenced_member_gives_a_ne
     };
     assert!(back.member_epoch > 2, "{back:?}");
     let old = group.check_epoch(&member("a"), 2);
-    assert_eq!(old, Err(Refused::StaleMemberEpoch));
+    assert_eq!(old, Err(Refusal::StaleMemberEpoch));
     assert_eq!(group.check_epoch(&member("a"), back.member_epoch), Ok(()));
 }
 
@@ -284,7 +329,7 @@ fn a_member_commits_in_a_former_epoch_what_it_has_had_since_then_and_nothing_els
     let freed = holding("a", 1, &[kept[0].partition.0]);
     assert_eq!(said(&mut group, 0, freed), unchanged(2));
     assert_eq!(group.commit_epoch(&member("a"), 1, &kept), Ok(2));
-    let stale = Err(Refused::StaleMemberEpoch);
+    let stale = Err(Refusal::StaleMemberEpoch);
     assert_eq!(group.commit_epoch(&member("a"), 1, &given_up), stale);
     let both = [kept[0], given_up[0]];
     assert_eq!(group.commit_epoch(&member("a"), 1, &both), stale);
@@ -322,11 +367,11 @@ fn a_silent_member_is_out_after_its_session_and_one_that_gives_nothing_up_after_
     }
     assert_eq!(settle(&mut group, 30_000, Event::Tick), []);
     let out = said(&mut group, 30_000, holding("a", 1, &[0, 1]));
-    assert_eq!(out, Err(Refused::UnknownMember));
+    assert_eq!(out, Err(Refusal::UnknownMember));
     assert_eq!(said(&mut group, 30_000, beat("b", 2)), told(4, &[0, 1]));
     assert_eq!(group.next_deadline_ms(), Some(75_000));
     settle(&mut group, 75_000, Event::Tick);
-    assert_eq!(group.phase(), Phase::Empty);
+    assert_eq!(group.state(), GroupState::Empty);
     assert_eq!(group.standalone_commits(), StandaloneCommits::Ready);
 }
 
@@ -342,10 +387,10 @@ fn a_static_member_that_left_to_come_back_is_replaced_and_finds_what_it_left() {
     };
     assert_eq!(said(&mut group, 0, fixed("a", 0)), told(1, &[0, 1, 2, 3]));
     let unreleased = said(&mut group, 0, fixed("b", 0));
-    assert_eq!(unreleased, Err(Refused::UnreleasedInstance));
+    assert_eq!(unreleased, Err(Refusal::UnreleasedInstance));
     assert_eq!(said(&mut group, 0, fixed("a", -2)), unchanged(-2));
     let away = group.check_epoch(&member("a"), -2);
-    assert_eq!(away, Err(Refused::StaleMemberEpoch));
+    assert_eq!(away, Err(Refusal::StaleMemberEpoch));
     // Others get nothing of it meanwhile.
     assert_eq!(said(&mut group, 0, join("c")), told(3, &[]));
     assert_eq!(said(&mut group, 0, beat("c", 3)), unchanged(3));
@@ -355,10 +400,10 @@ fn a_static_member_that_left_to_come_back_is_replaced_and_finds_what_it_left() {
     assert_eq!(back.assignment.unwrap(), held_by(&group, "b"));
     assert_eq!(held_by(&group, "b").len(), 2);
     let former = said(&mut group, 0, fixed("a", 1));
-    assert_eq!(former, Err(Refused::FencedInstance));
+    assert_eq!(former, Err(Refusal::FencedInstance));
     let unknown = group.check_epoch(&member("a"), 1);
-    assert_eq!(unknown, Err(Refused::UnknownMember));
-    assert_eq!(said(&mut group, 0, beat("c", -2)), Err(Refused::Invalid));
+    assert_eq!(unknown, Err(Refusal::UnknownMember));
+    assert_eq!(said(&mut group, 0, beat("c", -2)), Err(Refusal::Invalid));
 }
 
 #[test]
@@ -378,7 +423,7 @@ fn a_static_member_that_does_not_come_back_is_out_after_its_session() {
     said(&mut group, 30_000, beat("b", 2)).unwrap();
     settle(&mut group, 46_000, Event::Tick);
     assert_eq!(group.member_count(), 1);
-    let Ok(Beaten { assignment, .. }) = said(&mut group, 46_000, beat("b", 2)) else {
+    let Ok(HeartbeatReply { assignment, .. }) = said(&mut group, 46_000, beat("b", 2)) else {
         panic!("refused");
     };
     assert_eq!(assignment, Some(parts(&[0, 1])));
@@ -394,7 +439,7 @@ fn a_pattern_takes_in_topics_that_come_later() {
     };
     assert_eq!(said(&mut group, 0, all), told(1, &[0]));
     settle(&mut group, 0, Event::TopicsChanged(topics(&[1, 1])));
-    let both = Ok(Beaten {
+    let both = Ok(HeartbeatReply {
         member_epoch: 2,
         assignment: Some([at(1, 0), at(2, 0)].into()),
     });
@@ -406,7 +451,7 @@ fn a_pattern_takes_in_topics_that_come_later() {
         pattern: Some("(".to_owned()),
         ..beat("a", 2)
     };
-    assert_eq!(said(&mut group, 0, bad), Err(Refused::InvalidPattern));
+    assert_eq!(said(&mut group, 0, bad), Err(Refusal::InvalidPattern));
     assert!(group.is_subscribed("t7") && !group.is_subscribed("orders"));
 }
 
@@ -418,9 +463,9 @@ fn most_members_choose_the_way_to_assign() {
         ..join(name)
     };
     said(&mut group, 0, join("a")).unwrap();
-    assert_eq!(group.describe().assignor, Assignor::StickyCooperative);
+    assert_eq!(group.describe().assignor, Some(Assignor::StickyCooperative));
     said(&mut group, 0, ranged("b")).unwrap();
-    assert_eq!(group.describe().assignor, Assignor::Range);
+    assert_eq!(group.describe().assignor, Some(Assignor::Range));
     let target = |name: &str| group.members[&member(name)].target.clone();
     assert_eq!(
         (target("a"), target("b")),
@@ -445,7 +490,7 @@ fn ranges_follow_the_instance_ids_of_static_members() {
 #[test]
 fn a_proposal_of_unknown_outcome_is_found_out_before_anybody_hears_of_it() {
     let mut group = group(&[1]);
-    let event = Event::Heartbeat(Ticket(1), Box::new(join("a")));
+    let event = asked(1, join("a"));
     let [Action::Propose(proposal)] = &group.on_event(0, event)[..] else {
         panic!("no proposal");
     };
@@ -459,10 +504,7 @@ fn a_proposal_of_unknown_outcome_is_found_out_before_anybody_hears_of_it() {
     let absent = Record::default();
     let again = group.on_event(100, Event::RecordRead(absent));
     assert_eq!(again, [Action::Propose(proposal.clone())]);
-    let there = Record {
-        generation: Generation(1),
-        members: proposal.members,
-    };
+    let there = recorded(&proposal);
     let fence = group.on_event(100, Event::RecordRead(there.clone()));
     assert!(matches!(fence[..], [Action::Fence(_)]));
     group.on_event(100, Event::FenceFailed(Failure::Unknown));
@@ -471,15 +513,15 @@ fn a_proposal_of_unknown_outcome_is_found_out_before_anybody_hears_of_it() {
         [Action::Fence(_)]
     ));
     let answered = group.on_event(200, Event::FenceApplied(Generation(1)));
-    assert_eq!(answered, [Action::Answer(Ticket(1), told(1, &[0]))]);
+    assert_eq!(answered, [answer(1, told(1, &[0]))]);
     // Another's record: nothing more of this coordinator.
-    group.on_event(200, Event::Heartbeat(Ticket(2), Box::new(join("b"))));
+    group.on_event(200, asked(2, join("b")));
     let foreign = Record {
         generation: Generation(7),
         ..there
     };
     let closed = group.on_event(300, Event::RecordRead(foreign));
-    let refused = Action::Answer(Ticket(2), Err(Refused::NotCoordinator));
+    let refused = answer(2, Err(Refusal::NotCoordinator));
     assert_eq!(closed, [refused, Action::Close]);
 }
 
@@ -493,22 +535,21 @@ fn a_restored_group_goes_on_where_it_was() {
     };
     let record = Record {
         generation: Generation(7),
-        members: proposal.members.clone(),
+        ..recorded(proposal)
     };
-    let limits = Limits::default();
-    let (mut restored, actions) =
-        ConsumerGroup::restore(50_000, group_name(), &record, topics(&[4]), limits);
+    let mut restored = group_at(Generation(7), topics(&[4]));
+    let actions = restored.restore(50_000, record);
     let [Action::Fence(fence)] = &actions[..] else {
         panic!("{actions:?}");
     };
     assert_eq!(fence.members[&member("a")], 2);
-    let early = restored.on_event(50_000, Event::Heartbeat(Ticket(1), Box::new(beat("a", 2))));
+    let early = restored.on_event(50_000, asked(1, beat("a", 2)));
     assert_eq!(early, []);
     let loading = restored.check_epoch(&member("a"), 2);
-    assert_eq!(loading, Err(Refused::Loading));
+    assert_eq!(loading, Err(Refusal::Loading));
     let ready = restored.on_event(60_000, Event::FenceApplied(Generation(7)));
-    assert_eq!(ready, [Action::Answer(Ticket(1), unchanged(2))]);
-    assert_eq!(restored.phase(), Phase::Stable);
+    assert_eq!(ready, [answer(1, unchanged(2))]);
+    assert_eq!(restored.state(), GroupState::Stable);
     assert_eq!(restored.next_deadline_ms(), Some(105_000));
     assert_eq!(held_by(&restored, "b"), held_by(&group, "b"));
 }
@@ -522,7 +563,7 @@ fn a_group_takes_no_more_of_its_members_words_than_its_record_has_room_for() {
         topics: Some(names.collect()),
         ..join("b")
     };
-    assert_eq!(said(&mut group, 0, talker), Err(Refused::GroupFull));
+    assert_eq!(said(&mut group, 0, talker), Err(Refusal::GroupFull));
     assert_eq!(group.member_count(), 1);
 }
 

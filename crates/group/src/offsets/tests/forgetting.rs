@@ -34,7 +34,7 @@ fn offsets_of_a_deleted_topic_go_and_long_texts_are_refused() {
     else {
         unreachable!()
     };
-    offsets[0].metadata = "x".repeat(4097);
+    offsets[0].committed.metadata = "x".repeat(4097);
     let long = Command::Commit {
         group,
         committer,

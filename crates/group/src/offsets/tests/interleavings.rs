@@ -134,10 +134,10 @@ proptest! {
                     let right = index.get(&world.granted).clone();
                     let (committer, partition, token) = right.clone();
                     let before = world.state.committed(&group(), &partition).cloned();
-                    let commit = OffsetCommit {
-                        partition, offset: Offset(offset), leader_epoch: None,
-                        metadata: String::new(), token,
+                    let committed = CommittedOffset {
+                        offset: Offset(offset), leader_epoch: None, metadata: String::new(),
                     };
+                    let commit = OffsetCommit { partition, committed, token };
                     let command = Command::Commit {
                         group: group(), committer, at_ms: offset, offsets: vec![commit],
                     };

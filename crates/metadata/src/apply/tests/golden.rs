@@ -2,6 +2,10 @@
 //! change here breaks every existing cluster.
 
 use super::*;
+use floe_access::{
+    AccessEdit, Grant, Mechanism, NamePattern, Operation, Permission, QuotaEntity, QuotaKey,
+    QuotaName, QuotaRate, ResourceKind, Rule, ScramRecord, UserName,
+};
 use floe_model::Level;
 
 use crate::{ConfigEdit, decode, decode_outcome, encode, encode_outcome, encode_request};
@@ -156,10 +160,73 @@ fn every_command() -> Vec<Command> {
                 received_bytes: None,
             }),
         },
+        Command::AlterAccess {
+            edits: every_access_edit(),
+            seed: [4; 32],
+        },
     ]
 }
 
-const GOLDEN: [&str; 29] = [
+fn every_access_edit() -> Vec<AccessEdit> {
+    let user = UserName::new("u").unwrap();
+    let mechanism = Mechanism::ScramSha512;
+    let rule = |name, address, operation, permission| Rule {
+        kind: ResourceKind::Group,
+        name,
+        user: None,
+        grant: Grant {
+            permission,
+            operation,
+            address,
+        },
+    };
+    vec![
+        AccessEdit::SetPassword {
+            user: user.clone(),
+            mechanism,
+            record: ScramRecord {
+                salt: vec![1],
+                iterations: 4096,
+                stored_key: vec![2],
+                server_key: vec![3],
+            },
+        },
+        AccessEdit::RemovePassword {
+            user: user.clone(),
+            mechanism,
+        },
+        AccessEdit::RemoveUser { user: user.clone() },
+        AccessEdit::SetSuperuser {
+            user,
+            is_superuser: true,
+        },
+        AccessEdit::AddRule(rule(
+            NamePattern::Prefix("p".to_owned()),
+            Some([127, 0, 0, 1].into()),
+            Some(Operation::IdempotentWrite),
+            Permission::Deny,
+        )),
+        AccessEdit::RemoveRule(rule(NamePattern::Any, None, None, Permission::Allow)),
+        AccessEdit::SetClosed { is_closed: true },
+        AccessEdit::SetWithoutRules { is_allowed: true },
+        AccessEdit::SetQuota {
+            entity: QuotaEntity::Client {
+                user: Some(QuotaName::Default),
+                client_id: Some(QuotaName::Named("c".to_owned())),
+            },
+            key: QuotaKey::RequestPercentage,
+            rate: QuotaRate::new(1.5),
+        },
+        AccessEdit::SetQuota {
+            entity: QuotaEntity::Address(None),
+            key: QuotaKey::ConnectionCreationRate,
+            rate: None,
+        },
+        AccessEdit::OnlyFirst,
+    ]
+}
+
+const GOLDEN: [&str; 30] = [
     "01000909090909090909090909090909090904666c6f65010101010101010101010101010101010101010a686f7374313a393139320a686f7374313a3932393200000002",
     "01010101010101010101010101010101010101010a686f7374313a393139320a686f7374313a3932393201036b3a310103683a3101017206",
     "01020101010101010101010101010101010107746f7069632d310c0103010c726574656e74696f6e2e6d7301310401",
@@ -189,6 +256,7 @@ const GOLDEN: [&str; 29] = [
     "011901010101010101010101010101010101010c",
     "011a01",
     "011b010101010700",
+    "011c0b000175010101fb001001020103010175010201750301750104010201700001010901007f000001050100000000000601070108000101010001630201fd000000000000f83f0801000300090404040404040404040404040404040404040404040404040404040404040404",
 ];
 
 #[test]

@@ -139,7 +139,7 @@ fn aimed(mut command: Command, state: &State) -> Command {
 
 /// What was ever seen, to compare with.
 #[derive(Default)]
-struct Seen {
+struct Record {
     generation: Generation,
     token_by_owner: BTreeMap<u64, (TopicIdPartition, MemberId)>,
     token: BTreeMap<TopicIdPartition, FencingToken>,
@@ -150,7 +150,7 @@ struct Seen {
     producers: ProducerId,
 }
 
-impl Seen {
+impl Record {
     fn check_replicas(&mut self, state: &State) {
         for set in state.replica_sets() {
             let founding = self
@@ -244,7 +244,7 @@ proptest! {
     ) {
         let mut state = formed(nodes);
         let mut twin = formed(nodes);
-        let mut seen = Seen::default();
+        let mut seen = Record::default();
         for (place, command) in commands.into_iter().enumerate() {
             let before = state.clone();
             let command = aimed(command, &before);

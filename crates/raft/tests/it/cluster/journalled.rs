@@ -8,11 +8,11 @@ use floe_record::{Entry, EntryBody};
 
 /// Clones share what was applied.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Journalled {
+pub(crate) struct AppliedLog {
     applied: Arc<Mutex<Vec<String>>>,
 }
 
-impl Journalled {
+impl AppliedLog {
     pub(crate) fn applied(&self) -> Vec<String> {
         self.applied.lock().unwrap().clone()
     }
@@ -30,7 +30,7 @@ impl Journalled {
     }
 }
 
-impl StateMachine for Journalled {
+impl StateMachine for AppliedLog {
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry> {
         let text = match &entry.body {
             EntryBody::Control(command) => String::from_utf8_lossy(command).into_owned(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_jepsen::{Key, Value};
+use floe_jepsen::{Key, Polled, Value};
 use floe_kafka_codec::messages::{
     FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopic,
 };
@@ -14,7 +14,6 @@ use floe_record::{Limits, StampedBatch, records};
 
 use super::wire::{TIMEOUT, Wire};
 use crate::workload::contents::value_in;
-use crate::workload::read::Polled;
 use crate::workload::{Topic, Workload};
 
 /// The last version in which topics have names.

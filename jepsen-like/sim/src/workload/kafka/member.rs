@@ -12,7 +12,7 @@ use std::io;
 use std::time::Duration;
 
 use floe_env::{Env, Rng};
-use floe_jepsen::{Action, Join, Key, Protocol, Stage};
+use floe_jepsen::{Action, Join, Key, Polled, Protocol, Stage};
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -25,7 +25,6 @@ use super::tally::Tally;
 use super::wire::{TIMEOUT, Wire};
 use super::{GroupProtocol, NODES, classic, consumer};
 use crate::signals::Phase;
-use crate::workload::read::Polled;
 use crate::workload::{RETRY, Workload, pause};
 
 /// The group of all Kafka consumers.

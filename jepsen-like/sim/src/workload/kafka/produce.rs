@@ -7,6 +7,7 @@
 
 use bytes::Bytes;
 use floe_env::{Env, Rng};
+use floe_jepsen::live::{Open, values_of};
 use floe_jepsen::{Action, Identity, Produce, Sent, Stage, Value};
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
@@ -18,10 +19,8 @@ use floe_record::{BatchBuilder, Compression, Record};
 use super::NODES;
 use super::tally::Tally;
 use super::wire::{TIMEOUT, Wire};
-use crate::book::Open;
 use crate::cluster::wall_now_ms;
 use crate::workload::contents::Contents;
-use crate::workload::produce::values_of;
 use crate::workload::{RETRY, Workload, pause};
 
 const VERSION: i16 = 12;

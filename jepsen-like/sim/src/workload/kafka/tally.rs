@@ -1,6 +1,6 @@
 //! How often something happened that a run must show.
 
-use floe_jepsen::{Action, Stage};
+use floe_jepsen::Action;
 
 use crate::book::Book;
 
@@ -23,11 +23,8 @@ impl Tally {
 
     /// Writes the count down.
     pub fn tell(self, book: &Book) {
-        let seen = || Action::Seen {
-            what: self.what.to_owned(),
-            count: self.count,
-        };
-        let open = book.begin(book.new_process(), seen());
-        book.end(open, Stage::Ok, seen(), None);
+        let what = self.what.to_owned();
+        let count = self.count;
+        book.note(book.new_process(), Action::Seen { what, count });
     }
 }

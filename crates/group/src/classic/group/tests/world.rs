@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use floe_model::{GroupKind, Offset, PartitionIndex, TopicId, TopicIdPartition};
 
 use super::*;
-use crate::classic::{JoinedMember, Record};
-use crate::offsets::{self, Committer, Fence, OffsetCommit, OffsetsState};
+use crate::classic::MemberMetadata;
+use crate::offsets::{self, CommittedOffset, OffsetCommit};
+use crate::replication::tests::Backend;
 
 const CLIENTS: usize = 4;
 
@@ -69,7 +70,7 @@ struct Client {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Question {
+enum Wish {
     Join,
     Sync,
     Heartbeat,
@@ -83,12 +84,8 @@ pub(super) struct World {
     group: ClassicGroup,
     clients: Vec<Client>,
     next_id: u64,
-    asked: BTreeMap<Ticket, (usize, Question)>,
-    /// Metadata.
-    record: Record,
-    offsets: OffsetsState,
-    /// On its way: at most one, which the group promises.
-    sent: Option<Action>,
+    asked: BTreeMap<Ticket, (usize, Wish)>,
+    backend: Backend,
     /// The newest generation that any client ever heard of.
     heard: i32,
 }
@@ -110,9 +107,7 @@ impl World {
             clients: (0..CLIENTS).map(|_| Client::default()).collect(),
             next_id: 0,
             asked: BTreeMap::new(),
-            record: Record::default(),
-            offsets: OffsetsState::new(),
-            sent: None,
+            backend: Backend::default(),
             heard: 0,
         }
     }
@@ -121,10 +116,10 @@ impl World {
         match act {
             Act::Join(client) => self.join(client.into()),
             Act::Sync(client) => self.sync(client.into()),
-            Act::Heartbeat(client) => self.claim_and(client.into(), Question::Heartbeat),
-            Act::Leave(client) => self.claim_and(client.into(), Question::Leave),
+            Act::Heartbeat(client) => self.claim_and(client.into(), Wish::Heartbeat),
+            Act::Leave(client) => self.claim_and(client.into(), Wish::Leave),
             Act::Commit(client) => {
-                self.claim_and(client.into(), Question::Commit);
+                self.claim_and(client.into(), Wish::Commit);
                 self.commit_late(client.into());
             }
             Act::Restart(client) => {
@@ -155,25 +150,23 @@ impl World {
         })
     }
 
-    fn claim_and(&mut self, client: usize, question: Question) {
+    fn claim_and(&mut self, client: usize, wish: Wish) {
         let Some(claim) = self.claim(client) else {
             return;
         };
-        self.ask(client, question, |ticket| match question {
-            Question::Heartbeat => Event::Heartbeat(ticket, claim),
-            Question::Commit => Event::Commit(ticket, claim),
-            Question::Leave | Question::Join | Question::Sync => {
-                let leaving = Leaving {
-                    member_id: Some(claim.member_id),
-                    instance_id: claim.instance_id,
-                };
-                Event::Leave(ticket, vec![leaving])
-            }
-        });
+        let question = match wish {
+            Wish::Heartbeat => Question::Heartbeat(claim),
+            Wish::Commit => Question::Commit(claim, Vec::new()),
+            Wish::Leave | Wish::Join | Wish::Sync => Question::Leave(vec![Departure {
+                member_id: Some(claim.member_id),
+                instance_id: claim.instance_id,
+            }]),
+        };
+        self.ask(client, wish, question);
     }
 
     fn is_busy(&self, client: usize) -> bool {
-        let busy = [(client, Question::Join), (client, Question::Sync)];
+        let busy = [(client, Wish::Join), (client, Wish::Sync)];
         self.asked.values().any(|asked| busy.contains(asked))
     }
 
@@ -183,12 +176,10 @@ impl World {
         }
         self.next_id += 1;
         let known = self.clients[client].member_id.as_deref();
-        let join = Join {
-            instance_id: instance_of(client),
-            is_id_required: client == 2,
-            ..super::join(known, &format!("c{client}-{}", self.next_id))
-        };
-        self.ask(client, Question::Join, |ticket| Event::Join(ticket, join));
+        let mut join = super::join(known, &format!("c{client}-{}", self.next_id));
+        join.client.instance_id = instance_of(client);
+        join.is_id_required = client == 2;
+        self.ask(client, Wish::Join, Question::Join(join));
     }
 
     fn sync(&mut self, client: usize) {
@@ -208,14 +199,13 @@ impl World {
                 false => Vec::new(),
             },
         };
-        self.ask(client, Question::Sync, |ticket| Event::Sync(ticket, sync));
+        self.ask(client, Wish::Sync, Question::Sync(sync));
     }
 
-    fn ask(&mut self, client: usize, question: Question, event: impl FnOnce(Ticket) -> Event) {
+    fn ask(&mut self, client: usize, wish: Wish, question: Question) {
         self.next_id += 1;
-        let ticket = Ticket(self.next_id);
-        self.asked.insert(ticket, (client, question));
-        self.event(event(ticket));
+        self.asked.insert(Ticket(self.next_id), (client, wish));
+        self.event(asked(self.next_id, question));
     }
 
     fn event(&mut self, event: Event) {
@@ -223,57 +213,59 @@ impl World {
             match action {
                 Action::Answer(ticket, answer) => {
                     // A client that restarted does not hear it.
-                    if let Some((client, question)) = self.asked.remove(&ticket) {
-                        self.answer(client, question, answer);
+                    if let Some((client, wish)) = self.asked.remove(&ticket) {
+                        self.answer(client, wish, answer);
                     }
                 }
-                Action::Close => panic!("unexpected close"),
-                sent => assert_eq!(self.sent.replace(sent), None, "two steps on their way"),
+                sent => self.backend.send(sent),
             }
         }
     }
 
-    fn answer(&mut self, client: usize, question: Question, answer: Answer) {
+    fn answer(&mut self, client: usize, wish: Wish, answer: Reply) {
         let known = &mut self.clients[client];
-        match (question, answer) {
-            (Question::Join, Answer::Joined(joined)) => self.joined(client, &joined),
-            (Question::Join, Answer::MemberIdRequired(id)) => {
+        match (wish, answer) {
+            (Wish::Join, Ok(Answer::Join(joined))) => self.joined(client, &joined),
+            (Wish::Join, Ok(Answer::MemberIdRequired(id))) => {
                 known.member_id = Some(id.as_str().to_owned());
                 known.generation = 0;
             }
-            (Question::Sync, Answer::Synced(synced)) => {
+            (Wish::Sync, Ok(Answer::Sync(synced))) => {
                 let id = super::member(known.member_id.as_deref().unwrap());
-                let stored = self.record.assignments.get(&id);
+                let stored = self.backend.record.assignments.get(&id);
                 assert_eq!(stored, Some(&synced.assignment), "not in metadata");
             }
-            (Question::Commit, Answer::MayCommit) => {
+            (Wish::Commit, Ok(Answer::Commit(_))) => {
                 let claim = self.claim(client).unwrap();
                 if self.commit(&claim) {
                     assert_eq!(claim.generation.0, self.heard, "a stale commit passed");
                 }
             }
-            (Question::Heartbeat, Answer::Alive) | (Question::Leave, Answer::Left(_)) => {}
-            (_, Answer::Refused(Refused::UnknownMember | Refused::FencedInstance)) => {
+            (Wish::Heartbeat, Ok(Answer::Done)) | (Wish::Leave, Ok(Answer::Leave(_))) => {}
+            (_, Err(Refusal::UnknownMember | Refusal::FencedInstance)) => {
                 known.member_id = None;
                 known.generation = 0;
             }
-            (_, Answer::Refused(_)) => {}
+            (_, Err(_)) => {}
             (_, answer) => panic!("{answer:?}"),
         }
     }
 
-    fn joined(&mut self, client: usize, joined: &Joined) {
+    fn joined(&mut self, client: usize, joined: &JoinReply) {
         let known = &mut self.clients[client];
         let generation = joined.generation.0;
         assert!(generation >= known.generation, "a generation went back");
         assert!(generation >= self.heard, "an old generation was joined");
-        assert_eq!(joined.generation, self.record.generation, "not in metadata");
-        assert!(self.record.members.contains_key(&joined.member_id));
-        let fence = self.offsets.fenced(&name()).unwrap();
+        assert_eq!(
+            joined.generation, self.backend.record.generation,
+            "not in metadata"
+        );
+        assert!(self.backend.record.members.contains_key(&joined.member_id));
+        let fence = self.backend.log.fenced(&name()).unwrap();
         assert_eq!(fence.generation, joined.generation, "not in the fence");
         assert!(fence.members.contains_key(&joined.member_id));
         self.heard = generation;
-        let id = |one: &JoinedMember| one.member_id.as_str().to_owned();
+        let id = |one: &MemberMetadata| one.member_id.as_str().to_owned();
         known.is_leader = joined.leader == joined.member_id;
         known.members = joined.members.iter().map(id).collect();
         known.member_id = Some(joined.member_id.as_str().to_owned());
@@ -295,13 +287,15 @@ impl World {
             at_ms: 0,
             offsets: vec![OffsetCommit {
                 partition,
-                offset: Offset(1),
-                leader_epoch: None,
-                metadata: String::new(),
+                committed: CommittedOffset {
+                    offset: Offset(1),
+                    leader_epoch: None,
+                    metadata: String::new(),
+                },
                 token: None,
             }],
         };
-        offsets::apply(&mut self.offsets, 0, command).is_ok()
+        offsets::apply(&mut self.backend.log, 0, command).is_ok()
     }
 
     /// A commit of before a restart does not pass once the static member is back.
@@ -353,112 +347,31 @@ impl World {
 
     /// What is on its way happens or not, and the group hears of it or not.
     fn arrive(&mut self, happens: bool, is_heard: bool) {
-        let Some(sent) = self.sent.take() else {
-            return;
-        };
-        let event = match sent {
-            Action::Propose(proposal) => {
-                let outcome = happens.then(|| self.record(&proposal)).flatten();
-                match outcome.filter(|_| is_heard) {
-                    Some(generation) => Event::ProposalCommitted(generation),
-                    None => Event::ProposalFailed(Failure::Unknown),
-                }
-            }
-            Action::Fence(fence) => {
-                let generation = fence.generation;
-                if happens {
-                    self.apply_fence(fence);
-                }
-                match happens && is_heard {
-                    true => Event::FenceApplied(generation),
-                    false => Event::FenceFailed(Failure::Unknown),
-                }
-            }
-            Action::ReadRecord if happens && is_heard => Event::RecordRead(self.record.clone()),
-            Action::ReadRecord => Event::ProposalFailed(Failure::Unknown),
-            other => panic!("{other:?}"),
-        };
-        self.event(event);
-    }
-
-    fn apply_fence(&mut self, fence: Fence) {
-        offsets::apply(&mut self.offsets, 0, offsets::Command::Fence(fence)).unwrap();
-    }
-
-    /// Metadata's part; `None` is a refusal.
-    fn record(&mut self, proposal: &Proposal) -> Option<Generation> {
-        let current = self.record.generation;
-        match proposal {
-            Proposal::Rebalance {
-                expected,
-                protocol,
-                members,
-            } => {
-                if current != *expected {
-                    return None;
-                }
-                self.record = Record {
-                    generation: Generation(expected.0 + 1),
-                    protocol: protocol.clone(),
-                    members: members.clone(),
-                    assignments: BTreeMap::new(),
-                };
-            }
-            Proposal::Assignments {
-                generation,
-                assignments,
-            } => {
-                if current != *generation {
-                    return None;
-                }
-                self.record.assignments.clone_from(assignments);
-            }
-            Proposal::Replacement {
-                generation,
-                former,
-                heir,
-                record,
-            } => {
-                if current != *generation {
-                    return None;
-                }
-                self.record.members.remove(former)?;
-                self.record.members.insert(heir.clone(), record.clone());
-                if let Some(assignment) = self.record.assignments.remove(former) {
-                    self.record.assignments.insert(heir.clone(), assignment);
-                }
-            }
+        if let Some(event) = self.backend.arrive(happens, is_heard) {
+            self.event(event);
         }
-        Some(self.record.generation)
     }
 
     /// Another coordinator. What was on its way from the old one may still have got there;
     /// whoever waited asks again.
     fn fail_over(&mut self, is_arriving: bool) {
-        match self.sent.take().filter(|_| is_arriving) {
-            Some(Action::Propose(proposal)) => {
-                self.record(&proposal);
-            }
-            Some(Action::Fence(fence)) => self.apply_fence(fence),
-            _ => {}
-        }
+        let _nobody_hears_it = self.backend.arrive(is_arriving, false);
         self.asked.clear();
-        let (record, limits) = (self.record.clone(), super::limits(self.delay));
-        let (group, actions) = ClassicGroup::restore(self.now_ms, name(), record, limits);
-        self.group = group;
-        for action in actions {
-            assert_eq!(self.sent.replace(action), None);
+        let record = self.backend.record.clone();
+        self.group = ClassicGroup::new(name(), record.generation, super::limits(self.delay));
+        for action in self.group.restore(self.now_ms, record) {
+            self.backend.send(action);
         }
     }
 
     fn check(&self) {
-        let recorded = self.record.members.values();
+        let recorded = self.backend.record.members.values();
         let described = self.group.describe().members;
         let instances: [Vec<_>; 2] = [
             recorded.filter_map(|one| one.instance_id.clone()).collect(),
             described
                 .into_iter()
-                .filter_map(|one| one.instance_id)
+                .filter_map(|one| one.client.instance_id)
                 .collect(),
         ];
         for instances in instances {
@@ -469,9 +382,9 @@ impl World {
                 "two members of one instance"
             );
         }
-        if let Some(fence) = self.offsets.fenced(&name()) {
+        if let Some(fence) = self.backend.log.fenced(&name()) {
             assert_eq!(fence.kind, GroupKind::Classic);
-            assert!(fence.generation <= self.record.generation);
+            assert!(fence.generation <= self.backend.record.generation);
         }
     }
 

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::super::super::{Beaten, Failure, Refused};
+use super::super::super::HeartbeatReply;
 use super::super::*;
-use super::{beat, group_name, join, member, topic, topics};
-use crate::offsets::{Command, Committer, OffsetsState, apply};
+use super::{Reply, asked, beat, group_at, group_name, join, member, reply, topic, topics};
+use crate::offsets::{Command, apply};
+use crate::replication::tests::Backend;
 
 const CLIENTS: u8 = 5;
 const TOPICS: &[&[u32]] = &[&[3, 2], &[5, 2], &[5], &[5, 4]];
@@ -57,8 +58,7 @@ struct Client {
 pub(crate) struct World {
     now_ms: u64,
     topics: Topics,
-    record: Record,
-    log: OffsetsState,
+    backend: Backend,
     group: ConsumerGroup,
     wanted: VecDeque<Action>,
     clients: Vec<Client>,
@@ -79,13 +79,11 @@ impl World {
             must_say_all: true,
             is_gone: false,
         };
-        let limits = Limits::default();
         Self {
             now_ms: 0,
-            group: ConsumerGroup::new(group_name(), Generation(0), topics.clone(), limits),
+            group: group_at(Generation(0), topics.clone()),
             topics,
-            record: Record::default(),
-            log: OffsetsState::new(),
+            backend: Backend::default(),
             wanted: VecDeque::new(),
             clients: (0..CLIENTS).map(client).collect(),
             tickets: 0,
@@ -143,7 +141,7 @@ impl World {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         self.clients[who].asked = Some(ticket);
-        self.event(Event::Heartbeat(ticket, Box::new(heartbeat)));
+        self.event(asked(ticket.0, heartbeat));
     }
 
     /// A client holds what it was told, once it gave up the rest.
@@ -187,36 +185,16 @@ impl World {
             return;
         };
         let (is_done, is_told) = (!how.is_multiple_of(8), how % 8 > 1);
-        match action {
-            Action::Answer(ticket, answer) => self.hear(ticket, answer, is_told),
-            Action::Propose(proposal) => {
-                if is_done && proposal.expected == self.record.generation {
-                    self.record = Record {
-                        generation: Generation(proposal.expected.0 + 1),
-                        members: proposal.members,
-                    };
-                    if is_told {
-                        return self.event(Event::ProposalCommitted(self.record.generation));
-                    }
-                }
-                self.event(Event::ProposalFailed(Failure::Unknown));
-            }
-            Action::Fence(fence) => {
-                let generation = fence.generation;
-                if is_done {
-                    apply(&mut self.log, 0, Command::Fence(fence)).unwrap();
-                }
-                self.event(match is_done && is_told {
-                    true => Event::FenceApplied(generation),
-                    false => Event::FenceFailed(Failure::Unknown),
-                });
-            }
-            Action::ReadRecord => self.event(Event::RecordRead(self.record.clone())),
-            Action::Close => panic!("nobody else coordinates"),
+        if let Action::Answer(ticket, answer) = action {
+            return self.hear(ticket, reply(answer), is_told);
+        }
+        self.backend.send(action);
+        if let Some(event) = self.backend.arrive(is_done, is_told) {
+            self.event(event);
         }
     }
 
-    fn hear(&mut self, ticket: Ticket, answer: Answer, is_told: bool) {
+    fn hear(&mut self, ticket: Ticket, answer: Reply, is_told: bool) {
         let waiting = |one: &&mut Client| one.asked == Some(ticket);
         let Some(client) = self.clients.iter_mut().find(waiting) else {
             return;
@@ -227,7 +205,7 @@ impl World {
             return;
         }
         match answer {
-            Ok(Beaten {
+            Ok(HeartbeatReply {
                 member_epoch,
                 assignment,
             }) => {
@@ -243,7 +221,7 @@ impl World {
                     client.told = assignment;
                 }
             }
-            Err(Refused::FencedMemberEpoch | Refused::UnknownMember) => {
+            Err(Refusal::FencedMemberEpoch | Refusal::UnknownMember) => {
                 client.epoch = 0;
                 client.holds.clear();
                 client.told.clear();
@@ -260,15 +238,9 @@ impl World {
                 client.must_say_all = true;
             }
         }
-        let (group, actions) = ConsumerGroup::restore(
-            self.now_ms,
-            group_name(),
-            &self.record,
-            self.topics.clone(),
-            Limits::default(),
-        );
-        self.group = group;
-        self.wanted.extend(actions);
+        let record = self.backend.record.clone();
+        self.group = group_at(record.generation, self.topics.clone());
+        self.wanted.extend(self.group.restore(self.now_ms, record));
     }
 
     /// Whether the offsets log lets the client commit.
@@ -282,7 +254,7 @@ impl World {
             at_ms: 0,
             offsets: Vec::new(),
         };
-        apply(&mut self.log.clone(), 0, commit).is_ok()
+        apply(&mut self.backend.log.clone(), 0, commit).is_ok()
     }
 
     /// Of those that may commit no two hold the same partition.
@@ -316,10 +288,10 @@ impl World {
         }
         let alive: Vec<_> = self.clients.iter().filter(|one| !one.is_gone).collect();
         if alive.is_empty() {
-            assert_eq!(self.group.phase(), Phase::Empty);
+            assert_eq!(self.group.state(), GroupState::Empty);
             return;
         }
-        assert_eq!(self.group.phase(), Phase::Stable);
+        assert_eq!(self.group.state(), GroupState::Stable);
         assert!(alive.iter().all(|client| self.may_commit(client)));
         let held: usize = alive.iter().map(|client| client.holds.len()).sum();
         let all = self.topics.values().map(|shape| shape.partitions as usize);

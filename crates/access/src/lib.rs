@@ -1,0 +1,31 @@
+//! Who may do what in a cluster: users, rules and quotas, as every node keeps them in the metadata.
+//!
+//! Invariant: everything is a pure function of its arguments. No clock, no randomness, no I/O; random
+//! bytes arrive in the edits. A password never gets here: only what it is checked against.
+
+mod asker;
+mod edit;
+mod quota;
+mod rule;
+mod rules;
+mod scram;
+mod scram_record;
+mod secret;
+mod state;
+mod user_name;
+
+#[cfg(test)]
+mod tests;
+
+pub use asker::Asker;
+pub use edit::{AccessEdit, EditRefusal, TooMany};
+pub use quota::{ClientQuota, QuotaEntity, QuotaKey, QuotaName, QuotaRate, QuotaShare};
+pub use rule::{Grant, NamePattern, Need, Operation, Permission, Resource, ResourceKind, Rule};
+pub use rules::RULES_MAX;
+pub use scram::{
+    ScramClient, ScramConfirmation, ScramError, ScramServer, Verified, check_plain, password_edits,
+};
+pub use scram_record::{FoundRecord, Mechanism, ScramRecord};
+pub use secret::Secret;
+pub use state::{Access, Phase, USERS_MAX, User};
+pub use user_name::{InvalidUserName, UserName};

@@ -1,0 +1,341 @@
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use proptest::prelude::*;
+
+use super::*;
+
+fn user(name: &str) -> UserName {
+    UserName::new(name).unwrap()
+}
+
+fn asker(name: &str) -> Asker {
+    Asker::user(user(name), IpAddr::from([10, 0, 0, 1]))
+}
+
+fn record(mechanism: Mechanism) -> ScramRecord {
+    ScramRecord {
+        salt: vec![200; 24],
+        iterations: 8192,
+        stored_key: vec![1; mechanism.key_bytes()],
+        server_key: vec![2; mechanism.key_bytes()],
+    }
+}
+
+fn password(name: &str) -> AccessEdit {
+    let mechanism = Mechanism::ScramSha256;
+    AccessEdit::SetPassword {
+        user: user(name),
+        mechanism,
+        record: record(mechanism),
+    }
+}
+
+fn superuser(name: &str, is_superuser: bool) -> AccessEdit {
+    let user = user(name);
+    AccessEdit::SetSuperuser { user, is_superuser }
+}
+
+fn edited(access: &Access, edits: impl IntoIterator<Item = AccessEdit>) -> Access {
+    access.edited(edits.into_iter().collect(), [7; 32]).unwrap()
+}
+
+fn rule(name: NamePattern, user: Option<&str>, permission: Permission, what: Operation) -> Rule {
+    Rule {
+        kind: ResourceKind::Topic,
+        name,
+        user: user.map(self::user),
+        grant: Grant {
+            permission,
+            operation: Some(what),
+            address: None,
+        },
+    }
+}
+
+/// The rules as section 4 of Kafka's documentation has them, one after the other.
+fn plainly(rules: &BTreeSet<Rule>, asker: &Asker, wanted: Operation, topic: &str) -> bool {
+    let about = |rule: &&Rule| rule.kind == ResourceKind::Topic && rule.name.fits(topic);
+    let is_for = |rule: &&Rule| {
+        let Rule { user, grant, .. } = rule;
+        (user.is_none() || *user == asker.user)
+            && grant.address.is_none_or(|address| address == asker.address)
+    };
+    let says = |permission| {
+        let mut rules = rules.iter().filter(about).filter(is_for);
+        rules.any(|rule| {
+            let implied: &[Operation] = match (permission, wanted) {
+                (Permission::Allow, Operation::Describe) => &[
+                    Operation::Read,
+                    Operation::Write,
+                    Operation::Delete,
+                    Operation::Alter,
+                ],
+                (Permission::Allow, Operation::DescribeConfigs) => &[Operation::AlterConfigs],
+                _ => &[],
+            };
+            let operation = rule.grant.operation;
+            let is_about = operation.is_none_or(|one| one == wanted || implied.contains(&one));
+            rule.grant.permission == permission && is_about
+        })
+    };
+    !says(Permission::Deny) && says(Permission::Allow)
+}
+
+fn names() -> impl Strategy<Value = String> {
+    "[abä]{1,4}"
+}
+
+fn patterns() -> impl Strategy<Value = NamePattern> {
+    prop_oneof![
+        1 => Just(NamePattern::Any),
+        4 => names().prop_map(NamePattern::Exactly),
+        8 => names().prop_map(NamePattern::Prefix),
+    ]
+}
+
+fn rules() -> impl Strategy<Value = Rule> {
+    let users = prop_oneof![Just(None), Just(Some(user("a"))), Just(Some(user("b")))];
+    let permissions = prop_oneof![3 => Just(Permission::Allow), 1 => Just(Permission::Deny)];
+    let operations = prop::option::of(prop::sample::select(Operation::ALL.to_vec()));
+    let addresses = prop::option::weighted(0.2, (1_u8..3).prop_map(|last| [10, 0, 0, last].into()));
+    (patterns(), users, permissions, operations, addresses).prop_map(
+        |(name, user, permission, operation, address)| Rule {
+            kind: ResourceKind::Topic,
+            name,
+            user,
+            grant: Grant {
+                permission,
+                operation,
+                address,
+            },
+        },
+    )
+}
+
+proptest! {
+    #[test]
+    fn rules_say_what_their_plain_definition_says(
+        rules in prop::collection::vec((rules(), any::<bool>()), 1..40),
+        topics in prop::collection::vec(names(), 8),
+    ) {
+        let (mut access, mut plain) = (Access::default(), BTreeSet::new());
+        for (rule, is_removed_again) in rules {
+            access = edited(&access, [AccessEdit::AddRule(rule.clone())]);
+            plain.insert(rule.clone());
+            if is_removed_again {
+                access = edited(&access, [AccessEdit::RemoveRule(rule.clone())]);
+                plain.remove(&rule);
+            }
+        }
+        prop_assert_eq!(&access.rules().collect::<BTreeSet<_>>(), &plain);
+        for name in ["a", "b", "c"] {
+            for operation in Operation::ALL {
+                let mut some = false;
+                for topic in &topics {
+                    let expected = plainly(&plain, &asker(name), operation, topic);
+                    let may = access.may(&asker(name), operation, Resource::Topic(topic));
+                    prop_assert_eq!(may, expected, "{} {} {}", name, operation, topic);
+                    some |= expected;
+                }
+                let any = access.may_with_any(&asker(name), operation, ResourceKind::Topic);
+                prop_assert!(any || !some, "{} {}", name, operation);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_question_about_many_topics_costs_no_more_where_there_are_many_rules() {
+    let add = |number: u32| {
+        let name = match number % 3 {
+            0 => NamePattern::Any,
+            1 => NamePattern::Exactly(format!("team-{number}")),
+            _ => NamePattern::Prefix(format!("team-{number}.")),
+        };
+        let user = match name {
+            NamePattern::Any => format!("all-{number}"),
+            _ => format!("user-{}", number % 9_000),
+        };
+        AccessEdit::AddRule(rule(name, Some(&user), Permission::Allow, Operation::Read))
+    };
+    let access = edited(&Access::default(), (0..RULES_MAX as u32).map(add));
+    // By rule and topic these would be a thousand million looks, and this test would not end.
+    let topics = (0..10_000).map(|number| format!("team-{number}.orders"));
+    let seen = topics.filter(|topic| {
+        access.may(
+            &asker("user-2"),
+            Operation::Describe,
+            Resource::Topic(topic),
+        )
+    });
+    assert_eq!(seen.count(), 2, "team-2. and team-9002.");
+    let one_more = add(RULES_MAX as u32 + 1);
+    let refused = access.edited(vec![one_more], [0; 32]);
+    assert!(matches!(refused, Err(EditRefusal::TooMany { .. })));
+}
+
+#[test]
+fn without_rules_counts_only_where_no_rule_is_about_the_resource() {
+    let others = rule(
+        NamePattern::Exactly("orders".to_owned()),
+        Some("bob"),
+        Permission::Allow,
+        Operation::Read,
+    );
+    let access = edited(&Access::default(), [AccessEdit::AddRule(others)]);
+    let may = |access: &Access, topic| {
+        access.may(&asker("alice"), Operation::Read, Resource::Topic(topic))
+    };
+    assert!(!may(&access, "orders") && !may(&access, "other"));
+    let is_allowed = true;
+    let access = edited(&access, [AccessEdit::SetWithoutRules { is_allowed }]);
+    assert!(!may(&access, "orders") && may(&access, "other"));
+    let stranger = Asker::stranger([10, 0, 0, 1].into());
+    assert!(!access.may(&stranger, Operation::Read, Resource::Topic("other")));
+}
+
+#[test]
+fn a_cluster_is_prepared_by_its_first_superuser_and_never_left_without_one() {
+    let open = edited(&Access::default(), [password("alice")]);
+    assert_eq!(open.phase(), Phase::Open);
+    let close = AccessEdit::SetClosed { is_closed: true };
+    let refused = open.edited(vec![close.clone()], [0; 32]);
+    assert_eq!(refused, Err(EditRefusal::NoSuperuser));
+    let prepared = edited(&open, [superuser("alice", true)]);
+    assert_eq!(prepared.phase(), Phase::Prepared);
+    let closed = edited(&prepared, [close]);
+    assert_eq!(closed.phase(), Phase::Closed);
+    let alice = user("alice");
+    let mechanism = Mechanism::ScramSha256;
+    for last in [
+        superuser("alice", false),
+        AccessEdit::RemoveUser {
+            user: alice.clone(),
+        },
+        AccessEdit::RemovePassword {
+            user: alice,
+            mechanism,
+        },
+    ] {
+        let refused = closed.edited(vec![last], [0; 32]);
+        assert_eq!(refused, Err(EditRefusal::LastSuperuser));
+    }
+    let handed_over = [
+        password("bob"),
+        superuser("bob", true),
+        superuser("alice", false),
+    ];
+    let handed_over = edited(&closed, handed_over);
+    assert!(handed_over.is_superuser(&asker("bob")) && !handed_over.is_superuser(&asker("alice")));
+    let refused = handed_over.edited(vec![AccessEdit::OnlyFirst, password("eve")], [0; 32]);
+    assert_eq!(refused, Err(EditRefusal::HadUsers));
+}
+
+#[test]
+fn whoever_may_alter_a_closed_cluster_changes_rules_and_users_but_no_superuser() {
+    let may_alter = Rule {
+        kind: ResourceKind::Cluster,
+        ..rule(
+            NamePattern::Exactly(Resource::CLUSTER_NAME.to_owned()),
+            Some("bob"),
+            Permission::Allow,
+            Operation::Alter,
+        )
+    };
+    let add = AccessEdit::AddRule(may_alter);
+    let open = edited(&Access::default(), [add.clone()]);
+    let prepared = edited(&open, [password("admin"), superuser("admin", true)]);
+    let closed = edited(&prepared, [AccessEdit::SetClosed { is_closed: true }]);
+    let quota = AccessEdit::SetQuota {
+        entity: QuotaEntity::Address(None),
+        key: QuotaKey::ConnectionCreationRate,
+        rate: None,
+    };
+    let may = |access: &Access, edit: &AccessEdit| access.may_edit(&asker("bob"), edit);
+    for access in [&open, &prepared] {
+        assert!(may(access, &quota) && !may(access, &add) && !may(access, &password("eve")));
+    }
+    assert!(may(&closed, &add) && may(&closed, &password("eve")));
+    assert!(!may(&closed, &quota), "that takes AlterConfigs");
+    assert!(!may(&closed, &password("admin")) && !may(&closed, &superuser("bob", true)));
+    assert!(closed.may_edit(&asker("admin"), &superuser("bob", true)));
+}
+
+#[test]
+fn a_user_who_does_not_exist_has_a_record_that_stays_and_looks_like_those_of_others() {
+    let mechanism = Mechanism::ScramSha256;
+    let access = edited(&Access::default(), [password("alice")]);
+    let alice = access.scram_record("alice", mechanism);
+    assert!(alice.is_known);
+    let nobody = access.scram_record("nobody", mechanism);
+    assert!(!nobody.is_known && nobody.record.is_sound(mechanism));
+    let shape = |record: &ScramRecord| (record.iterations, record.salt.len());
+    assert_eq!(shape(&nobody.record), shape(&alice.record));
+    let later = edited(&access, [password("bob")]);
+    assert_eq!(
+        later.scram_record("nobody", mechanism).record,
+        nobody.record
+    );
+    assert_ne!(
+        later.scram_record("no one", mechanism).record,
+        nobody.record
+    );
+    // Alice has no password for it, and nobody is told.
+    let other = access.scram_record("alice", Mechanism::ScramSha512);
+    assert!(!other.is_known && other.record.is_sound(Mechanism::ScramSha512));
+}
+
+#[test]
+fn the_first_of_kafkas_eight_levels_counts_and_says_who_shares_it() {
+    let name = |name: &str| Some(QuotaName::Named(name.to_owned()));
+    let default = Some(QuotaName::Default);
+    let levels = [
+        (name("u"), name("c")),
+        (name("u"), default.clone()),
+        (name("u"), None),
+        (default.clone(), name("c")),
+        (default.clone(), default.clone()),
+        (default.clone(), None),
+        (None, name("c")),
+        (None, default),
+    ];
+    let key = QuotaKey::ProducerByteRate;
+    let mut access = Access::default();
+    for (rate, (user, client_id)) in (1..9).zip(levels).rev() {
+        let shared = (user.is_some(), client_id.is_some());
+        let entity = QuotaEntity::Client { user, client_id };
+        let rate = QuotaRate::new(f64::from(rate));
+        access = edited(&access, [AccessEdit::SetQuota { entity, key, rate }]);
+        let found = access.client_quota(key, "u", "c").unwrap();
+        let share = (found.share.user.is_some(), found.share.client_id.is_some());
+        assert_eq!((Some(found.rate), share), (rate, shared));
+    }
+    assert_eq!(
+        access.client_quota(QuotaKey::ConsumerByteRate, "u", "c"),
+        None
+    );
+    let nobody = QuotaEntity::Client {
+        user: None,
+        client_id: None,
+    };
+    let rate = None;
+    let edit = AccessEdit::SetQuota {
+        entity: nobody,
+        key,
+        rate,
+    };
+    assert!(access.edited(vec![edit], [0; 32]).is_err());
+}
+
+#[test]
+fn names_that_stand_for_others_are_no_users() {
+    for bad in ["", "*", "ANONYMOUS", "a\nb", &"x".repeat(256)] {
+        assert!(UserName::new(bad).is_err(), "{bad:?}");
+    }
+    for good in ["a,b=c", "CN=Größe, O=x", "User:a", &"x".repeat(255)] {
+        assert_eq!(user(good).principal(), format!("User:{good}"));
+    }
+}

@@ -1,0 +1,322 @@
+//! Who may do what through this node.
+//!
+//! An open cluster asks nothing. A prepared one lets everything through and counts what it would refuse. A
+//! closed one refuses, but never for what it does not know yet: before that the controller is asked once
+//! whether the metadata here are new enough, one question for all that a request needs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_access::{Access, AccessEdit, Asker, Need, Operation, Phase, Resource};
+use floe_metadata::Command;
+use floe_model::{ErrorCode, Level, RequestId};
+use floe_rpc::{Excerpt, Failure, FailureDetail};
+
+use crate::Broker;
+use crate::core::{LetThrough, METADATA_TIMEOUT};
+
+/// A cluster of this age may still be at the level that it was founded with.
+const NEW_CLUSTER_MS: i64 = 60_000;
+/// How long a change waits for it to rise.
+const FIRST_LEVEL_LIMIT: Duration = Duration::from_secs(3);
+/// How long a refusal waits for the controller.
+const CONFIRM_LIMIT: Duration = Duration::from_millis(2_500);
+
+/// Why somebody may not do something.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{asker} is not allowed: {operation} on {resource}")]
+pub struct Denial {
+    /// Who asked.
+    pub asker: String,
+    /// What he wanted to do.
+    pub operation: Operation,
+    /// With what.
+    pub resource: String,
+    /// Whether the controller confirmed it. Otherwise it may be otherwise soon.
+    pub is_certain: bool,
+}
+
+impl From<Denial> for Failure {
+    fn from(denial: Denial) -> Self {
+        if !denial.is_certain {
+            return ErrorCode::NotController.into();
+        }
+        let detail = FailureDetail::Denied {
+            asker: Excerpt::new(denial.asker),
+            operation: Excerpt::new(denial.operation.name()),
+            resource: Excerpt::new(denial.resource),
+        };
+        Self::new(ErrorCode::AccessDenied, detail)
+    }
+}
+
+/// Which of several needs are met.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Judgement {
+    /// All.
+    All,
+    /// Those that are true here, in the order of the needs.
+    Some {
+        /// By need.
+        are_met: Vec<bool>,
+        /// Whether the controller confirmed it. Otherwise it may be otherwise soon.
+        is_certain: bool,
+    },
+}
+
+impl Broker {
+    /// Users, rules and quotas as this node knows them.
+    #[must_use]
+    pub fn access(&self) -> Arc<Access> {
+        Arc::clone(self.core.metadata.state().access())
+    }
+
+    /// How far the cluster has come with users and rules; `None` while this node waits for its metadata. One
+    /// that belongs to no cluster has nothing to protect, and tells everybody why it does not serve.
+    #[must_use]
+    pub fn access_phase(&self) -> Option<Phase> {
+        let core = &self.core;
+        let is_without_cluster =
+            || !core.config.starts_closed && core.journal.identity().cluster_id.is_none();
+        let known = core.metadata.access_phase();
+        known.or_else(|| is_without_cluster().then_some(Phase::Open))
+    }
+
+    /// The same, as soon as it is known. Callers bound the time.
+    pub async fn known_access_phase(&self) -> Phase {
+        match self.access_phase() {
+            Some(phase) => phase,
+            None => self.core.metadata.known_access_phase().await,
+        }
+    }
+
+    /// Users, rules and quotas with every change acknowledged before this call.
+    ///
+    /// # Errors
+    /// The controller does not answer.
+    pub async fn newest_access(&self) -> Result<Arc<Access>, Failure> {
+        let state = self.core.confirmer.confirm(CONFIRM_LIMIT).await?;
+        Ok(Arc::clone(state.access()))
+    }
+
+    /// Whether the asker may do this. What an open or prepared cluster lets through is allowed.
+    ///
+    /// # Errors
+    /// He may not.
+    pub async fn authorize(
+        &self,
+        asker: &Asker,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), Denial> {
+        self.authorize_one(asker, &[Need::With(operation, resource)])
+            .await
+    }
+
+    /// Whether the asker may do one of these, which one is enough.
+    ///
+    /// # Errors
+    /// He may do none of them; the first is named.
+    pub async fn authorize_one(&self, asker: &Asker, needs: &[Need<'_>]) -> Result<(), Denial> {
+        let meets = |access: &Access| needs.iter().any(|&need| access.meets(asker, need));
+        let Some((access, is_closed)) = self.rules_in_force() else {
+            return Ok(());
+        };
+        if needs
+            .iter()
+            .any(|&need| self.holds_for_now(&access, asker, need))
+        {
+            return Ok(());
+        }
+        let mut is_certain = true;
+        if is_closed {
+            match self.newest_access().await {
+                Ok(newest) if newest.phase() != Phase::Closed || meets(&newest) => return Ok(()),
+                Ok(_) => {}
+                Err(_) => is_certain = false,
+            }
+        }
+        let Some(&need) = needs.first() else {
+            return Ok(());
+        };
+        self.note_denied(asker, need, is_closed);
+        let denial = Denial {
+            asker: asker.to_string(),
+            operation: need.operation(),
+            resource: need.resource(),
+            is_certain,
+        };
+        if is_closed { Err(denial) } else { Ok(()) }
+    }
+
+    /// Which of these the asker may do, each by itself.
+    pub async fn judge(&self, asker: &Asker, needs: &[Need<'_>]) -> Judgement {
+        let Some((access, is_closed)) = self.rules_in_force() else {
+            return Judgement::All;
+        };
+        let known = needs.iter();
+        let known = known.map(|&need| self.holds_for_now(&access, asker, need));
+        let (mut are_met, mut is_certain) = (known.collect::<Vec<_>>(), true);
+        if are_met.iter().all(|&is_met| is_met) {
+            return Judgement::All;
+        }
+        if is_closed {
+            match self.newest_access().await {
+                Ok(newest) if newest.phase() != Phase::Closed => return Judgement::All,
+                Ok(newest) => {
+                    let needs = needs.iter();
+                    are_met = needs.map(|&need| newest.meets(asker, need)).collect();
+                }
+                Err(_) => is_certain = false,
+            }
+        }
+        let denied = needs.iter().zip(&are_met).filter(|&(_, &is_met)| !is_met);
+        for (&need, _) in denied {
+            self.note_denied(asker, need, is_closed);
+        }
+        match is_closed {
+            true => Judgement::Some {
+                are_met,
+                is_certain,
+            },
+            false => Judgement::All,
+        }
+    }
+
+    /// Whether the asker may do this by what this node knows, for those who cannot wait: what a prepared
+    /// cluster would refuse is counted, and a refusal is yet to be confirmed with [`authorize`](Self::authorize).
+    #[must_use]
+    pub fn allows_for_now(&self, asker: &Asker, need: Need<'_>) -> bool {
+        match self.rules_in_force() {
+            Some((access, is_closed)) if !self.holds_for_now(&access, asker, need) => {
+                if !is_closed {
+                    self.note_denied(asker, need, false);
+                }
+                !is_closed
+            }
+            Some(_) | None => true,
+        }
+    }
+
+    /// Whether something is shown in a list: nobody is asked, and nothing counted.
+    #[must_use]
+    pub fn sees(&self, asker: &Asker, operation: Operation, resource: Resource<'_>) -> bool {
+        match self.rules_in_force() {
+            Some((access, true)) => {
+                self.holds_for_now(&access, asker, Need::With(operation, resource))
+            }
+            Some((_, false)) | None => true,
+        }
+    }
+
+    /// Changes users, rules and quotas, all or nothing.
+    ///
+    /// # Errors
+    /// The asker may not, an edit is refused, or the controller did not answer.
+    pub async fn alter_access(&self, asker: &Asker, edits: Vec<AccessEdit>) -> Result<(), Failure> {
+        self.check_serving()?;
+        self.await_first_level().await;
+        let access = self.newest_access().await?;
+        if let Some(edit) = edits.iter().find(|edit| !access.may_edit(asker, edit)) {
+            return Err(not_his(&access, asker, edit));
+        }
+        let rng = &self.core.env.rng;
+        let mut seed = [0; 32];
+        seed[..16].copy_from_slice(&rng.bytes16());
+        seed[16..].copy_from_slice(&rng.bytes16());
+        let (id, command) = (
+            RequestId(rng.bytes16()),
+            Command::AlterAccess { edits, seed },
+        );
+        let controller = &self.core.controller;
+        let proposed = controller.propose_request(id, &command, METADATA_TIMEOUT);
+        proposed.await?;
+        Ok(())
+    }
+
+    /// A cluster that was founded a moment ago is about to rise to the level that users take.
+    async fn await_first_level(&self) {
+        let core = &self.core;
+        let state = core.metadata.state();
+        let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);
+        let age_ms = core.env.clock.wall_ms().saturating_sub(formed_at_ms);
+        if state.level() < Level::ACCESS && age_ms < NEW_CLUSTER_MS {
+            let has_risen = core
+                .metadata
+                .wait_for(|view| view.state.level() >= Level::ACCESS);
+            // Running out is told by what comes next.
+            drop(tokio::time::timeout(FIRST_LEVEL_LIMIT, has_risen).await);
+        }
+    }
+
+    /// The rules, and whether they are kept to; `None` while there is nothing to ask.
+    fn rules_in_force(&self) -> Option<(Arc<Access>, bool)> {
+        match self.access_phase() {
+            Some(Phase::Open) => None,
+            Some(Phase::Prepared) => Some((self.access(), false)),
+            // Who knows no cluster knows no user either, and lets nobody in.
+            Some(Phase::Closed) | None => Some((self.access(), true)),
+        }
+    }
+
+    /// Whether everybody may see how the cluster is, though this node does not know yet if it is closed: that matters
+    /// most when there is no controller. What was known last counts then.
+    #[must_use]
+    pub fn is_open_to_looks(&self) -> bool {
+        let was_closed =
+            || self.core.config.starts_closed || self.access().phase() == Phase::Closed;
+        self.access_phase().is_none() && !was_closed()
+    }
+
+    /// Whether something is allowed by what this node knows. Before it hears the controller, a user may have been
+    /// deleted and a rule taken back: then that is enough only to see how the cluster is.
+    fn holds_for_now(&self, access: &Access, asker: &Asker, need: Need<'_>) -> bool {
+        let only_looks = matches!(
+            need.operation(),
+            Operation::Describe | Operation::DescribeConfigs
+        );
+        match self.access_phase() {
+            Some(_) => access.meets(asker, need),
+            None => only_looks && (access.meets(asker, need) || self.is_open_to_looks()),
+        }
+    }
+
+    fn note_denied(&self, asker: &Asker, need: Need<'_>, is_refused: bool) {
+        let core = &self.core;
+        core.metrics.not_allowed(need.operation(), is_refused);
+        let now = core.env.clock.now();
+        if is_refused {
+            core.access_log.refused(asker, need, now);
+        } else {
+            let wall_ms = core.env.clock.wall_ms();
+            core.access_log.let_pass(asker, need, now, wall_ms);
+        }
+    }
+
+    /// What a closed cluster would have refused on this node since it started, the first of it.
+    #[must_use]
+    pub fn let_through(&self) -> Vec<LetThrough> {
+        self.core.access_log.let_through()
+    }
+}
+
+fn not_his(access: &Access, asker: &Asker, edit: &AccessEdit) -> Failure {
+    let reason = match access.phase() {
+        Phase::Open => {
+            "the cluster has no superuser yet; make the first one on the machine of a node:  \
+                        floe user create NAME --superuser --local DATA_DIR"
+                .to_owned()
+        }
+        Phase::Prepared => format!("{asker} is no superuser; only they change users and rules"),
+        Phase::Closed if matches!(edit, AccessEdit::SetQuota { .. }) => {
+            format!("{asker} is not allowed: AlterConfigs on the cluster")
+        }
+        Phase::Closed => format!(
+            "{asker} is not allowed: rules and users take Alter on the cluster, superusers a superuser"
+        ),
+    };
+    Failure::new(
+        ErrorCode::AccessDenied,
+        FailureDetail::Reason(Excerpt::new(reason)),
+    )
+}

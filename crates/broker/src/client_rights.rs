@@ -1,0 +1,329 @@
+//! What native clients may do: the same as Kafka clients with the same rights.
+//!
+//! Invariant: a request reaches the broker only through [`ClientService`], which gives it away for a need that
+//! is named. So a new request does not compile before somebody decides what it takes. Rules are asked before
+//! anything is looked up or checked, and topics that a client may not see do not exist for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use floe_access::{Asker, Need, Operation, Phase, Resource, ResourceKind};
+use floe_metadata::State;
+use floe_model::{ErrorCode, GroupName, TopicId, TopicName};
+use floe_rpc::{
+    Caller, CommittedOffset, Excerpt, Failure, FailureDetail, GroupDescription, GroupPositions,
+    PartitionKey, TopicInfo, TopicsRequest,
+};
+
+use crate::core::METADATA_TIMEOUT;
+use crate::{Broker, Judgement};
+
+/// A node as one client may use it.
+#[derive(Clone)]
+pub(crate) struct ClientService {
+    broker: Broker,
+    asker: Asker,
+    /// Whether somebody must still have made the user: a certificate stands for him without that.
+    must_exist: bool,
+    /// When the client must log in anew, if ever.
+    ends_at: Option<Duration>,
+}
+
+impl ClientService {
+    pub(crate) fn new(broker: Broker, caller: Caller, address: IpAddr) -> Self {
+        let must_exist = matches!(caller, Caller::User(_));
+        let (now, lifetime) = (broker.core.env.clock.now(), broker.session_lifetime());
+        let ends_at = lifetime
+            .filter(|_| must_exist)
+            .map(|lifetime| now + lifetime);
+        let asker = match caller {
+            Caller::Stranger => Asker::stranger(address),
+            Caller::User(user) | Caller::Certified(user) => Asker::user(user, address),
+            Caller::LocalAdministrator => Asker {
+                is_local_administrator: true,
+                ..Asker::stranger(address)
+            },
+        };
+        Self {
+            broker,
+            asker,
+            must_exist,
+            ends_at,
+        }
+    }
+
+    /// For what everybody may do who is let in.
+    pub(crate) fn for_all(&self) -> &Broker {
+        &self.broker
+    }
+
+    /// For what needs this right.
+    pub(crate) async fn with(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<&Broker, Failure> {
+        self.with_one(&[Need::With(operation, resource)]).await
+    }
+
+    /// For what needs one of these rights.
+    pub(crate) async fn with_one(&self, needs: &[Need<'_>]) -> Result<&Broker, Failure> {
+        if !self.is_free() {
+            self.broker.authorize_one(&self.asker, needs).await?;
+        }
+        Ok(&self.broker)
+    }
+
+    /// For what needs all of these rights.
+    pub(crate) async fn with_all(&self, needs: &[Need<'_>]) -> Result<&Broker, Failure> {
+        if !self.is_free() {
+            for need in needs {
+                let need = std::slice::from_ref(need);
+                self.broker.authorize_one(&self.asker, need).await?;
+            }
+        }
+        Ok(&self.broker)
+    }
+
+    /// For what breaks nodes: only superusers, once the cluster is closed.
+    pub(crate) fn as_superuser(&self) -> Result<&Broker, Failure> {
+        let is_closed = !self.is_free() && self.broker.access_phase() != Some(Phase::Prepared);
+        if is_closed && !self.broker.access().is_superuser(&self.asker) {
+            let reason = Excerpt::new(format!("{} is no superuser", self.asker));
+            let detail = FailureDetail::Reason(reason);
+            return Err(Failure::new(ErrorCode::AccessDenied, detail));
+        }
+        Ok(&self.broker)
+    }
+
+    /// For changes of users and rules, which are judged one by one.
+    pub(crate) fn for_edits(&self) -> (&Broker, &Asker) {
+        (&self.broker, &self.asker)
+    }
+
+    /// Whether the client may stay: a cluster may have been closed, a user deleted, or his time be over, since it
+    /// came.
+    pub(crate) fn is_admitted(&self) -> bool {
+        let core = &self.broker.core;
+        if self.ends_at.is_some_and(|end| core.env.clock.now() >= end) {
+            return false;
+        }
+        match &self.asker.user {
+            _ if self.asker.is_local_administrator => true,
+            Some(user) if self.must_exist => core.metadata.state().access().user(user).is_some(),
+            Some(_) => true,
+            None => self.broker.access_phase() != Some(Phase::Closed),
+        }
+    }
+
+    /// Whether nothing is asked of anybody.
+    fn is_free(&self) -> bool {
+        self.broker.access_phase() == Some(Phase::Open)
+    }
+
+    /// For what needs a right on the topics of these ids, on all of them.
+    pub(crate) async fn with_topics(
+        &self,
+        operation: Operation,
+        ids: impl IntoIterator<Item = TopicId>,
+    ) -> Result<&Broker, Failure> {
+        if !self.is_free() {
+            let ids = ids.into_iter().collect();
+            let refused = self.refused_topics(operation, ids).await;
+            if let Some(failure) = refused.into_values().next() {
+                return Err(failure);
+            }
+        }
+        Ok(&self.broker)
+    }
+
+    /// For a look at topics, and for making those that are missing where nodes do that.
+    pub(crate) async fn with_named_topics(
+        &self,
+        request: &TopicsRequest,
+    ) -> Result<&Broker, Failure> {
+        let names = request.names.as_deref().unwrap_or_default();
+        if self.is_free() || names.is_empty() {
+            return Ok(&self.broker);
+        }
+        let needs: Vec<_> = names
+            .iter()
+            .map(|name| Need::With(Operation::Describe, Resource::Topic(name.as_str())))
+            .collect();
+        self.with_all(&needs).await?;
+        if request.auto_create && self.broker.core.config.auto_create_topics == Some(true) {
+            let only_look = TopicsRequest {
+                auto_create: false,
+                ..request.clone()
+            };
+            let there = self.broker.topics(only_look).await?.topics;
+            let is_there = |name: &TopicName| there.iter().any(|topic| topic.name == *name);
+            for name in names.iter().filter(|name| !is_there(name)) {
+                self.with_one(&to_create(name)).await?;
+            }
+        }
+        Ok(&self.broker)
+    }
+
+    /// Has those parts of a request carried out for whose topics the client has the right, and answers the
+    /// others with `refuse`. Replies stand in the order of the parts.
+    pub(crate) async fn by_part<P, R, F>(
+        &self,
+        operation: Operation,
+        parts: Vec<P>,
+        key: impl Fn(&P) -> PartitionKey,
+        serve: impl FnOnce(&Broker, Vec<P>) -> F,
+        refuse: impl Fn(PartitionKey, Failure) -> R,
+    ) -> Result<Vec<R>, Failure>
+    where
+        F: Future<Output = Result<Vec<R>, Failure>>,
+    {
+        if self.is_free() {
+            return serve(&self.broker, parts).await;
+        }
+        let ids = parts.iter().map(|part| key(part).topic_id).collect();
+        let refused_topics = self.refused_topics(operation, ids).await;
+        let (mut allowed, mut refused) = (Vec::with_capacity(parts.len()), Vec::new());
+        for (place, part) in parts.into_iter().enumerate() {
+            let key = key(&part);
+            match refused_topics.get(&key.topic_id) {
+                Some(failure) => refused.push((place, refuse(key, failure.clone()))),
+                None => allowed.push(part),
+            }
+        }
+        let mut replies = match allowed.is_empty() {
+            true => Vec::new(),
+            false => serve(&self.broker, allowed).await?,
+        };
+        for (place, reply) in refused {
+            replies.insert(place.min(replies.len()), reply);
+        }
+        Ok(replies)
+    }
+
+    /// Why the client may not do this with some of these topics.
+    async fn refused_topics(
+        &self,
+        operation: Operation,
+        ids: BTreeSet<TopicId>,
+    ) -> BTreeMap<TopicId, Failure> {
+        let core = &self.broker.core;
+        let (mut state, mut unknown) = (core.metadata.state(), ErrorCode::UnknownTopicOrPartition);
+        if ids.iter().any(|id| state.topic(id).is_none()) {
+            match core.confirmer.confirm(METADATA_TIMEOUT / 4).await {
+                Ok(newest) => state = newest,
+                // Another node may know the topic.
+                Err(_) => unknown = ErrorCode::NotLeader,
+            }
+        }
+        let (mut known, mut refused) = (Vec::new(), BTreeMap::new());
+        for id in ids {
+            match state.topic(&id) {
+                Some(topic) => known.push((id, &topic.name)),
+                None => drop(refused.insert(id, unknown.into())),
+            }
+        }
+        let needs: Vec<_> = known
+            .iter()
+            .map(|(_, name)| Need::With(operation, Resource::Topic(name.as_str())))
+            .collect();
+        if let Judgement::Some {
+            are_met,
+            is_certain,
+        } = self.broker.judge(&self.asker, &needs).await
+        {
+            let judged = known.into_iter().zip(are_met);
+            let denied = judged.filter(|&(_, is_met)| !is_met);
+            refused.extend(
+                denied.map(|((id, name), _)| (id, self.denied(operation, name, is_certain))),
+            );
+        }
+        refused
+    }
+
+    fn denied(&self, operation: Operation, topic: &TopicName, is_certain: bool) -> Failure {
+        crate::Denial {
+            asker: self.asker.to_string(),
+            operation,
+            resource: Resource::Topic(topic.as_str()).to_string(),
+            is_certain,
+        }
+        .into()
+    }
+
+    fn sees(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.is_free() || self.broker.sees(&self.asker, operation, resource)
+    }
+
+    pub(crate) fn sees_topic(&self, name: &TopicName) -> bool {
+        self.sees(Operation::Describe, Resource::Topic(name.as_str()))
+    }
+
+    pub(crate) fn sees_group(&self, name: &GroupName) -> bool {
+        self.sees(Operation::Describe, Resource::Cluster)
+            || self.sees(Operation::Describe, Resource::Group(name.as_str()))
+    }
+
+    /// The topic without settings that the client may not see.
+    pub(crate) fn shown(&self, mut topic: TopicInfo) -> TopicInfo {
+        let name = Resource::Topic(topic.name.as_str());
+        if !self.sees(Operation::DescribeConfigs, name) {
+            topic.configs.clear();
+        }
+        topic
+    }
+
+    /// Offsets without those of topics that the client may not see.
+    pub(crate) fn shown_offsets(&self, mut offsets: Vec<CommittedOffset>) -> Vec<CommittedOffset> {
+        if !self.is_free() {
+            let state = self.broker.core.metadata.state();
+            offsets.retain(|offset| self.sees_id(&state, offset.key.topic_id));
+        }
+        offsets
+    }
+
+    pub(crate) fn shown_positions(&self, group: GroupPositions) -> GroupPositions {
+        let offsets = self.shown_offsets(group.offsets);
+        GroupPositions { offsets, ..group }
+    }
+
+    /// The group without what it says of topics that the client may not see.
+    pub(crate) fn shown_group(&self, mut group: GroupDescription) -> GroupDescription {
+        if self.is_free() {
+            return group;
+        }
+        let state = self.broker.core.metadata.state();
+        let mut read = group.members.iter().flat_map(|member| &member.partitions);
+        let mut named = group.members.iter().flat_map(|member| &member.topics);
+        let sees_all = read.all(|key| self.sees_id(&state, key.topic_id))
+            && named.all(|topic| self.sees_topic(topic));
+        if !sees_all {
+            group.members.clear();
+        }
+        let offsets = self.shown_offsets(group.offsets);
+        GroupDescription { offsets, ..group }
+    }
+
+    fn sees_id(&self, state: &State, id: TopicId) -> bool {
+        let topic = state.topic(&id);
+        topic.is_none_or(|topic| self.sees_topic(&topic.name))
+    }
+}
+
+/// What making a topic takes.
+pub(crate) fn to_create(name: &TopicName) -> [Need<'_>; 2] {
+    [
+        Need::With(Operation::Create, Resource::Topic(name.as_str())),
+        Need::With(Operation::Create, Resource::Cluster),
+    ]
+}
+
+/// What an identity for a producer takes. The first is what a refusal names.
+pub(crate) const TO_PRODUCE: [Need<'static>; 2] = [
+    Need::WithAny(Operation::Write, ResourceKind::Topic),
+    Need::With(Operation::IdempotentWrite, Resource::Cluster),
+];
+
+#[cfg(test)]
+mod tests;

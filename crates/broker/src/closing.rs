@@ -1,0 +1,243 @@
+//! How a cluster closes: from its first moment, where its founders say so, or by a superuser while it runs.
+//!
+//! Invariants: before a node knows that the cluster was not closed while it was away, as far as anybody can tell it,
+//! strangers only see how the cluster is, and that only where it was not closed before. A closed cluster has no node whose port for nodes is open to whoever reaches it, since
+//! nodes may do everything: closing is refused because of it, and later such a node stops.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_access::{AccessEdit, Asker, Phase};
+use floe_env::Port;
+use floe_model::{ErrorCode, Level, NodeId};
+use floe_rpc::{
+    AccessQuestion, AccessReport, Excerpt, Failure, FailureDetail, LetThroughInfo, PeerGuard,
+    QuotaInfo, UserInfo,
+};
+
+use crate::core::Core;
+use crate::{Broker, NodeFailure};
+
+/// How long a node that finds no controller waits before it believes its own metadata, where they know no
+/// users.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Between two attempts.
+const RETRY: Duration = Duration::from_millis(200);
+/// A founder that is started again so soon completes what it began.
+const FOUNDING_MS: i64 = 600_000;
+
+/// Learns whether the cluster is closed, sets a new one up, and watches that this node may be part of it. Runs
+/// until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    let formed = core
+        .metadata
+        .wait_for(|view| view.state.formation().is_some());
+    formed.await;
+    catch_up(&core).await;
+    let broker = Broker::new(Arc::clone(&core));
+    if is_founding(&core) {
+        set_up(&broker, true).await;
+        core.metadata.trust_access();
+    } else {
+        core.metadata.trust_access();
+        if !core.config.first_user.is_empty() {
+            set_up(&broker, false).await;
+        }
+    }
+    if core.config.peer_guard == PeerGuard::Nothing {
+        broker.until_closed(true).await;
+        core.fail(NodeFailure::Unguarded);
+    }
+}
+
+/// Waits until the metadata here are as new as the controller's, or nobody can tell.
+async fn catch_up(core: &Core) {
+    let begun = core.env.clock.now();
+    while core.confirmer.confirm(PATIENCE).await.is_err() {
+        let waited = core.env.clock.now().saturating_sub(begun);
+        if waited >= PATIENCE && !core.metadata.state().access().had_users() {
+            return;
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+fn is_founding(core: &Core) -> bool {
+    let state = core.metadata.state();
+    let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);
+    let is_new = core.env.clock.wall_ms().saturating_sub(formed_at_ms) < FOUNDING_MS;
+    core.config.starts_closed && is_new && state.access().version() == 0
+}
+
+/// Makes the first superuser, and closes a cluster that is to begin so.
+async fn set_up(broker: &Broker, closes: bool) {
+    let core = &broker.core;
+    let can_be_written = |level: Level| level >= Level::ACCESS;
+    core.metadata
+        .wait_for(|view| can_be_written(view.state.level()))
+        .await;
+    let mut edits = vec![AccessEdit::OnlyFirst];
+    edits.extend(core.config.first_user.iter().cloned());
+    if closes {
+        edits.push(AccessEdit::SetClosed { is_closed: true });
+    }
+    while !broker.access().had_users() {
+        match broker.alter_access(&owner(), edits.clone()).await {
+            Ok(()) if closes => {
+                tracing::info!("the cluster is closed from its first moment");
+                return;
+            }
+            Ok(()) => {
+                tracing::info!("the first superuser was made");
+                return;
+            }
+            Err(failure) => tracing::debug!(%failure, "users not set up yet"),
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+    if !core.config.first_user.is_empty() {
+        tracing::info!(
+            "access.first_user_file counts once, and the cluster has had users: floe user passwd changes a password"
+        );
+    }
+}
+
+/// Whoever configures this node.
+fn owner() -> Asker {
+    Asker {
+        is_local_administrator: true,
+        ..Asker::stranger(Ipv4Addr::LOCALHOST.into())
+    }
+}
+
+impl Broker {
+    /// Waits until the cluster is closed, or is not.
+    pub async fn until_closed(&self, is_closed: bool) {
+        let metadata = &self.core.metadata;
+        let holds = |phase: Phase| (phase == Phase::Closed) == is_closed;
+        metadata
+            .wait_for(|view| holds(view.state.access().phase()))
+            .await;
+    }
+
+    /// Who may do what, as this node knows it.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn describe_access(&self, question: AccessQuestion) -> Result<AccessReport, Failure> {
+        self.check_serving()?;
+        // An answer that is behind is better than none.
+        let access = self.newest_access().await.unwrap_or_else(|_| self.access());
+        let users = access.users().map(|(name, user)| UserInfo {
+            name: name.clone(),
+            is_superuser: user.is_superuser,
+            mechanisms: user.records.keys().copied().collect(),
+        });
+        let quotas = access.quotas().flat_map(|(entity, limits)| {
+            limits.iter().map(|(&key, &rate)| QuotaInfo {
+                entity: entity.clone(),
+                key,
+                rate,
+            })
+        });
+        let let_through = self.let_through().into_iter().map(|one| LetThroughInfo {
+            asker: one.asker,
+            operation: one.operation,
+            resource: one.resource,
+            count: one.count,
+            last_ms: one.last_ms,
+        });
+        let (rules, quotas) = match question.wants_rules {
+            true => (access.rules().collect(), quotas.collect()),
+            false => (Vec::new(), Vec::new()),
+        };
+        Ok(AccessReport {
+            answered_by: self.core.config.node_id,
+            phase: access.phase(),
+            allows_without_rules: access.allows_without_rules(),
+            users: users.collect(),
+            rules,
+            quotas,
+            let_through: let_through.collect(),
+            unguarded: self.core.unguarded(),
+        })
+    }
+
+    /// Changes users, rules and quotas for a native client. Who closes the cluster must have logged in, so that
+    /// nobody locks himself out.
+    ///
+    /// # Errors
+    /// Those of [`Broker::alter_access`]; a node is open to everybody who passes for a node.
+    pub(crate) async fn alter_or_close(
+        &self,
+        asker: &Asker,
+        edits: Vec<AccessEdit>,
+    ) -> Result<(), Failure> {
+        if edits.contains(&AccessEdit::SetClosed { is_closed: true }) {
+            if asker.user.is_none() {
+                return Err(refused(
+                    "who closes a cluster logs in as a superuser, or would be locked out",
+                ));
+            }
+            self.core.check_guards().map_err(refused)?;
+        }
+        self.alter_access(asker, edits).await
+    }
+}
+
+fn refused(reason: impl Into<String>) -> Failure {
+    let detail = FailureDetail::Reason(Excerpt::new(reason));
+    Failure::new(ErrorCode::InvalidRequest, detail)
+}
+
+impl Core {
+    /// What keeps others than nodes from this one's port for nodes. A certificate that the other nodes would
+    /// refuse keeps nobody from it: the node talks without TLS.
+    pub(crate) fn peer_guard(&self) -> PeerGuard {
+        let has_tls = || self.env.net.tls(Port::Peer).is_some();
+        match self.config.peer_guard {
+            PeerGuard::Certificates if !has_tls() => PeerGuard::Nothing,
+            guard => guard,
+        }
+    }
+
+    /// The live nodes, and what keeps others from their ports for nodes.
+    fn guards(&self) -> Vec<(NodeId, PeerGuard)> {
+        let state = self.metadata.state();
+        let nodes = state.nodes().map(|node| node.registration.node_id);
+        let guard = |node: NodeId| match node == self.config.node_id {
+            true => self.peer_guard(),
+            false => {
+                let heard = self.peer_facts.get(node);
+                heard.map_or(PeerGuard::Nothing, |heard| heard.facts.peer_guard)
+            }
+        };
+        let alive = nodes.filter(|&node| self.is_alive(node));
+        alive.map(|node| (node, guard(node))).collect()
+    }
+
+    /// Live nodes that take whoever reaches their port for a node.
+    fn unguarded(&self) -> Vec<NodeId> {
+        let guards = self.guards().into_iter();
+        let open = guards.filter(|(_, guard)| *guard == PeerGuard::Nothing);
+        open.map(|(node, _)| node).collect()
+    }
+
+    /// Why the cluster cannot be closed: its nodes would take strangers for nodes, or no longer each other.
+    fn check_guards(&self) -> Result<(), String> {
+        let guards = self.guards();
+        let find = |wanted| guards.iter().find(|(_, guard)| *guard == wanted);
+        if let Some((node, _)) = find(PeerGuard::Nothing) {
+            return Err(format!(
+                "whoever reaches the port for nodes of node {node} passes for a node: set tls.cert, tls.key and tls.ca there, or tls.peer = 'off' if nobody else reaches it"
+            ));
+        }
+        match (find(PeerGuard::Certificates), find(PeerGuard::Network)) {
+            (Some((with, _)), Some((without, _))) => Err(format!(
+                "node {with} would talk to no other without TLS any more, and node {without} knows none: give all nodes certificates, or tls.peer = 'off'"
+            )),
+            _ => Ok(()),
+        }
+    }
+}

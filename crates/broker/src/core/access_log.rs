@@ -1,0 +1,106 @@
+//! What the rules did not allow: a few lines in the log, and a short list for whoever is about to close the
+//! cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use floe_access::{Asker, Need, Operation};
+use parking_lot::Mutex;
+
+use super::WarningPace;
+
+/// Most entries of the list; of more nothing is kept.
+const LISTED_MAX: usize = 100;
+
+/// What a closed cluster would have refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LetThrough {
+    /// Who did it, as rules name him.
+    pub asker: String,
+    /// What he did.
+    pub operation: Operation,
+    /// With what.
+    pub resource: String,
+    /// How often.
+    pub count: u64,
+    /// When last, ms since 1970.
+    pub last_ms: i64,
+}
+
+/// By asker, operation and resource: how often, and when last.
+type Listed = BTreeMap<(String, Operation, String), (u64, i64)>;
+
+/// Remembers what was not allowed.
+#[derive(Debug, Default)]
+pub(crate) struct AccessLog {
+    pace: WarningPace,
+    /// Held for one look or entry.
+    let_through: Mutex<Listed>,
+}
+
+impl AccessLog {
+    /// What was let through until now, for nobody refuses it yet.
+    pub(crate) fn let_through(&self) -> Vec<LetThrough> {
+        let listed = self.let_through.lock();
+        let entries = listed.iter();
+        let entry = |(key, &(count, last_ms)): (&(String, Operation, String), _)| LetThrough {
+            asker: key.0.clone(),
+            operation: key.1,
+            resource: key.2.clone(),
+            count,
+            last_ms,
+        };
+        entries.map(entry).collect()
+    }
+
+    pub(crate) fn let_pass(&self, asker: &Asker, need: Need<'_>, now: Duration, wall_ms: i64) {
+        let (name, resource) = (asker.to_string(), need.resource());
+        let key = (name, need.operation(), resource);
+        let mut listed = self.let_through.lock();
+        let is_full = listed.len() >= LISTED_MAX;
+        match listed.get_mut(&key) {
+            Some((count, last_ms)) => (*count, *last_ms) = (*count + 1, wall_ms),
+            None if is_full => {}
+            None => drop(listed.insert(key, (1, wall_ms))),
+        }
+        drop(listed);
+        if let Some(left_out) = self.pace.allow(now) {
+            let (user, address) = (asker.name(), asker.address);
+            let need = need.to_string();
+            tracing::warn!(?user, %address, ?need, left_out, "a closed cluster would refuse this");
+        }
+    }
+
+    pub(crate) fn refused(&self, asker: &Asker, need: Need<'_>, now: Duration) {
+        if let Some(left_out) = self.pace.allow(now) {
+            let (user, address) = (asker.name(), asker.address);
+            let need = need.to_string();
+            tracing::warn!(?user, %address, ?need, left_out, "not allowed by the rules");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_access::Resource;
+
+    use super::*;
+
+    #[test]
+    fn what_was_let_through_is_listed_once_and_not_without_bound() {
+        let log = AccessLog::default();
+        let asker = Asker::stranger([10, 0, 0, 1].into());
+        for number in 0..2 * LISTED_MAX {
+            let topic = format!("t{number:03}");
+            let need = Need::With(Operation::Read, Resource::Topic(&topic));
+            for at_ms in 1..=2 {
+                log.let_pass(&asker, need, Duration::ZERO, at_ms);
+            }
+        }
+        let listed = log.let_through();
+        assert_eq!(listed.len(), LISTED_MAX);
+        assert_eq!((listed[0].count, listed[0].last_ms), (2, 2));
+        assert_eq!(listed[0].asker, "User:ANONYMOUS");
+        assert_eq!(listed[0].resource, "topic 't000'");
+    }
+}

@@ -1,0 +1,213 @@
+//! What a node counts as things happen. The rest of its [metrics](crate::metrics) is read when somebody
+//! asks.
+
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use floe_access::Operation;
+use floe_model::ErrorCode;
+use floe_rpc::{Failure, FailureDetail, Produced};
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::{Registry, Unit};
+
+use super::GatewayMetrics;
+
+/// Upper ends of the latency buckets, seconds.
+const LATENCY_BUCKETS: [f64; 14] = [
+    0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.0, 2.0, 5.0,
+];
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ApiLabel {
+    api: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ErrorLabels {
+    api: String,
+    code: u16,
+}
+
+/// Why work was not taken in, for lack of room.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ReasonLabel {
+    reason: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OperationLabel {
+    operation: &'static str,
+}
+
+/// The counters. Clones of one share its count.
+pub(crate) struct Counters {
+    pub(crate) produce_records: Counter,
+    pub(crate) produce_bytes: Counter,
+    pub(crate) fetch_bytes: Counter,
+    pub(crate) connections: Gauge,
+    pub(crate) connections_refused: Counter,
+    request_seconds: Family<ApiLabel, Histogram>,
+    request_errors: Family<ErrorLabels, Counter>,
+    backpressure: Family<ReasonLabel, Counter>,
+    pub(crate) throttled: Counter<f64, AtomicU64>,
+    pub(crate) leader_changes: Counter,
+    pub(crate) group_rebalances: Counter,
+    /// From the proposal of an entry of records to its commit.
+    pub(crate) append_seconds: Histogram,
+    pub(crate) gateway: GatewayMetrics,
+    denied: Family<OperationLabel, Counter>,
+    denied_if_closed: Family<OperationLabel, Counter>,
+}
+
+impl Default for Counters {
+    fn default() -> Self {
+        let histogram = || Histogram::new(LATENCY_BUCKETS);
+        Self {
+            produce_records: Counter::default(),
+            produce_bytes: Counter::default(),
+            fetch_bytes: Counter::default(),
+            connections: Gauge::default(),
+            connections_refused: Counter::default(),
+            request_seconds: Family::new_with_constructor(histogram),
+            request_errors: Family::default(),
+            backpressure: Family::default(),
+            throttled: Counter::default(),
+            leader_changes: Counter::default(),
+            group_rebalances: Counter::default(),
+            append_seconds: histogram(),
+            gateway: GatewayMetrics::default(),
+            denied: Family::default(),
+            denied_if_closed: Family::default(),
+        }
+    }
+}
+
+impl Counters {
+    pub(crate) fn register(&self, to: &mut Registry) {
+        to.register(
+            "produce_records",
+            "Records offered to partitions",
+            self.produce_records.clone(),
+        );
+        to.register(
+            "produce_bytes",
+            "Bytes offered to partitions",
+            self.produce_bytes.clone(),
+        );
+        to.register(
+            "fetch_bytes",
+            "Bytes read by clients",
+            self.fetch_bytes.clone(),
+        );
+        to.register(
+            "connections",
+            "Open native client connections",
+            self.connections.clone(),
+        );
+        to.register(
+            "connections_refused",
+            "Native client connections closed at once, because there were too many",
+            self.connections_refused.clone(),
+        );
+        to.register_with_unit(
+            "request_duration",
+            "Time from a request to its answer; a fetch includes its long poll",
+            Unit::Seconds,
+            self.request_seconds.clone(),
+        );
+        to.register(
+            "request_errors",
+            "Requests or parts that failed",
+            self.request_errors.clone(),
+        );
+        to.register(
+            "backpressure",
+            "Produce requests or parts refused for lack of room, nothing written",
+            self.backpressure.clone(),
+        );
+        to.register_with_unit(
+            "throttled",
+            "Time that producers were made to wait for room",
+            Unit::Seconds,
+            self.throttled.clone(),
+        );
+        to.register(
+            "raft_leader_changes",
+            "Groups that this node began to lead",
+            self.leader_changes.clone(),
+        );
+        to.register(
+            "group_rebalances",
+            "Rebalances completed by coordinators on this node",
+            self.group_rebalances.clone(),
+        );
+        to.register_with_unit(
+            "raft_append_duration",
+            "From the proposal of an entry of records to its commit",
+            Unit::Seconds,
+            self.append_seconds.clone(),
+        );
+        self.register_denials(to);
+        self.gateway.register(to);
+    }
+
+    fn register_denials(&self, to: &mut Registry) {
+        to.register(
+            "access_denied",
+            "What was refused because the rules do not allow it, by operation",
+            self.denied.clone(),
+        );
+        to.register(
+            "access_denied_if_closed",
+            "What a closed cluster would have refused, by operation",
+            self.denied_if_closed.clone(),
+        );
+    }
+
+    /// Counts something that the rules do not allow; `is_refused` says whether that counted.
+    pub(crate) fn not_allowed(&self, operation: Operation, is_refused: bool) {
+        let family = match is_refused {
+            true => &self.denied,
+            false => &self.denied_if_closed,
+        };
+        let operation = operation.name();
+        family.get_or_create(&OperationLabel { operation }).inc();
+    }
+
+    /// Counts the outcome of one produced part.
+    pub(crate) fn produced(&self, outcome: &Result<Produced, Failure>) {
+        if let Err(failure) = outcome {
+            self.failed("produce", failure);
+        }
+    }
+
+    /// Counts a request that was answered.
+    pub(crate) fn answered(&self, api: String, took: Duration) {
+        self.request_seconds
+            .get_or_create(&ApiLabel { api })
+            .observe(took.as_secs_f64());
+    }
+
+    /// Counts a request or a part of it that failed.
+    pub(crate) fn failed(&self, api: &str, failure: &Failure) {
+        let (api, code) = (api.to_owned(), failure.code.number());
+        self.request_errors
+            .get_or_create(&ErrorLabels { api, code })
+            .inc();
+        let reason = match (failure.code, failure.detail.as_deref()) {
+            (ErrorCode::Busy, Some(FailureDetail::ProduceInProgress { .. })) => {
+                "produce_in_progress"
+            }
+            (ErrorCode::Busy, _) => "group_or_store",
+            (ErrorCode::DiskFull, _) => "disk_full",
+            _ => return,
+        };
+        self.backpressure
+            .get_or_create(&ReasonLabel { reason })
+            .inc();
+    }
+}

@@ -1,0 +1,49 @@
+//! Whether the disk was full a moment ago. One that had no room is not believed at once when it has.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+/// For how long a disk that was full must have room.
+const ROOM_LASTS: Duration = Duration::from_secs(300);
+
+/// When the disk was last seen without enough room, since it was full.
+#[derive(Default)]
+pub(crate) struct FullDisk {
+    /// Held for one look or change.
+    seen_at: Mutex<Option<Duration>>,
+}
+
+impl FullDisk {
+    /// Whether the disk is full or was lately, given whether it is `full` now and has `ample` room.
+    pub(crate) fn is_recent(&self, full: bool, ample: bool, now: Duration) -> bool {
+        let mut seen_at = self.seen_at.lock();
+        if full || (seen_at.is_some() && !ample) {
+            *seen_at = Some(now);
+        }
+        let lasts = seen_at.is_some_and(|at| now.saturating_sub(at) < ROOM_LASTS);
+        if !lasts {
+            *seen_at = None;
+        }
+        lasts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    #[test]
+    fn a_disk_that_was_full_needs_ample_room_for_a_while() {
+        let disk = FullDisk::default();
+        // A disk that never was full may have little room.
+        assert!(!disk.is_recent(false, false, MINUTE));
+        assert!(disk.is_recent(true, false, 2 * MINUTE));
+        assert!(disk.is_recent(false, false, 4 * MINUTE));
+        assert!(disk.is_recent(false, true, 8 * MINUTE));
+        assert!(!disk.is_recent(false, true, 9 * MINUTE));
+        assert!(!disk.is_recent(false, false, 10 * MINUTE));
+    }
+}

@@ -1,0 +1,26 @@
+//! What logins share.
+
+use std::sync::OnceLock;
+
+use floe_access::ScramRecord;
+use tokio::sync::Semaphore;
+
+/// Passwords that are hashed at a time.
+const HASHED_AT_A_TIME: usize = 2;
+
+/// What logins share.
+pub(crate) struct Logins {
+    /// What whoever owns this machine proves, once a password was made for that.
+    pub(crate) local: OnceLock<ScramRecord>,
+    /// Who hashes a password.
+    pub(crate) hashing: Semaphore,
+}
+
+impl Default for Logins {
+    fn default() -> Self {
+        Self {
+            local: OnceLock::new(),
+            hashing: Semaphore::new(HASHED_AT_A_TIME),
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! What the other nodes said last of themselves, and since when they are silent.
+//!
+//! What a node said stays on record while it is silent, with the time when it was last heard. Nodes of the
+//! first release say nothing; all that is known of them is whether they are alive.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use floe_model::NodeId;
+use floe_rpc::NodeFacts;
+use parking_lot::Mutex;
+
+/// What was said longer ago says nothing of a clock.
+const CLOCK_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// What one node said last.
+#[derive(Clone, Debug)]
+pub(crate) struct HeardFacts {
+    pub(crate) facts: NodeFacts,
+    /// When, by this node's monotonic clock.
+    pub(crate) heard_at: Duration,
+    /// Its wall clock then, minus this node's own.
+    pub(crate) clock_offset_ms: i64,
+}
+
+/// What the other nodes said last.
+#[derive(Default)]
+pub(crate) struct PeerFacts {
+    /// Held for one look or change.
+    heard: Mutex<BTreeMap<NodeId, HeardFacts>>,
+    /// Since when each node that is taken for dead is; those that never were heard, since the start.
+    silent_since: Mutex<BTreeMap<NodeId, Duration>>,
+}
+
+impl PeerFacts {
+    /// Every node that said anything since this one started.
+    pub(crate) fn all(&self) -> BTreeMap<NodeId, HeardFacts> {
+        self.heard.lock().clone()
+    }
+
+    /// What one node said last.
+    pub(crate) fn get(&self, node: NodeId) -> Option<HeardFacts> {
+        self.heard.lock().get(&node).cloned()
+    }
+
+    /// The other nodes' own wall clocks, as far as they were heard lately, minus this node's own.
+    pub(crate) fn clock_offsets_ms(&self, now: Duration) -> Vec<i64> {
+        let heard = self.heard.lock();
+        let recent = heard
+            .values()
+            .filter(|one| now.saturating_sub(one.heard_at) <= CLOCK_AGE_MAX);
+        recent.map(|one| one.clock_offset_ms).collect()
+    }
+
+    /// For how long a node has been taken for dead; zero while it is alive.
+    pub(crate) fn silence(&self, node: NodeId, now: Duration) -> Duration {
+        let silent = self.silent_since.lock();
+        let since = silent.get(&node);
+        since.map_or(Duration::ZERO, |&since| now.saturating_sub(since))
+    }
+
+    pub(crate) fn note(&self, node: NodeId, facts: NodeFacts, now: Duration, own_wall_ms: i64) {
+        let heard = HeardFacts {
+            clock_offset_ms: facts.wall_ms.saturating_sub(own_wall_ms),
+            heard_at: now,
+            facts,
+        };
+        self.heard.lock().insert(node, heard);
+    }
+
+    pub(crate) fn note_silent(&self, nodes: &[NodeId], now: Duration) {
+        let mut silent = self.silent_since.lock();
+        silent.retain(|node, _| nodes.contains(node));
+        for &node in nodes {
+            silent.entry(node).or_insert(now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn clocks_of_nodes_that_fell_silent_are_not_asked() {
+        let known = PeerFacts::default();
+        let facts = |wall_ms| NodeFacts {
+            wall_ms,
+            ..NodeFacts::default()
+        };
+        known.note(NodeId(2), facts(1_500), 10 * SECOND, 1_000);
+        known.note(NodeId(3), facts(900), 60 * SECOND, 1_000);
+        assert_eq!(known.clock_offsets_ms(61 * SECOND), [500, -100]);
+        assert_eq!(known.clock_offsets_ms(71 * SECOND), [-100]);
+    }
+
+    #[test]
+    fn silence_is_counted_from_its_beginning_and_ends_with_it() {
+        let known = PeerFacts::default();
+        known.note_silent(&[NodeId(2)], 10 * SECOND);
+        known.note_silent(&[NodeId(2), NodeId(3)], 20 * SECOND);
+        assert_eq!(known.silence(NodeId(2), 30 * SECOND), 20 * SECOND);
+        assert_eq!(known.silence(NodeId(3), 30 * SECOND), 10 * SECOND);
+        known.note_silent(&[NodeId(3)], 31 * SECOND);
+        assert_eq!(known.silence(NodeId(2), 40 * SECOND), Duration::ZERO);
+    }
+}

@@ -1,0 +1,140 @@
+//! How much clients take of this node, and how long those wait who take more than their quota.
+//!
+//! Rates are those of the last eleven samples of a second, as in Kafka. Whoever is above his quota waits until
+//! his rate would be back at it; nothing is refused.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use floe_access::{QuotaKey, QuotaRate, QuotaShare};
+use parking_lot::Mutex;
+
+const SAMPLES: usize = 11;
+/// Meters of a node; those who come when there are as many share one.
+const METERS_MAX: usize = 10_000;
+/// Longest wait that is asked for at a time: clients give up what is silent for much longer.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// What one meter counts.
+type QuotaUse = (QuotaKey, QuotaShare);
+
+/// The meters of a node.
+#[derive(Debug, Default)]
+pub(crate) struct QuotaMeters {
+    /// Held for one count.
+    meters: Mutex<BTreeMap<QuotaUse, Meter>>,
+}
+
+#[derive(Debug, Default)]
+struct Meter {
+    /// By the second in which it happened.
+    amounts: [f64; SAMPLES],
+    newest_s: u64,
+}
+
+impl Meter {
+    /// Counts an amount; tells how long to wait until the rate is back at `quota`.
+    fn count(&mut self, amount: f64, quota: f64, now: Duration) -> Duration {
+        let now_s = now.as_secs();
+        let passed = now_s.saturating_sub(self.newest_s).min(SAMPLES as u64);
+        for second in 0..passed {
+            self.amounts[((now_s - second) % SAMPLES as u64) as usize] = 0.0;
+        }
+        self.newest_s = self.newest_s.max(now_s);
+        self.amounts[(self.newest_s % SAMPLES as u64) as usize] += amount;
+        let window_s = (SAMPLES - 1) as f64 + f64::from(now.subsec_millis()) / 1000.0;
+        let rate = self.amounts.iter().sum::<f64>() / window_s;
+        let excess = (rate - quota).max(0.0) / quota;
+        Duration::try_from_secs_f64(excess * window_s).unwrap_or(WAIT_MAX)
+    }
+}
+
+impl QuotaMeters {
+    pub(crate) fn count(
+        &self,
+        metered: QuotaUse,
+        amount: f64,
+        quota: QuotaRate,
+        now: Duration,
+    ) -> Duration {
+        let mut meters = self.meters.lock();
+        if meters.len() >= METERS_MAX && !meters.contains_key(&metered) {
+            let is_in_use =
+                |meter: &Meter| now.as_secs().saturating_sub(meter.newest_s) < SAMPLES as u64;
+            meters.retain(|_, meter| is_in_use(meter));
+        }
+        let metered = match meters.len() >= METERS_MAX && !meters.contains_key(&metered) {
+            true => (metered.0, QuotaShare::default()),
+            false => metered,
+        };
+        let meter = meters.entry(metered).or_default();
+        meter.count(amount, quota.get(), now).min(WAIT_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    const KEY: QuotaKey = QuotaKey::ProducerByteRate;
+
+    fn share(user: &str) -> QuotaShare {
+        QuotaShare {
+            user: Some(user.to_owned()),
+            client_id: None,
+        }
+    }
+
+    #[test]
+    fn a_client_at_its_rate_never_waits_and_one_above_it_comes_back_to_it() {
+        let meters = QuotaMeters::default();
+        let quota = QuotaRate::new(1000.0).unwrap();
+        for second in 0..60 {
+            let now = Duration::from_secs(second);
+            let wait = meters.count((KEY, share("steady")), 900.0, quota, now);
+            assert_eq!(wait, Duration::ZERO, "{second}");
+        }
+        // Ten times as fast as allowed, but for the waits.
+        let (mut now, mut sent) = (Duration::from_secs(100), 0.0);
+        while now < Duration::from_secs(400) {
+            let wait = meters.count((KEY, share("fast")), 1_000.0, quota, now);
+            sent += 1_000.0;
+            now += wait + Duration::from_millis(100);
+        }
+        let rate = sent / 300.0;
+        assert!((800.0..1200.0).contains(&rate), "{rate}");
+    }
+
+    #[test]
+    fn one_large_amount_passes_and_is_waited_for_a_while() {
+        let meters = QuotaMeters::default();
+        let quota = QuotaRate::new(10_000.0).unwrap();
+        let count = |amount, second| {
+            let now = Duration::from_secs(second);
+            meters.count((KEY, share("u")), amount, quota, now)
+        };
+        assert_eq!(count(1e6, 0), WAIT_MAX);
+        assert_eq!(count(0.0, 5), WAIT_MAX);
+        assert_eq!(count(0.0, 11), Duration::ZERO);
+    }
+
+    #[test]
+    fn clients_that_make_names_up_do_not_fill_the_memory() {
+        let meters = QuotaMeters::default();
+        let quota = QuotaRate::new(1.0).unwrap();
+        let count = |number: usize, now| {
+            let metered = (KEY, share(&number.to_string()));
+            meters.count(metered, 5.0, quota, Duration::from_secs(now))
+        };
+        for number in 0..2 * METERS_MAX {
+            count(number, 0);
+        }
+        assert_eq!(meters.meters.lock().len(), METERS_MAX + 1);
+        assert!(count(3 * METERS_MAX, 0) > Duration::ZERO, "they share one");
+        count(0, 60);
+        count(4 * METERS_MAX, 60);
+        assert!(meters.meters.lock().len() < 10, "who is gone makes room");
+    }
+}

@@ -1,0 +1,96 @@
+//! Which node may stop, as the controller remembers it until that node stops, or for a minute.
+
+use std::time::Duration;
+
+use floe_model::{Incarnation, NodeId};
+use parking_lot::Mutex;
+
+/// Who has the turn and does not stop within this has lost it.
+const STOPS_WITHIN: Duration = Duration::from_secs(60);
+
+/// The turn to stop.
+#[derive(Default)]
+pub(crate) struct StopTurn {
+    /// Held for one look or change.
+    taken: Mutex<Option<Turn>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Turn {
+    pub(crate) node: NodeId,
+    /// The process that asked: its successor has stopped already.
+    pub(crate) incarnation: Incarnation,
+    pub(crate) since: Duration,
+}
+
+impl StopTurn {
+    /// Who has the turn, if that is another node than this. `still_runs` tells whether the process that
+    /// asked is there.
+    pub(crate) fn of_another(
+        &self,
+        node: NodeId,
+        now: Duration,
+        still_runs: impl FnOnce(NodeId, Incarnation) -> bool,
+    ) -> Option<NodeId> {
+        let mut taken = self.taken.lock();
+        let lasts = |turn: &Turn| {
+            now.saturating_sub(turn.since) < STOPS_WITHIN && still_runs(turn.node, turn.incarnation)
+        };
+        *taken = taken.filter(lasts);
+        taken.map(|turn| turn.node).filter(|&other| other != node)
+    }
+
+    /// Takes the turn unless somebody else was quicker.
+    pub(crate) fn take(&self, turn: Turn) -> Result<(), NodeId> {
+        let mut taken = self.taken.lock();
+        match *taken {
+            Some(other) if other.node != turn.node => Err(other.node),
+            Some(_) | None => {
+                *taken = Some(turn);
+                Ok(())
+            }
+        }
+    }
+
+    pub(crate) fn give_back(&self, turn: Turn) {
+        let mut taken = self.taken.lock();
+        *taken = taken.filter(|now| *now != turn);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn turn(node: u32, since: Duration) -> Turn {
+        Turn {
+            node: NodeId(node),
+            incarnation: Incarnation(7),
+            since,
+        }
+    }
+
+    #[test]
+    fn of_several_who_want_to_stop_one_has_the_turn() {
+        let turns = StopTurn::default();
+        assert_eq!(turns.take(turn(1, SECOND)), Ok(()));
+        assert_eq!(turns.take(turn(2, SECOND)), Err(NodeId(1)));
+        assert_eq!(turns.take(turn(1, 2 * SECOND)), Ok(()), "it asks again");
+        turns.give_back(turn(1, 2 * SECOND));
+        assert_eq!(turns.take(turn(2, 3 * SECOND)), Ok(()));
+    }
+
+    #[test]
+    fn a_turn_ends_with_the_process_that_took_it_or_after_a_minute() {
+        let holder = |now, still_runs| {
+            let turns = StopTurn::default();
+            turns.take(turn(1, SECOND)).unwrap();
+            turns.of_another(NodeId(2), now, |_, _| still_runs)
+        };
+        assert_eq!(holder(60 * SECOND, true), Some(NodeId(1)));
+        assert_eq!(holder(61 * SECOND, true), None);
+        assert_eq!(holder(2 * SECOND, false), None);
+    }
+}

@@ -1,0 +1,54 @@
+//! How often a node warns of what clients do: one that fails in a loop must not fill the log.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+/// Warnings in a period; more are only counted.
+const PERIOD: Duration = Duration::from_secs(10);
+const WARNINGS_MAX: u32 = 5;
+
+/// Allows some warnings in each period.
+#[derive(Debug, Default)]
+pub struct WarningPace {
+    /// Held to count.
+    period: Mutex<Period>,
+}
+
+#[derive(Debug, Default)]
+struct Period {
+    end: Duration,
+    warnings: u32,
+    left_out: u64,
+}
+
+impl WarningPace {
+    /// Whether there may be a warning at `now`, and if so how many were left out before it.
+    pub fn allow(&self, now: Duration) -> Option<u64> {
+        let mut period = self.period.lock();
+        if now >= period.end {
+            (period.end, period.warnings) = (now + PERIOD, 0);
+        }
+        if period.warnings == WARNINGS_MAX {
+            period.left_out += 1;
+            return None;
+        }
+        period.warnings += 1;
+        Some(std::mem::take(&mut period.left_out))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_leaves_few_warnings_that_say_how_many_there_were() {
+        let pace = WarningPace::default();
+        let at = |ms| pace.allow(Duration::from_millis(ms));
+        let said: Vec<u64> = (0..1_000).filter_map(at).collect();
+        assert_eq!(said, [0; WARNINGS_MAX as usize]);
+        assert_eq!(at(10_000), Some(995));
+        assert_eq!(at(10_001), Some(0));
+    }
+}

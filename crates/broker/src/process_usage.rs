@@ -1,0 +1,35 @@
+//! What this process uses of the machine, as the kernel tells it.
+
+use std::path::Path;
+
+use floe_env::{OpenMode, Vfs};
+
+/// Kernel ticks of process CPU time: `USER_HZ` is 100 on every Linux.
+const TICK_US: u64 = 10_000;
+const PAGE_BYTES: u64 = 4096;
+
+/// CPU time of this process; `None` where the system does not tell.
+pub(crate) fn cpu_us(vfs: &dyn Vfs) -> Option<u64> {
+    let text = read_text(vfs, "/proc/self/stat")?;
+    // The command's name may hold anything but ends at the last parenthesis; behind it utime
+    // and stime are fields 12 and 13.
+    let mut fields = text.rsplit_once(')')?.1.split_whitespace().skip(11);
+    let user: u64 = fields.next()?.parse().ok()?;
+    let system: u64 = fields.next()?.parse().ok()?;
+    Some((user + system) * TICK_US)
+}
+
+/// Resident memory of this process; `None` where the system does not tell.
+pub(crate) fn rss_bytes(vfs: &dyn Vfs) -> Option<u64> {
+    let text = read_text(vfs, "/proc/self/statm")?;
+    let pages: u64 = text.split_whitespace().nth(1)?.parse().ok()?;
+    Some(pages * PAGE_BYTES)
+}
+
+fn read_text(vfs: &dyn Vfs, path: &str) -> Option<String> {
+    let file = vfs.open(Path::new(path), OpenMode::READ).ok()?;
+    let mut buffer = vec![0; 4096];
+    let length = file.read_at(&mut buffer, 0).ok()?;
+    buffer.truncate(length);
+    String::from_utf8(buffer).ok()
+}

@@ -1,0 +1,46 @@
+//! Counts what clients take of this node against their quotas.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use floe_access::{QuotaKey, QuotaRate, QuotaShare};
+
+use crate::Broker;
+
+impl Broker {
+    /// Whether anybody has a quota.
+    #[must_use]
+    pub fn has_quotas(&self) -> bool {
+        self.core.metadata.has_quotas()
+    }
+
+    /// Counts what a client took: bytes, or percent of a processor times seconds. Tells how long nothing more
+    /// is to be read from it. With an amount of 0 it only tells.
+    #[must_use]
+    pub fn charge(&self, key: QuotaKey, user: &str, client_id: &str, amount: f64) -> Duration {
+        match self.access().client_quota(key, user, client_id) {
+            Some(quota) => self.count(key, quota.share, amount, quota.rate),
+            None => Duration::ZERO,
+        }
+    }
+
+    /// Counts a connection that an address made. Tells how long it is to wait for its first answer.
+    #[must_use]
+    pub fn charge_connection(&self, address: IpAddr) -> Duration {
+        let share = QuotaShare {
+            user: None,
+            client_id: Some(address.to_canonical().to_string()),
+        };
+        match self.access().connection_rate(address) {
+            Some(rate) => self.count(QuotaKey::ConnectionCreationRate, share, 1.0, rate),
+            None => Duration::ZERO,
+        }
+    }
+
+    fn count(&self, key: QuotaKey, share: QuotaShare, amount: f64, rate: QuotaRate) -> Duration {
+        let now = self.core.env.clock.now();
+        self.core
+            .quota_meters
+            .count((key, share), amount, rate, now)
+    }
+}

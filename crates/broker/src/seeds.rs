@@ -1,0 +1,162 @@
+//! What the other seeds hold against this node: its cluster, its name, its disk.
+//!
+//! A seed that refuses this node may itself be in the wrong place. Where most seeds do, this node is,
+//! and stops; until then readiness tells what they say.
+
+use std::time::Duration;
+
+use floe_model::NodeId;
+use floe_raft::CallError;
+use floe_rpc::{ClusterReply, ClusterRequest, Refusal, SeedState};
+use futures::stream::{FuturesUnordered, StreamExt as _};
+
+use crate::core::{Core, Objection};
+use crate::{NodeFailure, NotReady};
+
+/// How long one seed may take to answer.
+const ANSWER: Duration = Duration::from_secs(1);
+/// A process that just ended is believed to run until its connections are given up.
+const REPLACED_LIMIT: Duration = Duration::from_secs(3);
+
+/// Asks a seed what it is and what it knows; nothing when it is silent or refuses.
+pub(crate) async fn ask(core: &Core, seed: NodeId) -> Option<SeedState> {
+    let request = ClusterRequest::ProbeSeed {
+        cluster_name: core.config.cluster_name.clone(),
+        seeds: core.seeds.clone(),
+    };
+    let answer = core.raft.cluster_call(seed, request, ANSWER).await;
+    let (state, refusal) = match answer {
+        Ok(ClusterReply::Seed(state)) => (Some(state), None),
+        Ok(_) => (None, None),
+        Err(CallError::Refused { refusal, .. }) => (None, Some(refusal)),
+        Err(error) => {
+            tracing::debug!(%seed, %error, "seed did not answer");
+            (None, None)
+        }
+    };
+    core.objections.note(seed, refusal, core.env.clock.now());
+    state
+}
+
+/// Asks the other seeds until it is clear whether this node must stop.
+pub(crate) async fn check(core: &Core) -> Option<NodeFailure> {
+    let others = core.other_seeds().into_iter();
+    let mut asked: FuturesUnordered<_> = others.map(|seed| ask(core, seed)).collect();
+    while asked.next().await.is_some() {
+        let failure = verdict(core);
+        let may_refuse = core.objections.count() + asked.len();
+        if failure.is_some() || 2 * may_refuse <= core.seeds.len() {
+            return failure;
+        }
+    }
+    None
+}
+
+/// Why this node must stop, by what the seeds said last.
+pub(crate) fn verdict(core: &Core) -> Option<NodeFailure> {
+    let now = core.env.clock.now();
+    let by_seed = core.objections.all();
+    let lasts = |objection: &Objection| match objection.refusal {
+        Refusal::ForeignDisk { .. } | Refusal::DiskInUse { .. } => {
+            now.saturating_sub(objection.since) >= REPLACED_LIMIT
+        }
+        _ => true,
+    };
+    let lasting = by_seed.iter().filter(|(_, objection)| lasts(objection));
+    let mut failures: Vec<_> = lasting
+        .filter_map(|(seed, objection)| failure(core, *seed, &objection.refusal))
+        .collect();
+    let is_most = 2 * failures.len() > core.seeds.len();
+    failures.pop().filter(|_| is_most)
+}
+
+/// The same as reasons not to be ready.
+pub(crate) fn reasons(core: &Core) -> Vec<NotReady> {
+    let by_seed = core.objections.all();
+    let reason = |(seed, Objection { refusal, .. }): (NodeId, Objection)| {
+        let why = failure(core, seed, &refusal)
+            .map_or_else(|| refusal.to_string(), |failure| failure.to_string());
+        NotReady::Refused { seed, why }
+    };
+    by_seed.into_iter().map(reason).collect()
+}
+
+/// What a refusal says of this node, if it is at fault. Either side may have been the one that
+/// refused.
+fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> {
+    let node_id = core.config.node_id;
+    match refusal {
+        Refusal::WrongCluster { ours, theirs } => {
+            let disk = core.journal.identity().cluster_id?;
+            Some(NodeFailure::WrongCluster {
+                ours: disk,
+                theirs: if *ours == disk { *theirs } else { *ours },
+            })
+        }
+        Refusal::WrongClusterName { ours, theirs } => {
+            let configured = &core.config.cluster_name;
+            let theirs = if ours == configured { theirs } else { ours };
+            Some(NodeFailure::WrongClusterName {
+                peer: seed,
+                ours: configured.clone(),
+                theirs: theirs.clone(),
+            })
+        }
+        Refusal::ForeignDisk {
+            node_id: of,
+            expected,
+            ..
+        } if *of == node_id => Some(match core.identity.cluster_id {
+            Some(_) => NodeFailure::DiskReplaced {
+                node_id,
+                ours: core.identity.node_uuid,
+                theirs: *expected,
+                since_ms: None,
+            },
+            None => NodeFailure::NodeIdTaken {
+                node_id,
+                theirs: *expected,
+            },
+        }),
+        Refusal::DiskInUse { node_id: of } if *of == node_id => {
+            Some(NodeFailure::DiskInUse { node_id })
+        }
+        Refusal::ForeignDisk { .. }
+        | Refusal::DiskInUse { .. }
+        | Refusal::UnsupportedVersion { .. }
+        // The level is followed elsewhere.
+        | Refusal::OldBuild { .. }
+        | Refusal::Unsealed { .. }
+        | Refusal::WrongNode { .. }
+        | Refusal::WrongListener
+        | Refusal::NotReady
+        | Refusal::LoginRequired
+        | Refusal::LoginFailed
+        | Refusal::Malformed
+        | Refusal::TlsRequired
+        | Refusal::Untrusted { .. }
+        | Refusal::Http => None,
+    }
+}
+
+/// What it means that the controller refuses this node.
+pub(crate) fn rejected(core: &Core, refusal: floe_metadata::Refusal) -> NodeFailure {
+    let (node_id, node_uuid) = (core.config.node_id, core.identity.node_uuid);
+    match refusal {
+        floe_metadata::Refusal::DiskReplaced {
+            current, since_ms, ..
+        } => NodeFailure::DiskReplaced {
+            node_id,
+            ours: node_uuid,
+            theirs: current,
+            since_ms: Some(since_ms),
+        },
+        // Nobody has the place of this disk: its node is gone with it.
+        floe_metadata::Refusal::RetiredDisk { .. } => NodeFailure::Removed { node_id, node_uuid },
+        refusal => NodeFailure::Rejected {
+            node_id,
+            node_uuid,
+            refusal,
+        },
+    }
+}

@@ -1,0 +1,62 @@
+//! What a node that lacks its majority tells people who look for the reason.
+
+use floe_access::{AccessEdit, Asker, Operation, Phase, Resource, UserName};
+use floe_broker::NodeConfig;
+use floe_model::NodeId;
+
+use crate::harness::{Cluster, create_topic, eventually};
+
+fn begins_closed(config: &mut NodeConfig) {
+    config.starts_closed = true;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_restarted_alone_tells_everybody_how_the_cluster_is_and_serves_nothing() {
+    let mut cluster = Cluster::start(3).await;
+    let stranger = Asker::stranger([127, 0, 0, 1].into());
+    let owner = Asker {
+        is_local_administrator: true,
+        ..stranger.clone()
+    };
+    // Where there are users, the node never guesses that the cluster is open.
+    let superuser = AccessEdit::SetSuperuser {
+        user: UserName::new("admin").unwrap(),
+        is_superuser: true,
+    };
+    let broker = cluster.broker(1);
+    let made = broker.alter_access(&owner, vec![superuser]).await;
+    made.unwrap();
+    drop(broker);
+    create_topic(&cluster.broker(1), "orders", 1).await;
+    eventually("the node knows the user", || async {
+        cluster.broker(1).access_phase() == Some(Phase::Prepared)
+    })
+    .await;
+    for id in 1..=3 {
+        cluster.kill_node(NodeId(id)).await;
+    }
+
+    cluster.start_node(NodeId(1)).await;
+    let broker = cluster.broker(1);
+    assert_eq!(broker.access_phase(), None, "it may be closed by now");
+    let orders = Resource::Topic("orders");
+    for seen in [Resource::Cluster, orders] {
+        let may_look = broker.authorize(&stranger, Operation::Describe, seen).await;
+        may_look.unwrap();
+        assert!(broker.sees(&stranger, Operation::Describe, seen));
+    }
+    let denied = broker.authorize(&stranger, Operation::Write, orders).await;
+    assert!(!denied.unwrap_err().is_certain);
+    drop(broker);
+    cluster.kill_node(NodeId(1)).await;
+
+    cluster.tune(begins_closed);
+    cluster.start_node(NodeId(1)).await;
+    let broker = cluster.broker(1);
+    let cluster_state = Resource::Cluster;
+    let looked = broker.authorize(&stranger, Operation::Describe, cluster_state);
+    assert!(!looked.await.unwrap_err().is_certain);
+    assert!(!broker.sees(&stranger, Operation::Describe, orders));
+    drop(broker);
+    cluster.kill_node(NodeId(1)).await;
+}

@@ -1,0 +1,148 @@
+//! The console of a closed cluster: over TLS, to users, as far as they may.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use floe_access::{
+    AccessEdit, Asker, Grant, NamePattern, Operation, Permission, ResourceKind, Rule, Secret,
+    UserName, password_edits,
+};
+use floe_env::Port;
+use floe_tls::{
+    Authority, ClientPorts, Mode, NodeTls, NodeTlsSettings, PrincipalRules, TlsFiles, Validity,
+    client_env,
+};
+
+use super::*;
+
+/// The machine of a node with a certificate, and that of a browser which trusts it.
+fn machines(dir: &Path) -> (Env, Env) {
+    let env = Env::real().unwrap();
+    let validity = Validity {
+        now_s: env.clock.wall_ms() / 1000,
+        days: 2,
+    };
+    let made = Authority::make("test", validity).unwrap();
+    let key = std::str::from_utf8(made.key.as_bytes()).unwrap();
+    let authority = Authority::read(&made.certificate, key).unwrap();
+    let hosts = ["127.0.0.1".to_owned()];
+    let node = authority.sign_nodes("floe", &[], &hosts, validity).unwrap();
+    let path = |name: &str| dir.join(name);
+    std::fs::write(path("ca.pem"), &made.certificate).unwrap();
+    std::fs::write(path("node.pem"), &node.certificate).unwrap();
+    std::fs::write(path("node.key"), node.key.as_bytes()).unwrap();
+    let settings = NodeTlsSettings {
+        clients: Some(ClientPorts {
+            files: TlsFiles {
+                cert: path("node.pem"),
+                key: path("node.key"),
+                ca: Some(path("ca.pem")),
+            },
+            ports: vec![(Port::Http, Mode::Optional), (Port::Client, Mode::Optional)],
+            hosts: hosts.to_vec(),
+            principals: PrincipalRules::CommonName,
+        }),
+        peers: None,
+    };
+    let of_node = NodeTls::load(&settings, &env).unwrap().around(&env);
+    (of_node, client_env(&env, &path("ca.pem")).unwrap())
+}
+
+/// Status and body of a question over TLS, as this user.
+async fn ask_as(served: &TestServer, browser: &Env, user: &str, path: &str) -> (String, String) {
+    let addr = served.console.local_addr().to_string();
+    let stream = browser.net.connect(&addr).await.unwrap().stream;
+    let tls = browser.net.tls(Port::Client).unwrap();
+    let mut stream = tls.connect(&addr, stream).await.unwrap().stream;
+    let login = match user {
+        "" => String::new(),
+        user => format!("Authorization: Basic {}\r\n", BASE64_STANDARD.encode(user)),
+    };
+    let request =
+        format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\n{login}Connection: close\r\n\r\n");
+    stream.write_all(request.as_bytes()).await.unwrap();
+    stream.flush().await.unwrap();
+    answer(&mut stream).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_cluster_shows_each_user_what_he_may_see_and_strangers_nothing() {
+    let certs = tempfile::tempdir().unwrap();
+    let (of_node, browser) = machines(certs.path());
+    let served = serve_in(of_node, true, true).await;
+    served.become_ready().await;
+    let client = served.client().await;
+    for topic in ["orders", "salaries"] {
+        client.admin().create_topic(topic).send().await.unwrap();
+    }
+
+    let owner = Asker {
+        is_local_administrator: true,
+        ..Asker::stranger(Ipv4Addr::LOCALHOST.into())
+    };
+    let [admin, ann] = ["admin", "ann"].map(|name| UserName::new(name).unwrap());
+    let mut edits = Vec::new();
+    for name in [&admin, &ann] {
+        edits.extend(password_edits(
+            name,
+            &Secret::new("a:b"),
+            [[1; 16], [2; 16]],
+        ));
+    }
+    edits.extend([
+        AccessEdit::SetSuperuser {
+            user: admin,
+            is_superuser: true,
+        },
+        AccessEdit::AddRule(Rule {
+            kind: ResourceKind::Topic,
+            name: NamePattern::Exactly("orders".to_owned()),
+            user: Some(ann),
+            grant: Grant {
+                permission: Permission::Allow,
+                operation: Some(Operation::Read),
+                address: None,
+            },
+        }),
+    ]);
+    let broker = served.node.broker();
+    broker.alter_access(&owner, edits).await.unwrap();
+    // Nobody looks at passwords before: they may be those of a proxy.
+    let proxied = "Authorization: Basic eDp5";
+    assert_eq!(served.send("GET", "/metrics", proxied, "").await.0, 200);
+    let close = vec![AccessEdit::SetClosed { is_closed: true }];
+    broker.alter_access(&owner, close).await.unwrap();
+
+    for path in ["/", "/topics", "/api/v1/topics", "/metrics", "/stopz"] {
+        let (status, body) = served.send("GET", path, proxied, "").await;
+        assert!(status == 403 && body.contains("https://"), "{path}: {body}");
+        for user in ["", "ann:x", "nobody:a:b"] {
+            let (status, _) = ask_as(&served, &browser, user, path).await;
+            assert!(status.contains("401"), "{user} {path}: {status}");
+        }
+    }
+    let (_, body) = served.send("GET", "/readyz", "Accept: */*", "").await;
+    assert_eq!(body, r#"{"ready":true}"#);
+
+    let topics = |text: String| -> Vec<String> {
+        let document: Value = serde_json::from_str(&text).unwrap();
+        let topics = document["topics"].as_array().unwrap().iter();
+        topics
+            .map(|topic| topic["name"].as_str().unwrap().to_owned())
+            .collect()
+    };
+    let of = async |user| ask_as(&served, &browser, user, "/api/v1/topics").await.1;
+    assert_eq!(topics(of("ann:a:b").await), ["orders"]);
+    assert_eq!(topics(of("admin:a:b").await), ["orders", "salaries"]);
+    assert_eq!(
+        topics(of("ann:a:b").await),
+        ["orders"],
+        "each has a look of his own"
+    );
+    let (status, _) = ask_as(&served, &browser, "ann:a:b", "/metrics").await;
+    assert!(status.contains("403"), "{status}");
+    let (status, _) = ask_as(&served, &browser, "admin:a:b", "/metrics").await;
+    assert!(status.contains("200"), "{status}");
+    served.stop().await;
+}

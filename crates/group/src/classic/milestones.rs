@@ -1,0 +1,136 @@
+//! What follows for a classic group when metadata and the offsets log have what it decided.
+//!
+//! Invariant: `protocol`, assignments and who has which instance id change here only.
+
+use std::collections::BTreeMap;
+
+use floe_model::{MemberId, MemberRecord};
+
+use super::group::{ClassicGroup, Phase, refuse};
+use super::member::Member;
+use crate::replication::Milestone;
+use crate::{Action, Answer, Proposal, Refusal, Ticket};
+
+impl ClassicGroup {
+    pub(super) fn reach(&mut self, now_ms: u64, milestone: Milestone, actions: &mut Vec<Action>) {
+        match milestone {
+            Milestone::Loaded => {
+                for member in self.members.values_mut() {
+                    member.last_seen_ms = now_ms;
+                }
+                self.deadline_ms = now_ms.saturating_add(self.rebalance_timeout_ms());
+            }
+            Milestone::Done(Proposal::Rebalance { protocol, .. }) => {
+                self.begin(now_ms, protocol, actions);
+            }
+            Milestone::Done(Proposal::Assignments { assignments, .. }) => {
+                self.assign(now_ms, assignments, actions);
+            }
+            Milestone::Done(Proposal::Replacement {
+                former,
+                heir,
+                record,
+                ..
+            }) => self.replace_former(now_ms, former, &heir, &record, actions),
+            Milestone::Closed => self.close(actions),
+        }
+    }
+
+    /// A generation begins: answers the joins.
+    fn begin(&mut self, now_ms: u64, protocol: String, actions: &mut Vec<Action>) {
+        self.protocol = protocol;
+        if self.members.is_empty() {
+            self.phase = Phase::Empty;
+            self.leader = None;
+            return;
+        }
+        self.phase = Phase::Completing;
+        self.deadline_ms = now_ms.saturating_add(self.rebalance_timeout_ms());
+        let mut waiting = Vec::new();
+        for (member_id, member) in &mut self.members {
+            member.assignment.clear();
+            member.last_seen_ms = now_ms;
+            waiting.extend(member.joining.take().map(|one| (one, member_id.clone())));
+        }
+        for (ticket, member_id) in waiting {
+            let answer = Answer::Join(self.join_reply(&member_id));
+            actions.push(Action::Answer(ticket, Ok(answer)));
+        }
+    }
+
+    /// The leader's assignment is in metadata: answers the syncs.
+    fn assign(
+        &mut self,
+        now_ms: u64,
+        assignments: BTreeMap<MemberId, Vec<u8>>,
+        actions: &mut Vec<Action>,
+    ) {
+        self.phase = Phase::Stable;
+        for (member_id, assignment) in assignments {
+            let Some(member) = self.members.get_mut(&member_id) else {
+                continue;
+            };
+            member.assignment = assignment;
+            if let Some(ticket) = member.syncing.take() {
+                member.last_seen_ms = now_ms;
+                let answer = Answer::Sync(self.sync_reply(&member_id));
+                actions.push(Action::Answer(ticket, Ok(answer)));
+            }
+        }
+    }
+
+    /// A static member is back under another id. A leader that cannot skip the assignment is
+    /// told that its former id leads: it must not assign, since nobody joins.
+    fn replace_former(
+        &mut self,
+        now_ms: u64,
+        former: MemberId,
+        heir: &MemberId,
+        record: &MemberRecord,
+        actions: &mut Vec<Action>,
+    ) {
+        let Some(mut member) = self.members.remove(&former) else {
+            return;
+        };
+        fence_former(&mut member, actions);
+        if let Some((returned, ..)) = Member::restored(record, now_ms) {
+            member.update(returned);
+        }
+        self.members.insert(heir.clone(), member);
+        let was_leader = self.leader.as_ref() == Some(&former);
+        if was_leader {
+            self.leader = Some(heir.clone());
+        }
+        let Some((ticket, may_skip)) = self.returning.take() else {
+            return;
+        };
+        let mut reply = self.join_reply(heir);
+        reply.skips_assignment = was_leader && may_skip;
+        if was_leader && !may_skip {
+            (reply.leader, reply.members) = (former, Vec::new());
+        }
+        actions.push(Action::Answer(ticket, Ok(Answer::Join(reply))));
+    }
+
+    fn close(&mut self, actions: &mut Vec<Action>) {
+        let members = self.members.values_mut();
+        let mut waiting: Vec<Ticket> = members
+            .flat_map(|member| [member.joining.take(), member.syncing.take()])
+            .flatten()
+            .collect();
+        waiting.extend(self.returning.take().map(|(ticket, _)| ticket));
+        waiting.extend(self.deferred.drain(..).map(|(ticket, _)| ticket));
+        for ticket in waiting {
+            refuse(actions, ticket, Refusal::NotCoordinator);
+        }
+        actions.push(Action::Close);
+    }
+}
+
+/// Answers what the former holder of an instance id still waits for.
+pub(super) fn fence_former(member: &mut Member, actions: &mut Vec<Action>) {
+    let waiting = [member.joining.take(), member.syncing.take()];
+    for ticket in waiting.into_iter().flatten() {
+        refuse(actions, ticket, Refusal::FencedInstance);
+    }
+}

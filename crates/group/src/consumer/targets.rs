@@ -1,0 +1,104 @@
+//! What each member of a group is to hold in the end.
+//!
+//! The members' wishes and the topics alone decide, and what was decided before: the same for Kafka's
+//! members and for native ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use floe_model::{MemberId, TopicIdPartition, TopicName};
+
+use super::group::ConsumerGroup;
+use super::member::Member;
+use crate::{Assignor, Subscriber, assign};
+
+/// Partitions of each member.
+pub(super) type Targets = BTreeMap<MemberId, BTreeSet<TopicIdPartition>>;
+
+impl ConsumerGroup {
+    /// The way to assign that most members prefer; the uniform one where it counts as much. Native
+    /// members all want the same.
+    pub(super) fn assignor(&self) -> Assignor {
+        let votes = |wanted: Assignor| {
+            let members = self.members.values();
+            members.filter(|one| one.assignor == Some(wanted)).count()
+        };
+        match votes(Assignor::Range) > votes(Assignor::StickyCooperative) {
+            true => Assignor::Range,
+            false => Assignor::StickyCooperative,
+        }
+    }
+
+    /// The name of that way; empty without members.
+    pub(super) fn protocol(&self) -> &'static str {
+        match self.assignor() {
+            _ if self.members.is_empty() => "",
+            Assignor::Range => "range",
+            Assignor::StickyCooperative if self.is_native() => "sticky-cooperative",
+            Assignor::StickyCooperative => "uniform",
+        }
+    }
+
+    /// Gives every member its target anew, in a new epoch, if the members changed or the topics
+    /// ask for it. The epoch is the generation that is about to be proposed.
+    pub(super) fn retarget(&mut self, now_ms: u64) {
+        if !self.is_stale && !std::mem::take(&mut self.is_unsure) {
+            return;
+        }
+        let mut targets = self.targets();
+        let is_other = |(id, member): (&MemberId, &Member)| targets.get(id) != Some(&member.target);
+        if !self.is_stale && !self.members.iter().any(is_other) {
+            return;
+        }
+        self.epoch = self.replication.generation().0.saturating_add(1);
+        if self.is_native() {
+            self.revoke(now_ms, &targets);
+        }
+        for (member_id, member) in &mut self.members {
+            member.target = targets.remove(member_id).unwrap_or_default();
+        }
+        (self.is_stale, self.is_changed) = (false, true);
+    }
+
+    /// The member of each partition that it has among those that `pick` picks.
+    pub(super) fn owners_by(
+        &self,
+        pick: impl Fn(&Member) -> &BTreeSet<TopicIdPartition>,
+    ) -> BTreeMap<TopicIdPartition, MemberId> {
+        let members = self.members.iter();
+        let picked = members.flat_map(|(owner, member)| {
+            let partitions = pick(member).iter();
+            partitions.map(|&id| (id, owner.clone()))
+        });
+        picked.collect()
+    }
+
+    fn targets(&self) -> Targets {
+        let reads: BTreeMap<&MemberId, BTreeSet<TopicName>> = self
+            .members
+            .iter()
+            .map(|(id, member)| (id, member.reads(&self.topics)))
+            .collect();
+        let subscriber = |(&id, topics)| {
+            let member = self.members.get(id);
+            let instance_id = member.and_then(|member| member.client.instance_id.as_deref());
+            let subscriber = Subscriber {
+                topics,
+                instance_id,
+            };
+            (id, subscriber)
+        };
+        let subscribers: BTreeMap<&MemberId, Subscriber<'_>> =
+            reads.iter().map(subscriber).collect();
+        let present = match self.is_native() {
+            true => self.settled_owners(),
+            false => self.owners_by(|member| &member.target),
+        };
+        let owners = assign(self.assignor(), &subscribers, &self.topics, &present);
+        let nothing = self.members.keys().map(|id| (id.clone(), BTreeSet::new()));
+        let mut targets: Targets = nothing.collect();
+        for (partition, member_id) in owners {
+            targets.entry(member_id).or_default().insert(partition);
+        }
+        targets
+    }
+}

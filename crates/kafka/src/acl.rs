@@ -1,0 +1,350 @@
+//! Rules in Kafka's numbers and names, and the filters by which clients choose among them.
+
+use std::net::IpAddr;
+
+use floe_access::{
+    Grant, NamePattern, Operation, Permission, Resource, ResourceKind, Rule, UserName,
+};
+use floe_kafka_codec::messages::{AclCreation, DeleteAclsFilter, DescribeAclsRequest};
+
+use crate::admin_error::AdminError;
+
+/// Stands for everything, in filters only.
+const ANY: i8 = 1;
+/// Every operation, in rules.
+const ALL_OPERATIONS: i8 = 2;
+const DENY: i8 = 2;
+const ALLOW: i8 = 3;
+/// Kinds of patterns. `MATCH` is for filters: whatever is about a name.
+const MATCH: i8 = 2;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
+/// The name of every resource, the host of every address.
+const EVERY: &str = "*";
+const USER: &str = "User:";
+
+const KINDS: [(i8, ResourceKind); 4] = [
+    (2, ResourceKind::Topic),
+    (3, ResourceKind::Group),
+    (4, ResourceKind::Cluster),
+    (5, ResourceKind::TransactionalId),
+];
+
+/// By Kafka's number of an operation.
+fn operation_code(operation: Operation) -> i8 {
+    match operation {
+        Operation::Read => 3,
+        Operation::Write => 4,
+        Operation::Create => 5,
+        Operation::Delete => 6,
+        Operation::Alter => 7,
+        Operation::Describe => 8,
+        Operation::ClusterAction => 9,
+        Operation::DescribeConfigs => 10,
+        Operation::AlterConfigs => 11,
+        Operation::IdempotentWrite => 12,
+    }
+}
+
+/// The bit of an operation in the sets that describe responses carry.
+pub(crate) fn operation_bit(operation: Operation) -> i32 {
+    1 << operation_code(operation)
+}
+
+/// A rule in the fields of Kafka's messages.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct WireRule {
+    pub(crate) resource_type: i8,
+    pub(crate) resource_name: String,
+    pub(crate) pattern_type: i8,
+    pub(crate) principal: String,
+    pub(crate) host: String,
+    pub(crate) operation: i8,
+    pub(crate) permission_type: i8,
+}
+
+impl From<&Rule> for WireRule {
+    fn from(rule: &Rule) -> Self {
+        let (resource_name, pattern_type) = match &rule.name {
+            NamePattern::Any => (EVERY.to_owned(), LITERAL),
+            NamePattern::Exactly(name) => (name.clone(), LITERAL),
+            NamePattern::Prefix(prefix) => (prefix.clone(), PREFIXED),
+        };
+        let mut kinds = KINDS.iter();
+        let kind = kinds.find(|(_, kind)| *kind == rule.kind);
+        let address = rule.grant.address;
+        Self {
+            resource_type: kind.map_or(0, |(code, _)| *code),
+            resource_name,
+            pattern_type,
+            principal: match &rule.user {
+                Some(user) => user.principal(),
+                None => format!("{USER}{EVERY}"),
+            },
+            host: address.map_or(EVERY.to_owned(), |address| address.to_string()),
+            operation: rule.grant.operation.map_or(ALL_OPERATIONS, operation_code),
+            permission_type: match rule.grant.permission {
+                Permission::Allow => ALLOW,
+                Permission::Deny => DENY,
+            },
+        }
+    }
+}
+
+/// The rule that a client wants.
+pub(crate) fn rule(wanted: &AclCreation) -> Result<Rule, AdminError> {
+    let mut kinds = KINDS.iter();
+    let kind = kinds.find(|(code, _)| *code == wanted.resource_type);
+    let (_, kind) = kind.ok_or_else(|| {
+        let text = format!(
+            "there are no rules about resources of type {}",
+            wanted.resource_type
+        );
+        AdminError::invalid(text)
+    })?;
+    let name = wanted.resource_name.as_str();
+    if *kind == ResourceKind::Cluster && name != Resource::CLUSTER_NAME {
+        let text = format!(
+            "the only name of a cluster in rules is {}",
+            Resource::CLUSTER_NAME
+        );
+        return Err(AdminError::invalid(text));
+    }
+    let name = match wanted.resource_pattern_type {
+        LITERAL if name == EVERY => NamePattern::Any,
+        LITERAL => NamePattern::Exactly(name.to_owned()),
+        PREFIXED => NamePattern::Prefix(name.to_owned()),
+        other => {
+            let text =
+                format!("pattern type {other} is for filters; rules are literal or prefixed");
+            return Err(AdminError::invalid(text));
+        }
+    };
+    Ok(Rule {
+        kind: *kind,
+        name,
+        user: user(&wanted.principal)?,
+        grant: Grant {
+            permission: match wanted.permission_type {
+                ALLOW => Permission::Allow,
+                DENY => Permission::Deny,
+                other => {
+                    let text = format!("permission type {other}; a rule allows or denies");
+                    return Err(AdminError::invalid(text));
+                }
+            },
+            operation: operation(wanted.operation)?,
+            address: address(&wanted.host)?,
+        },
+    })
+}
+
+fn operation(code: i8) -> Result<Option<Operation>, AdminError> {
+    if code == ALL_OPERATIONS {
+        return Ok(None);
+    }
+    let mut operations = Operation::ALL.into_iter();
+    let known = operations.find(|&one| operation_code(one) == code);
+    let unknown = || AdminError::invalid(format!("operation {code} is not known here"));
+    known.ok_or_else(unknown).map(Some)
+}
+
+fn user(principal: &str) -> Result<Option<UserName>, AdminError> {
+    let Some(name) = principal.strip_prefix(USER) else {
+        let text = format!("rules are for users, as {USER}NAME, not for '{principal}'");
+        return Err(AdminError::invalid(text));
+    };
+    if name == EVERY {
+        return Ok(None);
+    }
+    if name == UserName::ANONYMOUS {
+        let text = "a closed cluster serves nobody who did not log in: this rule could never count";
+        return Err(AdminError::invalid(text));
+    }
+    let user = UserName::new(name);
+    Ok(Some(
+        user.map_err(|error| AdminError::invalid(error.to_string()))?,
+    ))
+}
+
+fn address(host: &str) -> Result<Option<IpAddr>, AdminError> {
+    if host == EVERY {
+        return Ok(None);
+    }
+    let address: Result<IpAddr, _> = host.parse();
+    let address = address.map_err(|_| {
+        let text = format!("'{host}' is no address; a rule with a host name could never count");
+        AdminError::invalid(text)
+    })?;
+    Ok(Some(address.to_canonical()))
+}
+
+/// What a client looks for among the rules; what is absent matches everything.
+#[derive(Clone, Debug)]
+pub(crate) struct RuleFilter {
+    resource_type: i8,
+    resource_name: Option<String>,
+    pattern_type: i8,
+    principal: Option<String>,
+    host: Option<String>,
+    operation: i8,
+    permission_type: i8,
+}
+
+impl From<DescribeAclsRequest> for RuleFilter {
+    fn from(request: DescribeAclsRequest) -> Self {
+        Self {
+            resource_type: request.resource_type_filter,
+            resource_name: request.resource_name_filter,
+            pattern_type: request.pattern_type_filter,
+            principal: request.principal_filter,
+            host: request.host_filter,
+            operation: request.operation,
+            permission_type: request.permission_type,
+        }
+    }
+}
+
+impl From<DeleteAclsFilter> for RuleFilter {
+    fn from(filter: DeleteAclsFilter) -> Self {
+        Self {
+            resource_type: filter.resource_type_filter,
+            resource_name: filter.resource_name_filter,
+            pattern_type: filter.pattern_type_filter,
+            principal: filter.principal_filter,
+            host: filter.host_filter,
+            operation: filter.operation,
+            permission_type: filter.permission_type,
+        }
+    }
+}
+
+impl RuleFilter {
+    /// Refuses numbers that mean nothing: such a filter would find nothing, whatever was meant.
+    pub(crate) fn check(&self) -> Result<(), AdminError> {
+        let is_known = [
+            self.resource_type,
+            self.pattern_type,
+            self.operation,
+            self.permission_type,
+        ]
+        .iter()
+        .all(|&code| code >= ANY);
+        match is_known {
+            true => Ok(()),
+            false => Err(AdminError::invalid("the filter has an unknown type")),
+        }
+    }
+
+    pub(crate) fn fits(&self, rule: &WireRule) -> bool {
+        let is = |wanted: i8, found: i8| wanted == ANY || wanted == found;
+        let is_named = |wanted: &Option<String>, found: &str| {
+            wanted.as_deref().is_none_or(|wanted| wanted == found)
+        };
+        is(self.resource_type, rule.resource_type)
+            && self.fits_name(rule)
+            && is_named(&self.principal, &rule.principal)
+            && is_named(&self.host, &rule.host)
+            && is(self.operation, rule.operation)
+            && is(self.permission_type, rule.permission_type)
+    }
+
+    fn fits_name(&self, rule: &WireRule) -> bool {
+        let found = rule.resource_name.as_str();
+        match (self.pattern_type, self.resource_name.as_deref()) {
+            (ANY | MATCH, None) => true,
+            (wanted, None) => wanted == rule.pattern_type,
+            (MATCH, Some(name)) => match rule.pattern_type {
+                PREFIXED => name.starts_with(found),
+                _ => name == found || found == EVERY,
+            },
+            (wanted, Some(name)) => (wanted == ANY || wanted == rule.pattern_type) && name == found,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    fn wanted(resource_name: &str, pattern: i8, principal: &str, host: &str) -> AclCreation {
+        AclCreation {
+            resource_type: 2,
+            resource_name: resource_name.to_owned(),
+            resource_pattern_type: pattern,
+            principal: principal.to_owned(),
+            host: host.to_owned(),
+            operation: 3,
+            permission_type: ALLOW,
+        }
+    }
+
+    #[test]
+    fn a_rule_comes_back_as_it_was_made() {
+        for (name, pattern) in [("*", LITERAL), ("orders", LITERAL), ("team-", PREFIXED)] {
+            let wanted = wanted(name, pattern, "User:a,b=c", "10.0.0.1");
+            let told = WireRule::from(&rule(&wanted).unwrap());
+            assert_eq!(
+                (
+                    told.resource_name,
+                    told.pattern_type,
+                    told.principal,
+                    told.host
+                ),
+                (name.to_owned(), pattern, wanted.principal, wanted.host)
+            );
+        }
+    }
+
+    #[test]
+    fn rules_that_could_never_count_are_refused_with_a_reason() {
+        for (principal, host, reason) in [
+            ("User:ANONYMOUS", "*", "did not log in"),
+            ("Group:admins", "*", "User:NAME"),
+            ("User:alice", "db1.example", "host name"),
+        ] {
+            let refused = rule(&wanted("orders", LITERAL, principal, host)).unwrap_err();
+            assert!(refused.message.contains(reason), "{}", refused.message);
+        }
+        assert!(rule(&wanted("orders", MATCH, "User:alice", "*")).is_err());
+    }
+
+    #[test]
+    fn filters_choose_as_kafkas_do() {
+        let filter = |name: Option<&str>, pattern_type| RuleFilter {
+            resource_type: ANY,
+            resource_name: name.map(str::to_owned),
+            pattern_type,
+            principal: None,
+            host: None,
+            operation: ANY,
+            permission_type: ANY,
+        };
+        let rules = [
+            ("*", LITERAL),
+            ("orders", LITERAL),
+            ("ord", PREFIXED),
+            ("x", PREFIXED),
+        ];
+        let found = |filter: RuleFilter| {
+            let fits = |&(name, pattern): &(&str, i8)| {
+                let wanted = wanted(name, pattern, "User:alice", "*");
+                filter.fits(&WireRule::from(&rule(&wanted).unwrap()))
+            };
+            rules.map(|rule| fits(&rule))
+        };
+        assert_eq!(found(filter(None, ANY)), [true; 4]);
+        assert_eq!(found(filter(None, PREFIXED)), [false, false, true, true]);
+        assert_eq!(
+            found(filter(Some("orders"), MATCH)),
+            [true, true, true, false]
+        );
+        assert_eq!(
+            found(filter(Some("orders"), LITERAL)),
+            [false, true, false, false]
+        );
+        assert_eq!(found(filter(Some("ord"), ANY)), [false, false, true, false]);
+    }
+}

@@ -1,0 +1,73 @@
+//! AlterClientQuotas: limits what clients take of a node, and takes limits away.
+
+use floe_access::AccessEdit;
+use floe_kafka_codec::ApiKey;
+use floe_kafka_codec::messages::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlteredClientQuota,
+    AlteredClientQuotaResult,
+};
+
+use crate::admin_error::{AdminError, code_and_text, repeated};
+use crate::context::RequestContext;
+use crate::needs::denied;
+use crate::quota_entity;
+
+pub(crate) async fn handle(
+    cx: &RequestContext,
+    _version: i16,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    let edits = match cx.may_use(ApiKey::AlterClientQuotas).await {
+        Ok(()) => edits(&request.entries),
+        Err(error) => vec![Err(denied(error)); request.entries.len()],
+    };
+    // What makes sense happens all or none; the rest is answered by itself.
+    let good: Vec<_> = edits.iter().flatten().flatten().cloned().collect();
+    let altered = match good.is_empty() || request.validate_only {
+        true => Ok(()),
+        false => cx.broker().alter_access(&cx.asker, good).await,
+    };
+    let altered = altered.map_err(AdminError::from);
+    let result = |(entry, edits): (AlteredClientQuota, Result<Vec<_>, _>)| {
+        let (error_code, error_message) = code_and_text(&edits.and(altered.clone()));
+        AlteredClientQuotaResult {
+            error_code,
+            error_message,
+            entity: entry.entity,
+        }
+    };
+    let entries = request.entries.into_iter().zip(edits);
+    AlterClientQuotasResponse {
+        entries: entries.map(result).collect(),
+        ..AlterClientQuotasResponse::default()
+    }
+}
+
+fn edits(entries: &[AlteredClientQuota]) -> Vec<Result<Vec<AccessEdit>, AdminError>> {
+    let entities = entries
+        .iter()
+        .map(|entry| quota_entity::entity(&entry.entity));
+    let entities: Vec<_> = entities.collect();
+    let repeated = repeated(entities.iter().flatten().cloned());
+    let of_entry = |(entry, entity): (&AlteredClientQuota, Result<_, AdminError>)| {
+        let entity = entity?;
+        if repeated.contains(&entity) {
+            return Err(AdminError::duplicate("the entity"));
+        }
+        let edits = entry.ops.iter().map(|op| {
+            let key = quota_entity::key(&op.key)?;
+            if !entity.takes(key) {
+                let text = format!("{} cannot be limited for this entity", op.key);
+                return Err(AdminError::invalid(text));
+            }
+            let rate = match op.remove {
+                true => None,
+                false => Some(quota_entity::rate(key, op.value.get())?),
+            };
+            let entity = entity.clone();
+            Ok(AccessEdit::SetQuota { entity, key, rate })
+        });
+        edits.collect()
+    };
+    entries.iter().zip(entities).map(of_entry).collect()
+}

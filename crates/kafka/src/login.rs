@@ -1,0 +1,506 @@
+//! Who a connection is: a stranger, until it logs in by SASL.
+//!
+//! This happens in the connection's reader, before a request is dispatched: whatever follows a login on the
+//! wire is read as that user's. Invariant: after a failed login nothing more is served, and no answer tells
+//! whether the user exists.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use floe_access::{Access, Asker, Mechanism, Phase, ScramServer, Secret, UserName};
+use floe_broker::LoginRefusal;
+use floe_kafka_codec::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use floe_kafka_codec::{ApiKey, Frame, KafkaError, RequestHeader};
+
+use crate::context::RequestContext;
+use crate::dispatch::{self, Answer, RawRequest};
+use crate::strangers::StrangerPlace;
+
+const PLAIN: &str = "PLAIN";
+/// From this version on the exchange is in requests of its own.
+const FRAMED_FROM: i16 = 1;
+/// A client that logs in anew waits at least so long, as with Kafka.
+const AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// What becomes of a frame.
+pub(crate) enum Admission {
+    /// It is a request to carry out.
+    Request(RawRequest),
+    /// It was about the login, or is not served.
+    Answered(Answer),
+}
+
+/// How a connection may log in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SaslMechanism {
+    Plain,
+    Scram(Mechanism),
+}
+
+impl SaslMechanism {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Plain => PLAIN,
+            Self::Scram(mechanism) => mechanism.name(),
+        }
+    }
+}
+
+enum Stage {
+    Stranger,
+    /// The mechanism is agreed on.
+    Agreed(Exchange),
+    /// The server has answered the first message.
+    Begun(Exchange, Box<ScramServer>),
+    User(SaslMechanism),
+    /// Nothing more is served.
+    Over,
+}
+
+#[derive(Clone, Copy)]
+struct Exchange {
+    mechanism: SaslMechanism,
+    /// Whether its messages are requests; else they stand alone behind their size.
+    is_framed: bool,
+}
+
+/// One step of an exchange.
+enum Step {
+    /// What the client is told; the exchange goes on.
+    Continue(Vec<u8>, Box<ScramServer>),
+    /// What it is told last, and who it is.
+    Done(Vec<u8>, UserName),
+    Refused(String),
+    /// The user may be newer than what is known here: the client comes again.
+    Unsure,
+}
+
+/// A login that counts.
+struct Session {
+    mechanism: SaslMechanism,
+    begun_at: Duration,
+    /// When the client must have logged in anew, if ever.
+    ends_at: Option<Duration>,
+}
+
+/// A connection's login.
+pub(crate) struct Login {
+    stage: Stage,
+    /// The last that succeeded. A further one is of the same user.
+    session: Option<Session>,
+    is_encrypted: bool,
+    /// Where the cluster was closed when the connection came, until it logs in.
+    place: Option<StrangerPlace>,
+    /// When a stranger's time is up.
+    deadline: Duration,
+    /// The version of users and rules in which the user was there.
+    seen_version: u64,
+}
+
+impl Login {
+    pub(crate) fn new(
+        is_encrypted: bool,
+        place: Option<StrangerPlace>,
+        deadline: Duration,
+    ) -> Self {
+        Self {
+            stage: Stage::Stranger,
+            session: None,
+            is_encrypted,
+            place,
+            deadline,
+            seen_version: 0,
+        }
+    }
+
+    /// How long a stranger at a closed cluster still has; nobody else is pressed.
+    pub(crate) fn time_left(&self, now: Duration) -> Option<Duration> {
+        let left = || self.deadline.saturating_sub(now);
+        self.place.as_ref().map(|_| left())
+    }
+
+    /// Looks at a frame before anything is done with it.
+    pub(crate) async fn admit(&mut self, cx: &mut RequestContext, frame: &Bytes) -> Admission {
+        if let Some(place) = &mut self.place {
+            place.heard(cx.env().clock.now());
+        }
+        if let Some(exchange) = self.unframed() {
+            return Admission::Answered(self.take_token(cx, exchange, frame).await);
+        }
+        let received = match RequestHeader::decode(frame) {
+            Ok((header, body)) => RawRequest { header, body },
+            Err(error) => {
+                if let Some(left_out) = cx.shared.may_warn() {
+                    tracing::warn!(peer_addr = %cx.peer_addr, %error, left_out, "not a Kafka request");
+                }
+                return Admission::Answered(Answer::Close);
+            }
+        };
+        cx.note_client_id(received.header.client_id.as_deref());
+        match (&self.stage, received.header.api()) {
+            (Stage::Over, _) => Admission::Answered(Answer::Close),
+            (&Stage::User(mechanism), _) => self.admit_user(cx, mechanism, received),
+            (Stage::Stranger, Some(ApiKey::SaslHandshake)) => {
+                Admission::Answered(self.agree(cx, &received))
+            }
+            // It tells nothing but what is served, and every client begins with it.
+            (Stage::Stranger, Some(ApiKey::ApiVersions)) => Admission::Request(received),
+            // Whoever is somebody already is so by his certificate.
+            (Stage::Stranger, _) if cx.is_open() || cx.asker.user.is_some() => {
+                Admission::Request(received)
+            }
+            (Stage::Stranger, _) => match cx.admits_strangers(self.deadline).await {
+                true => Admission::Request(received),
+                false => self.turn_away(cx, "the cluster is closed to clients that do not log in"),
+            },
+            (
+                &(Stage::Agreed(exchange) | Stage::Begun(exchange, _)),
+                Some(ApiKey::SaslAuthenticate),
+            ) => Admission::Answered(self.take_request(cx, exchange, &received).await),
+            (Stage::Agreed(_) | Stage::Begun(..), _) => {
+                self.stage = Stage::Over;
+                Admission::Answered(illegal_state(cx, &received))
+            }
+        }
+    }
+
+    /// What whoever has logged in may do: log in anew where logins end, and all else until then.
+    fn admit_user(
+        &mut self,
+        cx: &RequestContext,
+        mechanism: SaslMechanism,
+        received: RawRequest,
+    ) -> Admission {
+        let now = cx.env().clock.now();
+        if let Some(session) = &self.session
+            && let Some(ends_at) = session.ends_at
+        {
+            let is_handshake = received.header.api() == Some(ApiKey::SaslHandshake);
+            if is_handshake && now >= session.begun_at + AGAIN_AFTER {
+                return Admission::Answered(self.agree(cx, &received));
+            }
+            if now >= ends_at {
+                return self.turn_away(cx, "its login has ended, and it did not log in anew");
+            }
+        }
+        match self.is_still_there(cx, mechanism) {
+            true => Admission::Request(received),
+            false => self.turn_away(cx, "the user of this connection was deleted"),
+        }
+    }
+
+    fn unframed(&self) -> Option<Exchange> {
+        match &self.stage {
+            Stage::Agreed(exchange) | Stage::Begun(exchange, _) if !exchange.is_framed => {
+                Some(*exchange)
+            }
+            _ => None,
+        }
+    }
+
+    fn turn_away(&mut self, cx: &RequestContext, why: &str) -> Admission {
+        if let Some(left_out) = cx.shared.may_warn() {
+            let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref());
+            let user = cx.asker.name();
+            tracing::warn!(%peer_addr, ?client_id, ?user, left_out, "a Kafka client was turned away: {why}");
+        }
+        self.stage = Stage::Over;
+        Admission::Answered(Answer::Close)
+    }
+
+    /// Whether the user was not deleted meanwhile. A new password changes nothing here.
+    fn is_still_there(&mut self, cx: &RequestContext, mechanism: SaslMechanism) -> bool {
+        if cx.is_open() {
+            return true;
+        }
+        let access = cx.broker().access();
+        if access.version() != self.seen_version {
+            let user = cx.asker.user.as_ref().and_then(|name| access.user(name));
+            let can_log_in = user.is_some_and(|user| match mechanism {
+                SaslMechanism::Plain => !user.records.is_empty(),
+                SaslMechanism::Scram(mechanism) => user.records.contains_key(&mechanism),
+            });
+            if !can_log_in {
+                return false;
+            }
+            self.seen_version = access.version();
+        }
+        true
+    }
+
+    /// Whether this user may log in here: whoever did before stays the same, in the same way.
+    fn may_become(&self, cx: &RequestContext, user: &UserName, mechanism: SaslMechanism) -> bool {
+        let is_same = |session: &Session| {
+            session.mechanism == mechanism && cx.asker.user.as_ref() == Some(user)
+        };
+        self.session.as_ref().is_none_or(is_same)
+    }
+
+    /// Those that this connection may use. A password is never sent in the clear.
+    fn mechanisms(&self) -> impl Iterator<Item = SaslMechanism> {
+        let scram = Mechanism::ALL.map(SaslMechanism::Scram).into_iter();
+        scram.chain(self.is_encrypted.then_some(SaslMechanism::Plain))
+    }
+
+    /// Answers a SaslHandshake.
+    fn agree(&mut self, cx: &RequestContext, received: &RawRequest) -> Answer {
+        dispatch::count(cx, ApiKey::SaslHandshake, received);
+        let Some(request) = dispatch::decode::<SaslHandshakeRequest>(cx, received) else {
+            self.stage = Stage::Over;
+            return Answer::Close;
+        };
+        let chosen = self
+            .mechanisms()
+            .find(|one| one.name() == request.mechanism);
+        let response = |error_code| SaslHandshakeResponse {
+            error_code,
+            mechanisms: self.mechanisms().map(|one| one.name().to_owned()).collect(),
+        };
+        match chosen {
+            Some(mechanism) => {
+                let answer = response(KafkaError::NONE);
+                let is_framed = received.header.api_version >= FRAMED_FROM;
+                self.stage = Stage::Agreed(Exchange {
+                    mechanism,
+                    is_framed,
+                });
+                dispatch::encode::<SaslHandshakeRequest>(&answer, &received.header)
+            }
+            None => {
+                if let Some(left_out) = cx.shared.may_warn() {
+                    let wanted = &request.mechanism;
+                    let is_encrypted = self.is_encrypted;
+                    tracing::warn!(
+                        peer_addr = %cx.peer_addr, ?wanted, is_encrypted, left_out,
+                        "a Kafka client wants to log in in a way that is not offered here; PLAIN takes TLS"
+                    );
+                }
+                let answer = response(KafkaError::UNSUPPORTED_SASL_MECHANISM);
+                self.stage = Stage::Over;
+                last(dispatch::encode::<SaslHandshakeRequest>(
+                    &answer,
+                    &received.header,
+                ))
+            }
+        }
+    }
+
+    /// Answers a SaslAuthenticate.
+    async fn take_request(
+        &mut self,
+        cx: &mut RequestContext,
+        exchange: Exchange,
+        received: &RawRequest,
+    ) -> Answer {
+        dispatch::count(cx, ApiKey::SaslAuthenticate, received);
+        let Some(request) = dispatch::decode::<SaslAuthenticateRequest>(cx, received) else {
+            self.stage = Stage::Over;
+            return Answer::Close;
+        };
+        let told = self.take(cx, exchange, &request.auth_bytes.0).await;
+        let (is_over, response) = match told {
+            LoginReply::Bytes(bytes) => {
+                let auth_bytes = bytes.into();
+                let lifetime = match self.stage {
+                    Stage::User(_) => cx.broker().session_lifetime(),
+                    _ => None,
+                };
+                let lifetime_ms = lifetime.unwrap_or_default().as_millis();
+                let response = SaslAuthenticateResponse {
+                    auth_bytes,
+                    session_lifetime_ms: i64::try_from(lifetime_ms).unwrap_or(i64::MAX),
+                    ..SaslAuthenticateResponse::default()
+                };
+                (false, response)
+            }
+            LoginReply::Nothing => return Answer::Close,
+            LoginReply::Refusal => {
+                // Kafka's words, the same for every reason.
+                let text = format!(
+                    "Authentication failed during authentication due to invalid credentials with \
+                     SASL mechanism {}",
+                    exchange.mechanism.name()
+                );
+                let response = SaslAuthenticateResponse {
+                    error_code: KafkaError::SASL_AUTHENTICATION_FAILED,
+                    error_message: Some(text),
+                    ..SaslAuthenticateResponse::default()
+                };
+                (true, response)
+            }
+        };
+        let answer = dispatch::encode::<SaslAuthenticateRequest>(&response, &received.header);
+        if is_over { last(answer) } else { answer }
+    }
+
+    /// Answers a message without a header.
+    async fn take_token(
+        &mut self,
+        cx: &mut RequestContext,
+        exchange: Exchange,
+        token: &Bytes,
+    ) -> Answer {
+        match self.take(cx, exchange, token).await {
+            LoginReply::Bytes(bytes) => Answer::Frame(Frame::of_token(&bytes)),
+            LoginReply::Nothing | LoginReply::Refusal => Answer::Close,
+        }
+    }
+
+    async fn take(
+        &mut self,
+        cx: &mut RequestContext,
+        exchange: Exchange,
+        message: &[u8],
+    ) -> LoginReply {
+        let begun = match std::mem::replace(&mut self.stage, Stage::Over) {
+            Stage::Begun(_, server) => Some(server),
+            _ => None,
+        };
+        let next = match step(cx, exchange.mechanism, begun, message).await {
+            Step::Done(_, user) if !self.may_become(cx, &user, exchange.mechanism) => {
+                Step::Refused(format!("{user}: this connection is of somebody else"))
+            }
+            next => next,
+        };
+        match next {
+            Step::Continue(answer, server) => {
+                self.stage = Stage::Begun(exchange, server);
+                LoginReply::Bytes(answer)
+            }
+            Step::Done(answer, user) => {
+                tracing::debug!(peer_addr = %cx.peer_addr, %user, "a Kafka client logged in");
+                cx.asker = Arc::new(Asker::user(user, cx.peer_addr.ip()));
+                let now = cx.env().clock.now();
+                self.session = Some(Session {
+                    mechanism: exchange.mechanism,
+                    begun_at: now,
+                    ends_at: cx
+                        .broker()
+                        .session_lifetime()
+                        .map(|lifetime| now + lifetime),
+                });
+                self.stage = Stage::User(exchange.mechanism);
+                self.place = None;
+                LoginReply::Bytes(answer)
+            }
+            Step::Refused(why) => {
+                cx.broker().gateway_metrics().login_failed();
+                if let Some(left_out) = cx.shared.may_warn() {
+                    let client_id = cx.client_id.as_deref();
+                    let mechanism = exchange.mechanism.name();
+                    tracing::warn!(
+                        peer_addr = %cx.peer_addr, ?client_id, mechanism, ?why, left_out,
+                        "a Kafka client did not log in"
+                    );
+                }
+                LoginReply::Refusal
+            }
+            Step::Unsure => LoginReply::Nothing,
+        }
+    }
+}
+
+/// What a client hears of a step.
+enum LoginReply {
+    Bytes(Vec<u8>),
+    Refusal,
+    /// The connection ends.
+    Nothing,
+}
+
+async fn step(
+    cx: &RequestContext,
+    mechanism: SaslMechanism,
+    begun: Option<Box<ScramServer>>,
+    message: &[u8],
+) -> Step {
+    match (mechanism, begun) {
+        (SaslMechanism::Plain, _) => plain(cx, message).await,
+        (SaslMechanism::Scram(mechanism), None) => {
+            let access: Arc<Access> = cx.broker().access();
+            let nonce = cx.broker().login_nonce();
+            let find = |user: &str| (mechanism, access.scram_record(user, mechanism));
+            match ScramServer::first(message, &nonce, find) {
+                Ok((server, answer)) => Step::Continue(answer, Box::new(server)),
+                Err(error) => Step::Refused(error.to_string()),
+            }
+        }
+        (SaslMechanism::Scram(mechanism), Some(server)) => match server.last(message) {
+            Ok(verified) => Step::Done(verified.server_final, verified.user),
+            Err(error) => {
+                let (user, found) = (server.claimed_user(), server.found());
+                match cx
+                    .broker()
+                    .is_refused_for_sure(user, mechanism, found)
+                    .await
+                {
+                    true => Step::Refused(format!("{user}: {error}")),
+                    false => Step::Unsure,
+                }
+            }
+        },
+    }
+}
+
+/// RFC 4616: whom to act for, the user and the password, with a zero byte between them.
+async fn plain(cx: &RequestContext, message: &[u8]) -> Step {
+    let mut parts = message.split(|&byte| byte == 0);
+    let (Some(acts_for), Some(user), Some(password), None) =
+        (parts.next(), parts.next(), parts.next(), parts.next())
+    else {
+        return Step::Refused("not a message of PLAIN".to_owned());
+    };
+    let Ok(name) = std::str::from_utf8(user) else {
+        return Step::Refused("the name is not UTF-8".to_owned());
+    };
+    if !acts_for.is_empty() && acts_for != user {
+        return Step::Refused(format!("{name}: wants to act for somebody else"));
+    }
+    match cx.broker().log_in_plain(name, Secret::new(password)).await {
+        Ok(user) => Step::Done(Vec::new(), user),
+        Err(LoginRefusal::Wrong) => {
+            Step::Refused(format!("{name}: user name or password is wrong"))
+        }
+        Err(LoginRefusal::Unsure) => Step::Unsure,
+    }
+}
+
+/// What comes between the steps of a login. Only its own requests have room for a word about it.
+fn illegal_state(cx: &RequestContext, received: &RawRequest) -> Answer {
+    if received.header.api() != Some(ApiKey::SaslHandshake) {
+        return Answer::Close;
+    }
+    match dispatch::decode::<SaslHandshakeRequest>(cx, received) {
+        Some(_) => {
+            let response = SaslHandshakeResponse {
+                error_code: KafkaError::ILLEGAL_SASL_STATE,
+                ..SaslHandshakeResponse::default()
+            };
+            last(dispatch::encode::<SaslHandshakeRequest>(
+                &response,
+                &received.header,
+            ))
+        }
+        None => Answer::Close,
+    }
+}
+
+/// The same answer, behind which the connection ends.
+fn last(answer: Answer) -> Answer {
+    match answer {
+        Answer::Frame(frame) => Answer::Last(frame),
+        other => other,
+    }
+}
+
+impl RequestContext {
+    /// Whether requests are served without a login. Waits until the node knows, at most until `deadline`.
+    async fn admits_strangers(&self, deadline: Duration) -> bool {
+        let left = deadline.saturating_sub(self.env().clock.now());
+        let phase = tokio::time::timeout(left, self.broker().known_access_phase()).await;
+        matches!(phase, Ok(Phase::Open | Phase::Prepared))
+    }
+}

@@ -1,0 +1,377 @@
+//! What each API needs, where rules are kept to: the one place that says so. The table is that of Kafka.
+//!
+//! A new API does not compile until somebody decides. What it needs on the cluster is asked before its handler
+//! looks at the request; for topics and groups that are named the handler asks first of all, so that a refusal
+//! never tells what exists.
+
+use std::collections::BTreeSet;
+
+use floe_access::{Need, Operation, Phase, Resource, ResourceKind};
+use floe_broker::{Denial, Judgement};
+use floe_kafka_codec::{ApiKey, KafkaError};
+use floe_model::ErrorCode;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+
+use crate::admin_error::AdminError;
+use crate::config_resource::ConfigResourceKind;
+use crate::context::RequestContext;
+use crate::dispatch::SERVED;
+use crate::errors::{RequestFamily, kafka_error};
+
+/// What an API needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ApiNeeds {
+    /// On the cluster, or nothing of the request is done.
+    cluster: Option<Operation>,
+    /// On each group that is named.
+    group: Option<Operation>,
+    /// On each topic that is named.
+    topic: Option<TopicNeed>,
+    /// What clients make of a failure that will pass.
+    asked: RequestFamily,
+    /// What the others do not say, for people.
+    besides: &'static str,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum TopicNeed {
+    OnTopic(Operation),
+    /// The cluster will do, too.
+    OnTopicOrCluster(Operation),
+}
+
+const NOTHING: ApiNeeds = ApiNeeds {
+    cluster: None,
+    group: None,
+    topic: None,
+    asked: RequestFamily::Admin,
+    besides: "",
+};
+
+const fn on_topic(operation: Operation, asked: RequestFamily) -> ApiNeeds {
+    ApiNeeds {
+        topic: Some(TopicNeed::OnTopic(operation)),
+        asked,
+        ..NOTHING
+    }
+}
+
+const fn on_cluster(operation: Operation) -> ApiNeeds {
+    ApiNeeds {
+        cluster: Some(operation),
+        ..NOTHING
+    }
+}
+
+const fn on_group(operation: Operation) -> ApiNeeds {
+    ApiNeeds {
+        group: Some(operation),
+        asked: RequestFamily::Group,
+        ..NOTHING
+    }
+}
+
+/// What an API needs.
+#[expect(clippy::too_many_lines, reason = "one table")]
+fn of(api: ApiKey) -> ApiNeeds {
+    use Operation as O;
+    match api {
+        ApiKey::ApiVersions
+        | ApiKey::SaslHandshake
+        | ApiKey::SaslAuthenticate
+        // There are none.
+        | ApiKey::ListTransactions => NOTHING,
+        ApiKey::DescribeCluster => ApiNeeds {
+            besides: "Describe Cluster, to see what else is allowed on it",
+            ..NOTHING
+        },
+        ApiKey::Produce => on_topic(O::Write, RequestFamily::Produce),
+        ApiKey::Fetch => on_topic(O::Read, RequestFamily::Read),
+        ApiKey::DescribeProducers => on_topic(O::Read, RequestFamily::Admin),
+        ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch => on_topic(O::Describe, RequestFamily::Read),
+        ApiKey::DescribeTopicPartitions => on_topic(O::Describe, RequestFamily::Admin),
+        ApiKey::Metadata => ApiNeeds {
+            besides: "Create Topic or Create Cluster, to make a missing topic",
+            ..on_topic(O::Describe, RequestFamily::Read)
+        },
+        ApiKey::InitProducerId => ApiNeeds {
+            besides: "IdempotentWrite Cluster, or Write on any topic",
+            asked: RequestFamily::Produce,
+            ..NOTHING
+        },
+        ApiKey::CreateTopics => ApiNeeds {
+            topic: Some(TopicNeed::OnTopicOrCluster(O::Create)),
+            besides: "DescribeConfigs Topic, to see its settings in the answer",
+            ..NOTHING
+        },
+        ApiKey::DeleteTopics => ApiNeeds {
+            topic: Some(TopicNeed::OnTopicOrCluster(O::Delete)),
+            ..NOTHING
+        },
+        ApiKey::DeleteRecords => on_topic(O::Delete, RequestFamily::Admin),
+        ApiKey::CreatePartitions => on_topic(O::Alter, RequestFamily::Admin),
+        ApiKey::DescribeConfigs => ApiNeeds {
+            group: Some(O::DescribeConfigs),
+            besides: "DescribeConfigs Cluster, for settings of nodes",
+            ..on_topic(O::DescribeConfigs, RequestFamily::Admin)
+        },
+        ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => ApiNeeds {
+            group: Some(O::AlterConfigs),
+            besides: "AlterConfigs Cluster, for settings of nodes",
+            ..on_topic(O::AlterConfigs, RequestFamily::Admin)
+        },
+        ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::Heartbeat | ApiKey::LeaveGroup => {
+            on_group(O::Read)
+        }
+        ApiKey::ConsumerGroupHeartbeat => ApiNeeds {
+            group: Some(O::Read),
+            ..on_topic(O::Describe, RequestFamily::Group)
+        },
+        ApiKey::OffsetCommit => ApiNeeds {
+            group: Some(O::Read),
+            ..on_topic(O::Read, RequestFamily::Group)
+        },
+        ApiKey::OffsetFetch => ApiNeeds {
+            group: Some(O::Describe),
+            ..on_topic(O::Describe, RequestFamily::Group)
+        },
+        ApiKey::FindCoordinator | ApiKey::DescribeGroups => on_group(O::Describe),
+        ApiKey::ConsumerGroupDescribe => ApiNeeds {
+            group: Some(O::Describe),
+            ..on_topic(O::Describe, RequestFamily::Group)
+        },
+        ApiKey::ListGroups => ApiNeeds {
+            besides: "Describe Cluster for all groups, else those with Describe Group",
+            asked: RequestFamily::Group,
+            ..NOTHING
+        },
+        ApiKey::DeleteGroups => on_group(O::Delete),
+        ApiKey::OffsetDelete => ApiNeeds {
+            group: Some(O::Delete),
+            ..on_topic(O::Read, RequestFamily::Group)
+        },
+        ApiKey::DescribeAcls
+        | ApiKey::DescribeLogDirs
+        | ApiKey::DescribeQuorum
+        | ApiKey::ListPartitionReassignments
+        | ApiKey::DescribeUserScramCredentials => on_cluster(O::Describe),
+        ApiKey::CreateAcls
+        | ApiKey::DeleteAcls
+        | ApiKey::ElectLeaders
+        | ApiKey::AlterPartitionReassignments
+        | ApiKey::UnregisterBroker
+        | ApiKey::AlterUserScramCredentials => on_cluster(O::Alter),
+        ApiKey::ListConfigResources | ApiKey::DescribeClientQuotas => {
+            on_cluster(O::DescribeConfigs)
+        }
+        ApiKey::AlterClientQuotas => on_cluster(O::AlterConfigs),
+    }
+}
+
+/// The table of `docs/security.md`: what each API needs.
+#[must_use]
+pub fn needs_table() -> String {
+    let mut table = "| API | on the cluster | on each group | on each topic | besides |\n\
+                     |---|---|---|---|---|\n"
+        .to_owned();
+    let name = |operation: Option<Operation>| operation.map_or("", Operation::name);
+    for &api in SERVED {
+        let needs = of(api);
+        let topic = match needs.topic {
+            None => String::new(),
+            Some(TopicNeed::OnTopic(operation)) => operation.name().to_owned(),
+            Some(TopicNeed::OnTopicOrCluster(operation)) => {
+                format!("{operation}, or that on the cluster")
+            }
+        };
+        let (cluster, group) = (name(needs.cluster), name(needs.group));
+        let besides = needs.besides;
+        let row = format!("| {api:?} | {cluster} | {group} | {topic} | {besides} |\n");
+        table.push_str(&row);
+    }
+    table
+}
+
+/// Which of the topics that a request names its client may have.
+pub(crate) struct AllowedTopics {
+    denied: BTreeSet<String>,
+    error: KafkaError,
+}
+
+impl AllowedTopics {
+    fn all() -> Self {
+        Self {
+            denied: BTreeSet::new(),
+            error: KafkaError::NONE,
+        }
+    }
+
+    /// Refuses a topic, whether it exists or not.
+    pub(crate) fn check(&self, name: &str) -> Result<(), KafkaError> {
+        match self.denied.contains(name) {
+            true => Err(self.error),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether none of them is refused.
+    pub(crate) fn are_all(&self) -> Result<(), KafkaError> {
+        match self.denied.is_empty() {
+            true => Ok(()),
+            false => Err(self.error),
+        }
+    }
+}
+
+impl RequestContext {
+    /// Whether nobody asks for anything.
+    pub(crate) fn is_open(&self) -> bool {
+        self.broker().access_phase() == Some(Phase::Open)
+    }
+
+    /// What an API needs on the cluster.
+    pub(crate) async fn may_use(&self, api: ApiKey) -> Result<(), KafkaError> {
+        let needs = of(api);
+        let asked = match (needs.cluster, api) {
+            _ if self.is_open() => return Ok(()),
+            (Some(operation), _) => vec![Need::With(operation, Resource::Cluster)],
+            (None, ApiKey::InitProducerId) => vec![
+                Need::With(Operation::IdempotentWrite, Resource::Cluster),
+                Need::WithAny(Operation::Write, ResourceKind::Topic),
+            ],
+            (None, _) => return Ok(()),
+        };
+        let authorized = self.broker().authorize_one(&self.asker, &asked).await;
+        authorized.map_err(|denial| refusal(&denial, ResourceKind::Cluster, needs.asked))
+    }
+
+    /// What an API needs on a group.
+    pub(crate) async fn may_use_group(&self, api: ApiKey, group: &str) -> Result<(), KafkaError> {
+        let needs = of(api);
+        let Some(operation) = needs.group.filter(|_| !self.is_open()) else {
+            return Ok(());
+        };
+        let group = Resource::Group(group);
+        let authorized = self.broker().authorize(&self.asker, operation, group).await;
+        authorized.map_err(|denial| refusal(&denial, ResourceKind::Group, needs.asked))
+    }
+
+    /// What an API needs on the topics that a request names.
+    pub(crate) fn may_use_topics<'a>(
+        &'a self,
+        api: ApiKey,
+        names: impl IntoIterator<Item = &'a str>,
+    ) -> BoxFuture<'a, AllowedTopics> {
+        if self.is_open() {
+            return std::future::ready(AllowedTopics::all()).boxed();
+        }
+        let names: BTreeSet<&str> = names.into_iter().collect();
+        self.judge_topics(of(api), names).boxed()
+    }
+
+    /// Whether a topic may be written by what this node knows now. What it says no to is yet to be asked with
+    /// [`may_use_topics`](Self::may_use_topics).
+    pub(crate) fn may_write_for_now(&self, topic: &str) -> bool {
+        let need = Need::With(Operation::Write, Resource::Topic(topic));
+        self.is_open() || self.broker().allows_for_now(&self.asker, need)
+    }
+
+    /// What an API needs on something that has settings.
+    pub(crate) async fn may_configure(
+        &self,
+        api: ApiKey,
+        kind: ConfigResourceKind,
+        name: &str,
+    ) -> Result<(), AdminError> {
+        let operation = match api {
+            ApiKey::DescribeConfigs => Operation::DescribeConfigs,
+            _ => Operation::AlterConfigs,
+        };
+        let resource = match kind {
+            _ if self.is_open() => return Ok(()),
+            ConfigResourceKind::Topic => Resource::Topic(name),
+            ConfigResourceKind::Group => Resource::Group(name),
+            ConfigResourceKind::Broker
+            | ConfigResourceKind::BrokerLogger
+            | ConfigResourceKind::ClientMetrics => Resource::Cluster,
+        };
+        let authorized = self
+            .broker()
+            .authorize(&self.asker, operation, resource)
+            .await;
+        authorized.map_err(|denial| denied(refusal(&denial, resource.kind(), RequestFamily::Admin)))
+    }
+
+    /// Whether a missing topic may be made for whoever only asked for it.
+    pub(crate) async fn may_make_topic(&self, name: &str) -> Result<(), KafkaError> {
+        if self.is_open() {
+            return Ok(());
+        }
+        let needs = ApiNeeds {
+            topic: Some(TopicNeed::OnTopicOrCluster(Operation::Create)),
+            ..of(ApiKey::Metadata)
+        };
+        self.judge_topics(needs, BTreeSet::from([name]))
+            .await
+            .are_all()
+    }
+
+    async fn judge_topics(&self, needs: ApiNeeds, names: BTreeSet<&str>) -> AllowedTopics {
+        // Who asks about topics for an API that needs nothing there has made a mistake, which opens nothing.
+        let need = needs.topic;
+        let need = need.unwrap_or(TopicNeed::OnTopic(Operation::ClusterAction));
+        let asked = names.iter().map(|&name| match need {
+            TopicNeed::OnTopic(operation) => Need::With(operation, Resource::Topic(name)),
+            TopicNeed::OnTopicOrCluster(operation) => {
+                Need::WithOrOnCluster(operation, Resource::Topic(name))
+            }
+        });
+        let asked: Vec<_> = asked.collect();
+        match self.broker().judge(&self.asker, &asked).await {
+            Judgement::All => AllowedTopics::all(),
+            Judgement::Some {
+                are_met,
+                is_certain,
+            } => {
+                let judged = names.into_iter().zip(are_met);
+                let denied = judged.filter(|(_, is_met)| !is_met);
+                AllowedTopics {
+                    denied: denied.map(|(name, _)| name.to_owned()).collect(),
+                    error: match is_certain {
+                        true => KafkaError::TOPIC_AUTHORIZATION_FAILED,
+                        false => kafka_error(ErrorCode::NotController, needs.asked),
+                    },
+                }
+            }
+        }
+    }
+
+    /// Whether the client sees a topic in a list.
+    pub(crate) fn sees_topic(&self, name: &str) -> bool {
+        let topic = Resource::Topic(name);
+        self.is_open() || self.broker().sees(&self.asker, Operation::Describe, topic)
+    }
+}
+
+/// Kafka's code for a refusal. One that nobody has confirmed is none yet.
+fn refusal(denial: &Denial, kind: ResourceKind, asked: RequestFamily) -> KafkaError {
+    match kind {
+        _ if !denial.is_certain => kafka_error(ErrorCode::NotController, asked),
+        ResourceKind::Topic => KafkaError::TOPIC_AUTHORIZATION_FAILED,
+        ResourceKind::Group => KafkaError::GROUP_AUTHORIZATION_FAILED,
+        ResourceKind::Cluster => KafkaError::CLUSTER_AUTHORIZATION_FAILED,
+        ResourceKind::TransactionalId => KafkaError::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+    }
+}
+
+/// The refusal with the words that Kafka has for it.
+pub(crate) fn denied(code: KafkaError) -> AdminError {
+    let text = match code {
+        KafkaError::TOPIC_AUTHORIZATION_FAILED => "Topic authorization failed.",
+        KafkaError::GROUP_AUTHORIZATION_FAILED => "Group authorization failed.",
+        KafkaError::CLUSTER_AUTHORIZATION_FAILED => "Cluster authorization failed.",
+        _ => "the rules are not known for certain at the moment; try again",
+    };
+    AdminError::new(code, text)
+}

@@ -1,0 +1,93 @@
+//! Whose quota it is, in Kafka's words.
+
+use std::net::IpAddr;
+
+use floe_access::{QuotaEntity, QuotaKey, QuotaName, QuotaRate};
+use floe_kafka_codec::messages::ClientQuotaEntity;
+
+use crate::admin_error::AdminError;
+
+/// Types of what an entity is made of.
+pub(crate) const USER: &str = "user";
+pub(crate) const CLIENT_ID: &str = "client-id";
+pub(crate) const IP: &str = "ip";
+
+/// The entity that a client names.
+pub(crate) fn entity(parts: &[ClientQuotaEntity]) -> Result<QuotaEntity, AdminError> {
+    let (mut user, mut client_id, mut address) = (None, None, None);
+    for part in parts {
+        let name = part.entity_name.clone();
+        let named = name.clone().map_or(QuotaName::Default, QuotaName::Named);
+        let before = match part.entity_type.as_str() {
+            USER => user.replace(named).is_some(),
+            CLIENT_ID => client_id.replace(named).is_some(),
+            IP => address
+                .replace(name.map(|name| ip(&name)).transpose()?)
+                .is_some(),
+            other => {
+                let text = format!(
+                    "there are no quotas for '{other}', but for {USER}, {CLIENT_ID} and {IP}"
+                );
+                return Err(AdminError::invalid(text));
+            }
+        };
+        if before {
+            return Err(AdminError::duplicate("a part of the entity"));
+        }
+    }
+    match (user, client_id, address) {
+        (None, None, Some(address)) => Ok(QuotaEntity::Address(address)),
+        (None, None, None) => Err(AdminError::invalid("the entity has no parts")),
+        (user, client_id, None) => Ok(QuotaEntity::Client { user, client_id }),
+        _ => Err(AdminError::invalid("an address stands alone in an entity")),
+    }
+}
+
+/// An address in an entity.
+pub(crate) fn ip(name: &str) -> Result<IpAddr, AdminError> {
+    let address: Result<IpAddr, _> = name.parse();
+    let address = address.map_err(|_| AdminError::invalid(format!("'{name}' is no IP address")));
+    address.map(|address| address.to_canonical())
+}
+
+/// An entity as responses have it: type and name of each part, no name for the default.
+pub(crate) fn parts(entity: &QuotaEntity) -> Vec<ClientQuotaEntity> {
+    let part = |entity_type: &str, entity_name| ClientQuotaEntity {
+        entity_type: entity_type.to_owned(),
+        entity_name,
+    };
+    let named = |name: &QuotaName| match name {
+        QuotaName::Named(name) => Some(name.clone()),
+        QuotaName::Default => None,
+    };
+    match entity {
+        QuotaEntity::Client { user, client_id } => {
+            let user = user.iter().map(|name| part(USER, named(name)));
+            let client_id = client_id.iter().map(|name| part(CLIENT_ID, named(name)));
+            user.chain(client_id).collect()
+        }
+        QuotaEntity::Address(address) => vec![part(IP, address.map(|one| one.to_string()))],
+    }
+}
+
+/// The quota with Kafka's name.
+pub(crate) fn key(name: &str) -> Result<QuotaKey, AdminError> {
+    let mut keys = QuotaKey::ALL.into_iter();
+    let known = keys.find(|key| key.name() == name);
+    known.ok_or_else(|| {
+        let names = QuotaKey::ALL.map(QuotaKey::name).join(", ");
+        AdminError::invalid(format!("there is no quota '{name}'; there are {names}"))
+    })
+}
+
+/// A quota's value. All but the share of a processor are whole numbers.
+pub(crate) fn rate(key: QuotaKey, value: f64) -> Result<QuotaRate, AdminError> {
+    let is_whole = value.fract() == 0.0 || key == QuotaKey::RequestPercentage;
+    let rate = QuotaRate::new(value).filter(|_| is_whole);
+    rate.ok_or_else(|| {
+        let name = key.name();
+        AdminError::invalid(format!(
+            "quota {name} cannot be {value}; it is a number above 0"
+        ))
+    })
+}

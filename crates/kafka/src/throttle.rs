@@ -1,0 +1,70 @@
+//! Clients that take more than their quota: the answer tells them at once how long to wait, and their
+//! connection is not read for that time, since some go on all the same.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use floe_access::QuotaKey;
+use floe_kafka_codec::Message;
+
+use crate::context::RequestContext;
+
+/// Until when a connection is not read, ms of the clock.
+#[derive(Debug, Default)]
+pub(crate) struct Pause(AtomicU64);
+
+impl Pause {
+    fn extend(&self, until: Duration) {
+        let until_ms = u64::try_from(until.as_millis()).unwrap_or(u64::MAX);
+        self.0.fetch_max(until_ms, Ordering::Relaxed);
+    }
+
+    /// How long it still lasts.
+    pub(crate) fn left(&self, now: Duration) -> Duration {
+        Duration::from_millis(self.0.load(Ordering::Relaxed)).saturating_sub(now)
+    }
+}
+
+impl RequestContext {
+    /// Counts what the client takes, and has it wait if that is too much. Answers the milliseconds that it is
+    /// told, as responses carry them.
+    pub(crate) fn charge(&self, key: QuotaKey, amount: f64) -> i32 {
+        if !self.broker().has_quotas() {
+            return 0;
+        }
+        let client_id = self.client_id.as_deref().unwrap_or_default();
+        let wait = self
+            .broker()
+            .charge(key, self.asker.name(), client_id, amount);
+        if !wait.is_zero() {
+            self.connection.pause.extend(self.env().clock.now() + wait);
+        }
+        i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// Carries a request out; where there are quotas, the time that its own code runs is counted.
+    pub(crate) async fn timed<R: Message>(&self, handling: impl Future<Output = R>) -> R {
+        if !self.broker().has_quotas() {
+            return handling.await;
+        }
+        let clock = &self.env().clock;
+        let mut handling = pin!(handling);
+        let mut busy = Duration::ZERO;
+        let mut response = std::future::poll_fn(|task| {
+            let began = clock.now();
+            let polled = handling.as_mut().poll(task);
+            busy += clock.now().saturating_sub(began);
+            polled
+        })
+        .await;
+        response.throttle(self.charge_time(busy));
+        response
+    }
+
+    /// Counts time on a processor.
+    pub(crate) fn charge_time(&self, busy: Duration) -> i32 {
+        let percent_seconds = busy.as_secs_f64() * 100.0;
+        self.charge(QuotaKey::RequestPercentage, percent_seconds)
+    }
+}

@@ -1,0 +1,74 @@
+use floe_access::{Access, AccessEdit, EditRefusal, Mechanism, Phase, ScramRecord, UserName};
+use floe_model::Level;
+
+use super::*;
+
+fn first_superuser() -> Command {
+    let user = UserName::new("admin").unwrap();
+    let record = ScramRecord {
+        salt: vec![1; 16],
+        iterations: 4096,
+        stored_key: vec![2; 32],
+        server_key: vec![3; 32],
+    };
+    let edits = vec![
+        AccessEdit::SetPassword {
+            user: user.clone(),
+            mechanism: Mechanism::ScramSha256,
+            record,
+        },
+        AccessEdit::SetSuperuser {
+            user,
+            is_superuser: true,
+        },
+    ];
+    let seed = [5; 32];
+    Command::AlterAccess { edits, seed }
+}
+
+fn raise(state: &mut State, level: Level) {
+    apply(state, Command::RaiseLevel { level, at_ms: 9 }).unwrap();
+}
+
+#[test]
+fn users_wait_for_their_level_and_stand_in_the_snapshot_from_then_on() {
+    let mut state = formed(1);
+    raise(&mut state, Level::THIRD);
+    let refused = apply(&mut state, first_superuser()).unwrap_err();
+    assert!(refused.to_string().contains("floe cluster upgrade"));
+    let before = state.snapshot();
+    raise(&mut state, Level::ACCESS);
+    assert_eq!(state.access().phase(), Phase::Open);
+    apply(&mut state, first_superuser()).unwrap();
+    assert_eq!(state.access().phase(), Phase::Prepared);
+    let snapshot = state.snapshot();
+    assert_eq!(State::from_snapshot(&snapshot).unwrap(), state);
+    for length in 0..snapshot.len() {
+        assert!(State::from_snapshot(&snapshot[..length]).is_err());
+    }
+    let before = State::from_snapshot(&before).unwrap();
+    assert_eq!(**before.access(), Access::default());
+}
+
+#[test]
+fn edits_happen_all_or_none() {
+    let mut state = formed(1);
+    raise(&mut state, Level::ACCESS);
+    apply(&mut state, first_superuser()).unwrap();
+    let before = state.clone();
+    let edits = vec![
+        AccessEdit::SetClosed { is_closed: true },
+        AccessEdit::RemoveUser {
+            user: UserName::new("admin").unwrap(),
+        },
+    ];
+    let refused = apply(
+        &mut state,
+        Command::AlterAccess {
+            edits,
+            seed: [0; 32],
+        },
+    );
+    assert_eq!(refused, Err(Refusal::Access(EditRefusal::LastSuperuser)));
+    assert_eq!(state, before);
+}

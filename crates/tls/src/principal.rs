@@ -1,0 +1,317 @@
+//! Which user a client's certificate stands for, by the rules of Kafka's `ssl.principal.mapping.rules`.
+//!
+//! Invariant: rules see the whole name as Java writes it, where `,` and `=` inside a value are escaped. So nobody
+//! gets a name by hiding `CN=admin` in another attribute.
+
+use std::fmt::Write as _;
+
+use regex::Regex;
+use rustls::pki_types::CertificateDer;
+use x509_parser::der_parser::oid::Oid;
+use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, X509Certificate};
+use x509_parser::x509::X509Name;
+
+/// Attributes with a word of their own in RFC 2253, by object identifier.
+const KEYWORDS: [(&str, &str); 9] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+];
+
+/// How names of certificates become names of users.
+#[derive(Clone, Debug)]
+pub enum PrincipalRules {
+    /// The common name alone.
+    CommonName,
+    /// The first rule that fits the whole name.
+    InOrder(Vec<PrincipalRule>),
+}
+
+/// One of them.
+#[derive(Clone, Debug)]
+pub enum PrincipalRule {
+    /// The name as it is.
+    Default,
+    /// What is made of a name that fits.
+    Rewrite {
+        /// For the whole name.
+        pattern: Regex,
+        /// With `$1` for its first group.
+        replacement: String,
+        /// Whether all letters are made small, or large.
+        case: Option<Case>,
+    },
+}
+
+/// How letters are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Case {
+    /// Small.
+    Lower,
+    /// Large.
+    Upper,
+}
+
+/// Why rules are refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InvalidPrincipalRules {
+    /// Something else than a rule.
+    #[error(
+        "'{rest}' is no rule: CN, or DEFAULT and RULE:PATTERN/REPLACEMENT/ with commas between"
+    )]
+    NoRule {
+        /// From there on.
+        rest: String,
+    },
+    /// A pattern that is none.
+    #[error("'{pattern}' is no pattern")]
+    Pattern {
+        /// As given.
+        pattern: String,
+    },
+}
+
+impl PrincipalRules {
+    /// Reads `CN`, or rules as Kafka has them.
+    ///
+    /// # Errors
+    /// What is no rule.
+    pub fn parse(text: &str) -> Result<Self, InvalidPrincipalRules> {
+        if text.trim() == "CN" {
+            return Ok(Self::CommonName);
+        }
+        let (mut rest, mut rules) = (text.trim(), Vec::new());
+        while !rest.is_empty() || rules.is_empty() {
+            let (rule, after) = PrincipalRule::parse(rest)?;
+            rules.push(rule);
+            rest = after.trim_start();
+            rest = match rest.strip_prefix(',') {
+                Some(next) => next.trim_start(),
+                None if rest.is_empty() => rest,
+                None => return Err(no_rule(rest)),
+            };
+        }
+        Ok(Self::InOrder(rules))
+    }
+
+    /// The user whom a certificate stands for, if any.
+    pub(crate) fn user_of(&self, certificate: &CertificateDer<'_>) -> Option<String> {
+        let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+        let subject = parsed.subject();
+        let name = match self {
+            Self::CommonName => {
+                // As Kafka reads names, from the end.
+                let common = subject.iter_common_name().last()?;
+                common.as_str().ok()?.to_owned()
+            }
+            Self::InOrder(rules) => {
+                let name = written(subject)?;
+                rules.iter().find_map(|rule| rule.apply(&name))?
+            }
+        };
+        (!name.is_empty()).then_some(name)
+    }
+}
+
+fn no_rule(rest: &str) -> InvalidPrincipalRules {
+    InvalidPrincipalRules::NoRule {
+        rest: rest.to_owned(),
+    }
+}
+
+impl PrincipalRule {
+    /// Reads one rule; also returns what stands behind it.
+    fn parse(text: &str) -> Result<(Self, &str), InvalidPrincipalRules> {
+        if let Some(rest) = text.strip_prefix("DEFAULT") {
+            return Ok((Self::Default, rest));
+        }
+        let parts = text.strip_prefix("RULE:").and_then(|rule| {
+            let (pattern, rest) = rule.split_once('/')?;
+            let (replacement, rest) = rest.split_once('/')?;
+            Some((pattern, replacement, rest))
+        });
+        let (pattern, replacement, rest) = parts.ok_or_else(|| no_rule(text))?;
+        let (case, rest) = match rest.as_bytes().first() {
+            Some(b'L') => (Some(Case::Lower), &rest[1..]),
+            Some(b'U') => (Some(Case::Upper), &rest[1..]),
+            _ => (None, rest),
+        };
+        let whole = Regex::new(&format!("^(?:{pattern})$"));
+        let rule = Self::Rewrite {
+            pattern: whole.map_err(|_| InvalidPrincipalRules::Pattern {
+                pattern: pattern.to_owned(),
+            })?,
+            replacement: braced(replacement),
+            case,
+        };
+        Ok((rule, rest))
+    }
+
+    fn apply(&self, name: &str) -> Option<String> {
+        match self {
+            Self::Default => Some(name.to_owned()),
+            Self::Rewrite {
+                pattern,
+                replacement,
+                case,
+            } => {
+                let mut made = String::new();
+                pattern.captures(name)?.expand(replacement, &mut made);
+                Some(match case {
+                    Some(Case::Lower) => made.to_lowercase(),
+                    Some(Case::Upper) => made.to_uppercase(),
+                    None => made,
+                })
+            }
+        }
+    }
+}
+
+/// `$1x` is the first group and an x, as in Java, and not a group called `1x`.
+fn braced(replacement: &str) -> String {
+    let mut text = String::new();
+    let mut rest = replacement;
+    while let Some((before, after)) = rest.split_once('$') {
+        let digits = after.len() - after.trim_start_matches(|c: char| c.is_ascii_digit()).len();
+        text.push_str(before);
+        match digits {
+            0 => text.push_str("$$"),
+            _ => write!(text, "${{{}}}", &after[..digits]).expect("writing to memory cannot fail"),
+        }
+        rest = &after[digits..];
+    }
+    text + rest
+}
+
+/// A name as `X500Principal.getName()` of Java writes it.
+fn written(name: &X509Name<'_>) -> Option<String> {
+    let sets: Vec<_> = name.iter_rdn().collect();
+    let mut text = String::new();
+    for (place, set) in sets.into_iter().rev().enumerate() {
+        if place > 0 {
+            text.push(',');
+        }
+        for (place, attribute) in set.iter().enumerate() {
+            if place > 0 {
+                text.push('+');
+            }
+            write_attribute(&mut text, attribute)?;
+        }
+    }
+    Some(text)
+}
+
+fn write_attribute(text: &mut String, attribute: &AttributeTypeAndValue<'_>) -> Option<()> {
+    let oid: &Oid<'_> = attribute.attr_type();
+    let oid = oid.to_id_string();
+    let keyword = KEYWORDS.iter().find(|(id, _)| *id == oid);
+    let Some((_, keyword)) = keyword else {
+        // Java writes the value's DER then.
+        let value = attribute.attr_value();
+        write!(text, "{oid}=#{:02x}", value.tag().0).ok()?;
+        match value.data.len() {
+            length @ 0..128 => write!(text, "{length:02x}").ok()?,
+            length @ 128..256 => write!(text, "81{length:02x}").ok()?,
+            length => write!(text, "82{length:04x}").ok()?,
+        }
+        for byte in value.data {
+            write!(text, "{byte:02x}").ok()?;
+        }
+        return Some(());
+    };
+    let value = attribute.as_str().ok()?;
+    text.push_str(keyword);
+    text.push('=');
+    let first = value.len() - value.trim_start_matches(' ').len();
+    let last = value.trim_end_matches(' ').len();
+    for (place, character) in value.char_indices() {
+        let is_outer_space = place < first || place >= last;
+        if is_outer_space || ",=+<>#;\"\\".contains(character) {
+            text.push('\\');
+        }
+        match character {
+            '\0' => text.push_str("\\00"),
+            character => text.push(character),
+        }
+    }
+    Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+
+    use super::*;
+
+    fn certificate(parts: &[(DnType, &str)]) -> CertificateDer<'static> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        for (kind, value) in parts {
+            params.distinguished_name.push(kind.clone(), *value);
+        }
+        let key = KeyPair::generate().unwrap();
+        params.self_signed(&key).unwrap().der().clone()
+    }
+
+    fn user(rules: &str, certificate: &CertificateDer<'_>) -> Option<String> {
+        PrincipalRules::parse(rules).unwrap().user_of(certificate)
+    }
+
+    #[test]
+    fn rules_make_users_as_kafka_does() {
+        let alice = certificate(&[
+            (DnType::CountryName, "FI"),
+            (DnType::OrganizationName, "Acme, Inc."),
+            (DnType::CommonName, "Alice"),
+        ]);
+        let user = |rules| user(rules, &alice);
+        assert_eq!(
+            user("DEFAULT").as_deref(),
+            Some("CN=Alice,O=Acme\\, Inc.,C=FI")
+        );
+        assert_eq!(user("CN").as_deref(), Some("Alice"));
+        assert_eq!(user("RULE:^CN=([^,]+),.*$/$1/L").as_deref(), Some("alice"));
+        assert_eq!(user("RULE:^CN=(.*?),.*$/$1x/U").as_deref(), Some("ALICEX"));
+        assert_eq!(
+            user("RULE:^OU=(.*)$/$1/, DEFAULT").as_deref(),
+            user("DEFAULT").as_deref()
+        );
+        assert_eq!(user("RULE:^OU=(.*)$/$1/"), None, "no rule fits: a stranger");
+    }
+
+    #[test]
+    fn a_name_inside_another_attribute_is_nobodys() {
+        let sly = certificate(&[
+            (DnType::OrganizationName, "x,CN=admin"),
+            (DnType::CommonName, "bob"),
+        ]);
+        for rules in ["CN", "RULE:.*CN=([^,]+).*/$1/"] {
+            assert_eq!(user(rules, &sly).as_deref(), Some("bob"), "{rules}");
+        }
+        let nameless = certificate(&[(DnType::OrganizationName, "x,CN=admin")]);
+        for rules in ["CN", "RULE:.*CN=([^,]+).*/$1/"] {
+            assert_eq!(user(rules, &nameless), None, "{rules}");
+        }
+    }
+
+    #[test]
+    fn what_is_no_rule_is_refused() {
+        for wrong in [
+            "",
+            "cn",
+            "RULE:a",
+            "RULE:a/b",
+            "RULE:(/b/",
+            "DEFAULT x",
+            "DEFAULT,,",
+        ] {
+            assert!(PrincipalRules::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

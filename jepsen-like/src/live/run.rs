@@ -1,0 +1,185 @@
+//! What a run, real or simulated, is to its clients, and what all of them do alike.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use floe_client::{
+    Client, Consumer, Error, ErrorKind, Message, Offset, OutOfRange, PartitionIndex, Producer,
+    Record, Start,
+};
+use floe_env::Rng;
+
+use super::{Book, Follower};
+use crate::{Action, Key, Polled, Sent, Stage, Value};
+
+/// Before something that failed is tried again.
+pub(super) const RETRY: Duration = Duration::from_millis(100);
+/// Values of one process lie this far from another's.
+const VALUES_PER_PROCESS: u64 = 1 << 24;
+/// Waits this long for the first message of a poll.
+const FIRST: Duration = Duration::from_millis(500);
+/// And this long for each further one.
+const FURTHER: Duration = Duration::from_millis(3);
+/// Messages of one poll; those of others count too.
+const POLL_MESSAGES_MAX: usize = 500;
+pub(super) const FETCH_WAIT: Duration = Duration::from_millis(200);
+
+/// A run and the topic that its clients use.
+pub trait Run: Sync {
+    /// Where everything is written down.
+    fn book(&self) -> &Book;
+    /// The name of the topic.
+    fn topic(&self) -> &str;
+    /// Where the run begins in each partition of the topic.
+    fn begin(&self) -> BTreeMap<PartitionIndex, Offset>;
+    /// The log of a partition.
+    fn key(&self, partition: PartitionIndex) -> Key;
+    /// The value of a record of this run. What must not be there is a trouble.
+    fn value_of(&self, message: &Message) -> Option<Value>;
+    /// A record was acknowledged.
+    fn acked(&self, partition: PartitionIndex, offset: Offset);
+    /// `follower` has consumed all that stands before `next`.
+    fn reached(&self, follower: Follower, partition: PartitionIndex, next: Offset);
+    /// An operation ended.
+    fn operation_ended(&self) {}
+    /// Whether clients are to end.
+    fn is_over(&self) -> bool;
+    /// Resolves when clients are to end.
+    fn over(&self) -> impl Future<Output = ()> + Send;
+    /// What a client does between two operations.
+    fn pause(&self, rng: &Rng) -> impl Future<Output = ()> + Send;
+    /// After how many polls a reader or a member gives way to another.
+    fn polls(&self, rng: &Rng) -> u64;
+}
+
+/// What one poll came to.
+pub(super) struct Reading {
+    pub(super) polled: Polled,
+    /// What ended it.
+    pub(super) error: Option<Error>,
+    /// Whether it took as much as it may: then more is there, and nobody pauses.
+    pub(super) is_full: bool,
+}
+
+/// Values that no other process sends.
+#[must_use]
+pub fn values_of(process: u64) -> Range<Value> {
+    let first = process * VALUES_PER_PROCESS;
+    first..first + VALUES_PER_PROCESS
+}
+
+/// Sends records, each with its partition and value, and writes down what came of it. `true` when all
+/// was acknowledged.
+pub async fn send<R: Run>(
+    run: &R,
+    producer: &Producer,
+    process: u64,
+    records: Vec<(PartitionIndex, Value, Record)>,
+) -> bool {
+    let sent = records.iter().map(|(partition, value, _)| Sent {
+        key: run.key(*partition),
+        value: *value,
+        offset: None,
+    });
+    let mut sent: Vec<Sent> = sent.collect();
+    let open = run.book().begin(process, Action::Send(sent.clone()));
+    let mut deliveries = Vec::new();
+    for (_, _, record) in records {
+        deliveries.push(producer.enqueue(record).await);
+    }
+    let mut errors: Vec<Error> = Vec::new();
+    for (sent, delivery) in sent.iter_mut().zip(deliveries) {
+        let outcome = match delivery {
+            Ok(delivery) => delivery.await,
+            Err(error) => Err(error),
+        };
+        match outcome {
+            Ok(ack) => {
+                sent.offset = Some(ack.offset);
+                run.acked(ack.partition, ack.offset);
+            }
+            Err(error) => errors.push(error),
+        }
+    }
+    let is_certain = errors.iter().all(|error| !error.is_outcome_unknown());
+    let stage = match (errors.len(), is_certain) {
+        (0, _) => Stage::Ok,
+        (failed, true) if failed == sent.len() => Stage::Fail,
+        _ => Stage::Info,
+    };
+    let error = errors.first().map(ToString::to_string);
+    run.book().end(open, stage, Action::Send(sent), error);
+    run.operation_ended();
+    stage == Stage::Ok
+}
+
+/// A reader of every partition from `front` on, as a process of its own.
+pub(super) async fn assign<R: Run>(
+    run: &R,
+    client: &Client,
+    front: &BTreeMap<PartitionIndex, Offset>,
+) -> Option<(Consumer, u64)> {
+    let mut reader = client.reader().out_of_range(OutOfRange::Fail);
+    for (partition, begin) in front {
+        reader = reader.assign(run.topic(), partition.0, Start::Offset(*begin));
+    }
+    match reader.fetch_wait(FETCH_WAIT).build().await {
+        Ok(reader) => {
+            let process = run.book().new_process();
+            let keys = front.keys().map(|partition| run.key(*partition));
+            run.book().note(process, Action::Assign(keys.collect()));
+            Some((reader, process))
+        }
+        Err(error) => {
+            tracing::debug!(%error, "no reader");
+            None
+        }
+    }
+}
+
+/// What comes within a moment.
+pub(super) async fn poll<R: Run>(run: &R, reader: &mut Consumer) -> Reading {
+    let mut polled = Polled::new();
+    let mut patience = FIRST;
+    for _ in 0..POLL_MESSAGES_MAX {
+        let error = match tokio::time::timeout(patience, reader.next()).await {
+            Ok(Some(Ok(message))) => {
+                if let Some(value) = run.value_of(&message) {
+                    let key = run.key(message.partition);
+                    polled.entry(key).or_default().push((message.offset, value));
+                }
+                patience = FURTHER;
+                continue;
+            }
+            Ok(Some(Err(error))) => {
+                // Nothing in a run removes records.
+                if matches!(error.kind(), ErrorKind::OutOfRange | ErrorKind::Corrupt) {
+                    run.book().trouble(format!("reader: {error}"));
+                }
+                Some(error)
+            }
+            Ok(None) | Err(_) => None,
+        };
+        return Reading {
+            polled,
+            error,
+            is_full: false,
+        };
+    }
+    Reading {
+        polled,
+        error: None,
+        is_full: true,
+    }
+}
+
+impl Reading {
+    /// How the poll ends in the history.
+    pub(super) fn stage(&self) -> Stage {
+        match self.error.is_some() && self.polled.is_empty() {
+            true => Stage::Fail,
+            false => Stage::Ok,
+        }
+    }
+}
