@@ -336,6 +336,13 @@ fn benchmarks_report_their_figures_as_one_document() {
         &["produce", "--records", "2000", "--partitions", "3"],
         &["consume", "--records", "2000"],
         &["latency", "--rate", "200", "--duration", "500ms"],
+        &[
+            "latency",
+            "--rate",
+            "200",
+            "--exec",
+            "echo no JSON; sleep 0.5",
+        ],
     ];
     for run in runs {
         let report = json(&cluster, &[&["bench"], *run].concat());

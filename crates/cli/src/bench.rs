@@ -6,6 +6,7 @@ mod journal;
 mod latency;
 mod produce;
 mod report;
+mod shell;
 mod tally;
 mod topic;
 
@@ -139,6 +140,9 @@ pub(crate) struct LatencyArgs {
     /// How long to measure
     #[arg(long, default_value = "10s", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) duration: Duration,
+    /// Measure for as long as this shell command runs, such as 'floe node drain 4'
+    #[arg(long, value_name = "CMD", conflicts_with = "duration")]
+    pub(crate) exec: Option<String>,
     /// Bytes of each value
     #[arg(long, default_value = "1 KiB", value_parser = parse_bytes, value_name = "SIZE")]
     pub(crate) record_size: u64,

@@ -9,20 +9,19 @@
 mod lane;
 mod verdict;
 
-use std::process::Stdio;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use floe_client::{Producer, TopicInfo};
 use floe_env::{Clock, Env};
 use futures::StreamExt as _;
-use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
 
 use self::lane::Lanes;
 use self::verdict::{Verdict, count_lost};
 use super::topic::BenchTopic;
-use super::{FailoverArgs, connect};
+use super::{FailoverArgs, connect, shell};
 use crate::connection::Connection;
 use crate::failure::CommandError;
 use crate::progress;
@@ -103,18 +102,13 @@ impl Run {
         }
         bar.set_message("running the command");
         self.lanes.command_began(self.clock.now());
-        let mut command = spawn_shell(&args.exec)?;
-        let ended = loop {
+        let mut command = pin!(shell::run(&args.exec));
+        loop {
             tokio::select! {
-                ended = command.wait() => break ended,
+                biased;
+                ended = &mut command => break ended?,
                 step = self.step() => step?,
             }
-        };
-        let ended =
-            ended.map_err(|error| CommandError::failed(format!("{}: {error}", args.exec)))?;
-        if !ended.success() {
-            let what = format!("'{}' ended with {ended}", args.exec);
-            return Err(CommandError::failed(what).next(format!("try it alone:  {}", args.exec)));
         }
         bar.set_message("waiting for all partitions");
         let probed = self.clock.now();
@@ -155,20 +149,4 @@ impl Run {
             }
         }
     }
-}
-
-/// What the command prints goes to stderr: stdout is for the result.
-fn spawn_shell(command: &str) -> Result<tokio::process::Child, CommandError> {
-    use std::os::fd::AsFd as _;
-    let cannot = |error| CommandError::failed(format!("cannot run '{command}': {error}"));
-    let stderr = std::io::stderr()
-        .as_fd()
-        .try_clone_to_owned()
-        .map_err(cannot)?;
-    Command::new("sh")
-        .args(["-c", command])
-        .stdin(Stdio::null())
-        .stdout(Stdio::from(stderr))
-        .spawn()
-        .map_err(cannot)
 }

@@ -3,6 +3,7 @@
 //! Each record's time runs from the moment it was due, not from the moment it was sent: a stall
 //! counts for every record that had to wait behind it.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use super::produce::as_usize;
 use super::report::{Report, all_done, costs, read_counters};
 use super::tally::Tally;
 use super::topic::{BenchTopic, Values};
-use super::{LatencyArgs, connect};
+use super::{LatencyArgs, connect, shell};
 use crate::failure::CommandError;
 use crate::progress;
 use crate::serve::real_env;
@@ -43,7 +44,7 @@ pub(super) async fn run(args: LatencyArgs, stop: &CancellationToken) -> Result<(
         let producer = built.map_err(|error| connection.explain(&error))?;
         let before = read_counters(&connection).await;
         let began = env.clock.now();
-        let tally = send_paced(&env, &producer, &topic, &args).await;
+        let tally = send_paced(&env, &producer, &topic, &args).await?;
         let took = env.clock.now().saturating_sub(began);
         let after = read_counters(&connection).await;
         Ok((Report::new(&tally, took, costs(&before, &after)), tally))
@@ -58,11 +59,19 @@ async fn send_paced(
     producer: &Producer,
     topic: &BenchTopic,
     args: &LatencyArgs,
-) -> Tally {
+) -> Result<Tally, CommandError> {
     let mut values = Values::new(&env.rng, as_usize(args.record_size));
     let due_at = |number: u64| Duration::from_secs_f64(number as f64 / args.rate as f64);
-    let total = (args.duration.as_secs_f64() * args.rate as f64) as u64;
-    let bar = progress::bar("acknowledged", Some(total));
+    let planned = (args.duration.as_secs_f64() * args.rate as f64) as u64;
+    let planned = args.exec.is_none().then_some(planned);
+    let bar = progress::bar("acknowledged", planned);
+    let mut total = planned.unwrap_or(u64::MAX);
+    let mut command = pin!(async {
+        match &args.exec {
+            Some(command) => shell::run(command).await,
+            None => std::future::pending().await,
+        }
+    });
     let began = env.clock.now();
     let mut in_flight: FuturesUnordered<BoxFuture<'static, Result<(u64, Duration), Error>>> =
         FuturesUnordered::new();
@@ -80,6 +89,10 @@ async fn send_paced(
                     sent += 1;
                 }
             }
+            ended = &mut command, if sent < total => {
+                ended?;
+                total = sent;
+            }
             Some(done) = in_flight.next() => match done {
                 Ok((size_bytes, took)) => {
                     tally.add(size_bytes, took);
@@ -90,7 +103,7 @@ async fn send_paced(
         }
     }
     bar.finish_and_clear();
-    tally
+    Ok(tally)
 }
 
 fn acknowledged(
