@@ -16,7 +16,7 @@ pub(crate) mod settings;
 pub(crate) mod type_config;
 
 #[cfg(test)]
-mod sim_log;
+pub(crate) mod sim_log;
 #[cfg(test)]
 mod suite;
 #[cfg(test)]

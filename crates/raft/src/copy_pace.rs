@@ -3,14 +3,18 @@
 //!
 //! Copies share disk and links with the appends that producers wait for. One second in ten they rest;
 //! where appends take much longer in the other nine, the pace halves, else it grows. So the load's own ups
-//! and downs do not count, only what the copies add. Invariant: a copy that rests goes on by itself, and
-//! the pace never falls below a floor.
+//! and downs do not count, only what the copies add. Invariant: pieces leave one at a time, in the order in
+//! which they asked, and the pace never falls below a floor.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use floe_env::Clock;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// What a copy sends at once. An append that comes behind a piece waits for it on the link and in the journal.
+pub(crate) const PIECE_BYTES: usize = 192 << 10;
 
 const MIB: f64 = (1 << 20) as f64;
 /// Bytes a second: at the start, at least and at most.
@@ -24,13 +28,14 @@ const RUN_ENDS_AFTER: Duration = Duration::from_secs(2);
 /// Copies rest for the first part of each period.
 const PERIOD: Duration = Duration::from_secs(10);
 const REST: Duration = Duration::from_secs(1);
-/// Between two judgements.
+/// Between two judgements, and between two where hardly anybody writes.
 const JUDGED_EVERY: Duration = Duration::from_secs(20);
+const JUDGED_EVERY_ALONE: Duration = Duration::from_secs(3);
 /// How much longer the slowest appends may take beside copies.
 const SLOWER_MAX: f64 = 1.5;
 /// Fewer appends than these say nothing; then nobody waits for them either.
-const APPENDS_MIN: u32 = 100;
-/// Without copies for so long, appends are not measured.
+const APPENDS_MIN: u64 = 100;
+/// Without copies for so long, appends are not measured, and the next copy begins at the first pace.
 const IDLE_AFTER: Duration = Duration::from_secs(20);
 
 /// The pace of one node.
@@ -38,15 +43,15 @@ pub(crate) struct CopyPace {
     clock: Arc<dyn Clock>,
     /// Held for one look or change.
     state: Mutex<State>,
+    ceiling_change: Notify,
 }
 
 struct State {
     bytes_per_s: f64,
     /// The most that somebody allows, whatever is measured.
     ceiling: Option<f64>,
-    /// When the next bytes may be read.
-    free_at: Duration,
-    last_copy: Option<Duration>,
+    /// When the next piece may leave; `None` before the first.
+    free_at: Option<Duration>,
     /// Bytes copied without a pause.
     run_bytes: u64,
     judged_at: Duration,
@@ -56,41 +61,33 @@ struct State {
 
 impl CopyPace {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
-        let now = clock.now();
         Self {
+            state: Mutex::new(State::new(None, clock.now())),
+            ceiling_change: Notify::new(),
             clock,
-            state: Mutex::new(State {
-                bytes_per_s: PACE_FIRST,
-                ceiling: None,
-                free_at: now,
-                last_copy: None,
-                run_bytes: 0,
-                judged_at: now,
-                resting: Durations::default(),
-                copying: Durations::default(),
-            }),
         }
     }
 
     /// Allows copies at most so many bytes a second, or as many as do no harm.
     pub(crate) fn set_ceiling(&self, bytes_per_s: Option<u64>) {
-        self.state.lock().ceiling = bytes_per_s.map(|bytes| bytes.max(1) as f64);
-    }
-
-    /// Waits until the next piece of a log may be copied.
-    pub(crate) async fn turn(&self) {
-        loop {
-            let wait = self.state.lock().wait(self.clock.now());
-            if wait.is_zero() {
-                return;
-            }
-            tokio::time::sleep(wait).await;
+        let ceiling = bytes_per_s.map(|bytes| bytes.max(1) as f64);
+        let mut state = self.state.lock();
+        if state.ceiling != ceiling {
+            // Turns that were given out under a low ceiling may be days ahead.
+            *state = State::new(ceiling, self.clock.now());
+            self.ceiling_change.notify_waiters();
         }
     }
 
-    /// Notes that a piece was read to be sent.
-    pub(crate) fn copied(&self, size_bytes: u64) {
-        self.state.lock().copied(size_bytes, self.clock.now());
+    /// Waits until a piece of this size may be sent.
+    pub(crate) async fn turn(&self, size_bytes: u64) {
+        loop {
+            let change = self.ceiling_change.notified();
+            let wait = self.state.lock().book(size_bytes, self.clock.now());
+            if wait.is_zero() || tokio::time::timeout(wait, change).await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Notes how long an append took whose entries came from memory.
@@ -100,48 +97,57 @@ impl CopyPace {
 }
 
 impl State {
+    fn new(ceiling: Option<f64>, now: Duration) -> Self {
+        Self {
+            bytes_per_s: PACE_FIRST,
+            ceiling,
+            free_at: None,
+            run_bytes: 0,
+            judged_at: now,
+            resting: Durations::default(),
+            copying: Durations::default(),
+        }
+    }
+
     fn pace(&self) -> f64 {
         self.ceiling
             .map_or(self.bytes_per_s, |ceiling| self.bytes_per_s.min(ceiling))
     }
 
-    fn wait(&self, now: Duration) -> Duration {
-        let rest = match self.run_bytes < RUN_BYTES_MIN {
-            true => Duration::ZERO,
-            false => REST.saturating_sub(in_period(now)),
-        };
-        self.free_at.saturating_sub(now).max(rest)
+    fn has_paused_for(&self, pause: Duration, now: Duration) -> bool {
+        self.free_at.is_none_or(|free_at| now >= free_at + pause)
     }
 
-    fn copied(&mut self, size_bytes: u64, now: Duration) {
-        let takes = Duration::from_secs_f64(size_bytes as f64 / self.pace());
-        self.free_at = self.free_at.max(now) + takes;
-        let last = self.last_copy.replace(now);
-        if last.is_none_or(|last| now >= last + RUN_ENDS_AFTER) {
+    /// Gives a piece the next free turn, and returns the time until then.
+    fn book(&mut self, size_bytes: u64, now: Duration) -> Duration {
+        if self.has_paused_for(IDLE_AFTER, now) {
+            *self = Self::new(self.ceiling, now);
+        } else if self.has_paused_for(RUN_ENDS_AFTER, now) {
             self.run_bytes = 0;
         }
+        let every = match self.copying.count() < APPENDS_MIN {
+            true => JUDGED_EVERY_ALONE,
+            false => JUDGED_EVERY,
+        };
+        if now >= self.judged_at + every {
+            self.judge(now);
+        }
+        let mut turn = self.free_at.map_or(now, |free_at| free_at.max(now));
+        if self.run_bytes >= RUN_BYTES_MIN {
+            turn += REST.saturating_sub(in_period(turn));
+        }
+        self.free_at = Some(turn + Duration::from_secs_f64(size_bytes as f64 / self.pace()));
         self.run_bytes += size_bytes;
+        turn - now
     }
 
     fn answered(&mut self, took: Duration, now: Duration) {
-        let is_copying = self.last_copy.is_some_and(|last| now < last + IDLE_AFTER);
-        if !is_copying {
-            // Nearly every append ends here.
-            if !self.judged_at.is_zero() {
-                (self.judged_at, self.resting, self.copying) = Default::default();
-            }
+        if self.has_paused_for(IDLE_AFTER, now) {
             return;
         }
-        if self.judged_at.is_zero() {
-            self.judged_at = now;
-        }
-        // The first moments after a rest still have its peace, and the other way round.
         match in_period(now) < REST {
             true => self.resting.add(took),
             false => self.copying.add(took),
-        }
-        if now >= self.judged_at + JUDGED_EVERY {
-            self.judge(now);
         }
     }
 
@@ -161,6 +167,27 @@ impl State {
     }
 }
 
+/// What a log has grown by while it is copied. So much is sent without a turn, since the copy of a partition
+/// that is written faster than the pace would never end.
+#[derive(Default)]
+pub(crate) struct LogGrowth {
+    log_bytes: Option<u64>,
+    credit_bytes: u64,
+}
+
+impl LogGrowth {
+    /// Whether the next piece needs no turn, now that the log has this size.
+    pub(crate) fn covers_piece(&mut self, log_bytes: u64) -> bool {
+        let before = self.log_bytes.replace(log_bytes).unwrap_or(log_bytes);
+        self.credit_bytes += log_bytes.saturating_sub(before);
+        self.credit_bytes >= PIECE_BYTES as u64
+    }
+
+    pub(crate) fn spend(&mut self, size_bytes: u64) {
+        self.credit_bytes = self.credit_bytes.saturating_sub(size_bytes);
+    }
+}
+
 fn in_period(now: Duration) -> Duration {
     Duration::from_nanos((now.as_nanos() % PERIOD.as_nanos()) as u64)
 }
@@ -168,7 +195,7 @@ fn in_period(now: Duration) -> Duration {
 /// Durations by size: each bucket is a tenth wider than the one before.
 #[derive(Clone, Debug)]
 struct Durations {
-    counts: [u32; BUCKETS],
+    counts: [u64; BUCKETS],
 }
 
 const BUCKETS: usize = 160;
@@ -190,9 +217,13 @@ impl Durations {
         self.counts[(steps as usize).min(BUCKETS - 1)] += 1;
     }
 
+    fn count(&self) -> u64 {
+        self.counts.iter().sum()
+    }
+
     /// The 99th percentile in seconds; `None` of too few.
     fn p99(&self) -> Option<f64> {
-        let all: u32 = self.counts.iter().sum();
+        let all = self.count();
         if all < APPENDS_MIN {
             return None;
         }
@@ -209,21 +240,15 @@ impl Durations {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use floe_env::{Rng, SimVfs};
+
     use super::*;
+    use crate::binding::sim_log::sim_env;
 
     const MS: Duration = Duration::from_millis(1);
 
     fn state() -> State {
-        State {
-            bytes_per_s: PACE_FIRST,
-            ceiling: None,
-            free_at: Duration::ZERO,
-            last_copy: None,
-            run_bytes: 0,
-            judged_at: Duration::ZERO,
-            resting: Durations::default(),
-            copying: Durations::default(),
-        }
+        State::new(None, Duration::ZERO)
     }
 
     /// Copies until the first judgement, beside appends that take as long as is said; answers the pace after it.
@@ -232,7 +257,7 @@ mod tests {
         for at in 0..=21_000_u32 {
             let now = at * MS;
             if at % 1000 == 0 {
-                state.copied(1 << 20, now);
+                state.book(1 << 20, now);
             }
             let is_rest = in_period(now) < REST;
             state.answered(if is_rest { 2 * MS } else { beside_copies }, now);
@@ -248,18 +273,52 @@ mod tests {
     }
 
     #[test]
-    fn copies_wait_for_what_they_sent_and_for_the_rest() {
+    fn the_pace_doubles_where_nobody_writes_and_begins_anew_after_a_pause() {
+        let mut state = state();
+        for second in 0..=6 {
+            state.book(1 << 20, Duration::from_secs(second));
+        }
+        assert_eq!(state.bytes_per_s, 4.0 * PACE_FIRST);
+        state.book(1 << 20, Duration::from_secs(60));
+        assert_eq!(state.bytes_per_s, PACE_FIRST);
+    }
+
+    #[test]
+    fn pieces_that_ask_at_once_leave_one_by_one_and_not_in_the_rest() {
         let mut state = state();
         let now = Duration::from_secs(5);
-        assert_eq!(state.wait(now), Duration::ZERO);
-        state.copied(16 << 20, now);
-        assert_eq!(state.wait(now), Duration::from_secs(1));
-        assert_eq!(state.wait(Duration::from_millis(10_200)), Duration::ZERO);
-        state.copied(48 << 20, Duration::from_secs(6));
-        assert_eq!(state.wait(Duration::from_millis(10_200)), 800 * MS);
-        state.ceiling = Some(MIB);
-        state.copied(2 << 20, Duration::from_secs(21));
-        assert_eq!(state.wait(Duration::from_secs(21)), Duration::from_secs(2));
+        let waits = (0..7).map(|_| state.book(16 << 20, now).as_secs());
+        assert_eq!(waits.collect::<Vec<_>>(), [0, 1, 2, 3, 4, 6, 7]);
+    }
+
+    #[tokio::test]
+    async fn a_copy_goes_on_at_once_when_its_throttle_is_lifted() {
+        let disk = SimVfs::new(Rng::from_seed(1), 1 << 20);
+        let pace = CopyPace::new(sim_env(&disk).clock);
+        pace.set_ceiling(Some(1));
+        pace.turn(1 << 20).await;
+        let mut turn = std::pin::pin!(pace.turn(1 << 20));
+        assert!(futures::poll!(&mut turn).is_pending());
+        pace.set_ceiling(Some(1));
+        assert!(futures::poll!(&mut turn).is_pending());
+        pace.set_ceiling(None);
+        assert!(futures::poll!(&mut turn).is_ready());
+    }
+
+    #[test]
+    fn a_copy_gets_what_its_partition_grows_by_without_a_turn() {
+        let piece = PIECE_BYTES as u64;
+        let mut growth = LogGrowth::default();
+        assert!(!growth.covers_piece(100 * piece));
+        assert!(!growth.covers_piece(100 * piece + 1));
+        for _ in 0..3 {
+            assert!(growth.covers_piece(103 * piece));
+            growth.spend(piece);
+        }
+        assert!(!growth.covers_piece(103 * piece));
+        // Retention has removed a segment.
+        assert!(!growth.covers_piece(50 * piece));
+        assert!(growth.covers_piece(51 * piece));
     }
 
     #[test]

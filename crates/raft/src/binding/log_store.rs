@@ -26,6 +26,7 @@ use super::layout;
 use super::type_config::{
     Home, LogEntry, RaftLogId, RaftMembership, RaftVote, Types, from_raft, invalid_data, to_raft,
 };
+use crate::copy_pace::PIECE_BYTES;
 use crate::{LocallyDurable, Voter};
 
 /// Bytes of entries that one read brings into memory.
@@ -59,7 +60,7 @@ impl LogStore {
     /// # Errors
     /// See [`GroupLog::read_entries`].
     pub(crate) async fn read_unread(self, range: Range<LogIndex>) -> Result<Vec<Entry>, ReadError> {
-        let read = self.log.read_entries(range, READ_BYTES_MAX).await;
+        let read = self.log.read_entries(range, PIECE_BYTES).await;
         if let Err(error @ (ReadError::Damaged(_) | ReadError::Io { .. })) = &read {
             // The first reason stays.
             drop(self.unreadable.set(error.clone()));

@@ -77,7 +77,7 @@ pub(super) async fn append(log: &GroupLog, entries: std::ops::Range<u64>) {
     appended.await.unwrap().unwrap();
 }
 
-pub(super) fn sim_env(vfs: &SimVfs) -> Env {
+pub(crate) fn sim_env(vfs: &SimVfs) -> Env {
     Env {
         vfs: Arc::new(vfs.clone()),
         spawn: floe_env::Spawn::sim(Rng::from_seed(3), std::time::Duration::from_micros(50))

@@ -25,6 +25,7 @@ use tokio::time::Sleep;
 
 use super::{ReplicaClient, RpcResult, unreachable};
 use crate::binding::type_config::{LogEntry, RaftVote, Types, from_raft};
+use crate::copy_pace::LogGrowth;
 
 /// Appends of one group to one replica that may wait for their replies.
 const WINDOW: usize = 8;
@@ -45,26 +46,26 @@ pub(super) struct Append {
 struct Reading {
     append: Append,
     last: LogId,
+    is_paced: bool,
     entries: BoxFuture<'static, Result<Vec<Entry>, ReadError>>,
 }
 
 impl Reading {
-    /// Reads what comes after the entry before, up to and including `last`, when its turn comes.
-    fn new(client: &ReplicaClient, append: Append, last: LogId, is_outrun: bool) -> Self {
+    /// Reads the next piece of the entries up to and including `last`, and waits for its turn.
+    fn new(client: &ReplicaClient, append: Append, last: LogId, is_paced: bool) -> Self {
         let next = append.prev.map_or(LogIndex(0), |prev| prev.index.next());
         let (store, pace) = (client.store.clone(), client.copy_pace.clone());
         let entries = async move {
-            if !is_outrun {
-                pace.turn().await;
+            let entries = store.read_unread(next..last.index.next()).await?;
+            if is_paced {
+                pace.turn(size_bytes(&entries)).await;
             }
-            let read = store.read_unread(next..last.index.next()).await;
-            let size_bytes = read.iter().flatten().map(Entry::encoded_len).sum::<usize>();
-            pace.copied(size_bytes as u64);
-            read
+            Ok(entries)
         };
         Self {
             append,
             last,
+            is_paced,
             entries: entries.boxed(),
         }
     }
@@ -79,8 +80,7 @@ pub(super) struct Appends<S: Stream> {
     /// A commit that waits for company, and until when.
     commit: Option<(Append, Pin<Box<Sleep>>)>,
     reading: Option<Reading>,
-    /// Size of the log when the last piece of it was read from disk, and of that piece.
-    last_read: Option<(u64, u64)>,
+    growth: LogGrowth,
 }
 
 impl<S> Appends<S>
@@ -95,7 +95,7 @@ where
             open: true,
             commit: None,
             reading: None,
-            last_read: None,
+            growth: LogGrowth::default(),
         }
     }
 
@@ -172,6 +172,7 @@ where
         match missing.map(LogEntry::into_entry).collect() {
             Ok(entries) => {
                 append.entries = entries;
+                self.growth = LogGrowth::default();
                 let (clock, pace) = (client.clock.clone(), client.copy_pace.clone());
                 let (sent, reply) = (clock.now(), client.send(link, append));
                 self.in_flight.push_back(Box::pin(async move {
@@ -190,12 +191,19 @@ where
         link: &PeerLink,
         entries: Result<Vec<Entry>, ReadError>,
     ) -> Result<(), ReadError> {
-        let Some(Reading { append, last, .. }) = self.reading.take() else {
+        let Some(Reading {
+            append,
+            last,
+            is_paced,
+            ..
+        }) = self.reading.take()
+        else {
             return Ok(());
         };
         let entries = entries?;
-        let size_bytes = entries.iter().map(Entry::encoded_len).sum::<usize>() as u64;
-        self.last_read = Some((client.store.log().size_bytes(), size_bytes));
+        if !is_paced {
+            self.growth.spend(size_bytes(&entries));
+        }
         if !client.is_still_in(Term(append.vote.leader_id.term)) {
             // These may be the entries of a successor, which do not follow the entry before.
             self.open = false;
@@ -214,13 +222,11 @@ where
         Ok(())
     }
 
-    /// Reads on. A copy that its partition outruns would never end: it waits for no turn.
+    /// Reads on. Metadata and offsets wait for no turn: they are small, and all else depends on them.
     fn read_next(&mut self, client: &ReplicaClient, append: Append, last: LogId) {
-        let now_bytes = client.store.log().size_bytes();
-        let is_outrun = self.last_read.is_some_and(|(then_bytes, read_bytes)| {
-            2 * now_bytes.saturating_sub(then_bytes) >= read_bytes
-        });
-        self.reading = Some(Reading::new(client, append, last, is_outrun));
+        let log = client.store.log();
+        let is_paced = log.kind() == GroupKind::Data && !self.growth.covers_piece(log.size_bytes());
+        self.reading = Some(Reading::new(client, append, last, is_paced));
     }
 
     /// Whether nothing follows the request just taken.
@@ -233,6 +239,10 @@ where
         self.in_flight
             .push_back(Box::pin(client.send(link, append)));
     }
+}
+
+fn size_bytes(entries: &[Entry]) -> u64 {
+    entries.iter().map(Entry::encoded_len).sum::<usize>() as u64
 }
 
 async fn entries_of(reading: &mut Option<Reading>) -> Result<Vec<Entry>, ReadError> {
