@@ -1,6 +1,6 @@
 //! Looks for records of a topic in steps: backwards from the newest, or forwards from a place.
 //!
-//! Each partition is read in strips of about a megabyte. Those strips come next that may hold a record
+//! Each partition is read in small strips. Those strips come next that may hold a record
 //! closer than what was found, so that a step's records are in the order of their times across partitions.
 
 use std::time::Duration;
@@ -19,17 +19,17 @@ pub(crate) const AT_ONCE: usize = 2;
 /// What one step may read, and how long.
 const STEP_BYTES: usize = 32 << 20;
 const STEP_TIME: Duration = Duration::from_secs(1);
-/// What one strip should have.
-const STRIP_BYTES: usize = 1 << 20;
+/// What one strip should have. Producers that share a thread with the search wait for a whole strip.
+const STRIP_BYTES: usize = 128 << 10;
 /// Records of the first strip backwards when everything counts, and when most records may not.
 const FIRST_STRIP: i64 = 16;
-const FIRST_STRIP_OF_SEARCH: i64 = 1000;
+const FIRST_STRIP_OF_SEARCH: i64 = 100;
 const STRIP_MAX: i64 = 100_000;
 /// Partitions read side by side, for a page of the newest records and for a search.
 const PARTITIONS_AT_ONCE: usize = 16;
-const PARTITIONS_AT_ONCE_OF_SEARCH: usize = 2;
+const PARTITIONS_AT_ONCE_OF_SEARCH: usize = 1;
 /// A search rests so many times as long as it reads, since producers and readers share its processors.
-const REST: u32 = 3;
+const REST: u32 = 9;
 /// For one piece of one partition.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -171,7 +171,7 @@ impl Search<'_> {
                 break;
             }
             strips = rest;
-            let begun = self.env.clock.now();
+            let mut begun = self.env.clock.now();
             let reading = due.into_iter().map(|strip| self.read(strip));
             let mut reading = futures::stream::iter(reading).buffer_unordered(at_once);
             while let Some(gain) = reading.next().await {
@@ -180,11 +180,12 @@ impl Search<'_> {
                 records += gain.records;
                 bytes += gain.bytes;
                 strips.push(gain.strip);
-            }
-            if is_search {
-                let now = self.env.clock.now();
-                let rest = (now.saturating_sub(begun) * REST).min(deadline.saturating_sub(now));
-                tokio::time::sleep(rest).await;
+                if is_search {
+                    let now = self.env.clock.now();
+                    let rest = now.saturating_sub(begun) * REST;
+                    tokio::time::sleep(rest.min(deadline.saturating_sub(now))).await;
+                    begun = self.env.clock.now();
+                }
             }
         }
         Ok(self.finish(strips, found, records))
