@@ -1,0 +1,164 @@
+"""Nodes on loopback that come and go one by one, with default settings, and the commands of `floe` for them."""
+
+import json
+import os
+import subprocess
+import time
+import urllib.request
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+LIMIT_S = 1800
+LIVE_TOPIC = "live"
+LISTENERS = ("client", "kafka", "http", "peer")
+
+
+class DrillFailure(Exception):
+    """The cluster did not do what it promises."""
+
+
+def check(holds: bool, otherwise: str) -> None:
+    if not holds:
+        raise DrillFailure(otherwise)
+
+
+def until(condition: Callable[[], bool], what: str, limit_s: float = 120, pause_s: float = 0.1) -> float:
+    """Returns how many seconds it took."""
+    begun = time.monotonic()
+    while not condition():
+        check(time.monotonic() - begun < limit_s, f"not within {limit_s} s: {what}")
+        time.sleep(pause_s)
+    return time.monotonic() - begun
+
+
+class Cluster:
+    def __init__(self, binary: str, directory: Path, base_port: int) -> None:
+        self.binary, self.directory, self.base_port = binary, directory, base_port
+        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
+        self.settings = ["cluster.name=drill"]
+        self.client_options: list[str] = []
+        self.mounts: list[Path] = []
+        self.acknowledged = 0
+
+    def address(self, node: int, listener: str = "client") -> str:
+        return f"127.0.0.1:{self.base_port + 10 * node + LISTENERS.index(listener)}"
+
+    def start(self, *nodes: int, seeds: Sequence[int] = (1, 2, 3), binary: str | None = None) -> None:
+        for node in nodes:
+            settings = [
+                f"node.id={node}",
+                "cluster.seeds=" + ",".join(f"{seed}@{self.address(seed, 'peer')}" for seed in seeds),
+                f"storage.data_dir={self.directory}/{node}/data",
+                *(f"listeners.{listener}={self.address(node, listener)}" for listener in LISTENERS),
+                *self.settings,
+            ]
+            command = [binary or self.binary, "serve", *(f"--set={setting}" for setting in settings)]
+            with open(self.directory / f"{node}.log", "ab") as log:
+                self.nodes[node] = subprocess.Popen(command, stdout=log, stderr=log)
+        until(lambda: all(map(self._is_ready, nodes)), f"nodes {nodes} are ready")
+
+    def _is_ready(self, node: int) -> bool:
+        check(self.nodes[node].poll() is None, f"node {node} has ended")
+        try:
+            self.http(node, "readyz")
+        except OSError:
+            return False
+        return True
+
+    def stop(self, node: int) -> None:
+        self.nodes[node].terminate()
+        self.nodes.pop(node).wait(LIMIT_S)
+
+    def kill(self, node: int) -> None:
+        self.nodes[node].kill()
+        self.nodes.pop(node).wait(LIMIT_S)
+
+    def end(self) -> None:
+        for node in list(self.nodes):
+            self.kill(node)
+        while self.mounts:
+            subprocess.run(["umount", self.mounts.pop()], check=True, timeout=60)
+
+    def give_own_disk(self, node: int) -> None:
+        disk = self.directory / str(node)
+        disk.mkdir()
+        mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=3g", "drill", disk], check=False, timeout=60)
+        check(mounted.returncode == 0, "a disk that can be filled takes root: sudo scripts/drills")
+        self.mounts.append(disk)
+
+    @contextmanager
+    def full_disk(self, node: int) -> Iterator[None]:
+        """Shrinks the node's own disk until less than its reserve is free."""
+        disk = self.directory / str(node)
+        usage = os.statvfs(disk)
+        size = (usage.f_blocks - usage.f_bfree) * usage.f_frsize + (64 << 20)
+        subprocess.run(["mount", "-o", f"remount,size={size}", disk], check=True, timeout=60)
+        yield
+        subprocess.run(["mount", "-o", "remount,size=3g", disk], check=True, timeout=60)
+
+    def http(self, node: int, path: str, body: object = None) -> bytes:
+        data = None if body is None else json.dumps(body).encode()
+        url = f"http://{self.address(node, 'http')}/{path}"
+        request = urllib.request.Request(url, data, {"Content-Type": "application/json"})
+        with urllib.request.urlopen(request, timeout=60) as answer:
+            return bytes(answer.read())
+
+    def command(self, *arguments: object) -> list[str]:
+        servers = ",".join(map(self.address, self.nodes))
+        return [self.binary, *map(str, arguments), "--server", servers, *self.client_options]
+
+    def run(self, *arguments: object) -> str:
+        done = subprocess.run(self.command(*arguments), capture_output=True, text=True, check=False, timeout=LIMIT_S)
+        check(done.returncode == 0, f"floe {' '.join(map(str, arguments))}: {done.stderr.strip()}")
+        return done.stdout
+
+    def ask(self, *arguments: object) -> Any:
+        return json.loads(self.run(*arguments, "-o", "json"))
+
+    def status(self) -> Any:
+        """The document of `floe cluster status`, also of a cluster that is not healthy."""
+        done = subprocess.run(
+            self.command("cluster", "status", "-o", "json"), capture_output=True, check=False, timeout=60
+        )
+        check(bool(done.stdout), f"floe cluster status: {done.stderr.decode()}")
+        return json.loads(done.stdout)
+
+    def count(self, node: int, what: str) -> int:
+        """How many "leaders" or "copies" a node has."""
+        return int(next(row[what] for row in self.ask("node", "list") if row["id"] == node))
+
+    def fill(self, topic: str, partitions: int, records: int) -> None:
+        """Writes records of 1 KiB."""
+        size = ["--partitions", partitions, "--records", records]
+        self.ask("bench", "produce", "--topic", topic, *size, "--in-flight", "32 MiB")
+
+    @contextmanager
+    def writing(self, title: str) -> Iterator[dict[str, float]]:
+        """Runs `floe bench latency` beside the block. Its report is in the dictionary afterwards."""
+        began, ended = self.directory / "began", self.directory / "ended"
+        began.unlink(missing_ok=True)
+        ended.unlink(missing_ok=True)
+        os.mkfifo(ended)
+        wait = "{ touch began; cat; } <ended"
+        command = self.command(
+            "bench", "latency", "--topic", LIVE_TOPIC, "--partitions", 12, "--exec", wait, "-o", "json"
+        )
+        report: dict[str, float] = {}
+        with subprocess.Popen(command, cwd=self.directory, stdout=subprocess.PIPE) as bench:
+            with open(ended, "r+b", buffering=0):
+                until(began.exists, "floe bench latency begins")
+                yield report
+            said, _ = bench.communicate(timeout=LIMIT_S)
+        check(bench.returncode == 0, f"{title}: acknowledgements failed")
+        report.update(json.loads(said))
+        self.acknowledged += int(report["records"])
+        figures = "{seconds:.0f} s, {records:,} records, {errors} failed, p50 {p50_ms:.1f} ms, p99 {p99_ms:.2f} ms"
+        print(f"{title}: {figures.format(**report)}", flush=True)
+
+    def check_records(self, topic: str = LIVE_TOPIC, expected: int | None = None) -> None:
+        expected = self.acknowledged if expected is None else expected
+        found = self.ask("bench", "consume", "--topic", topic)["records"]
+        check(found == expected, f"{topic} has {found:,} records, {expected:,} were acknowledged")
+        print(f"all {found:,} records of {topic} are there", flush=True)

@@ -1,0 +1,75 @@
+"""What the web console costs the cluster, and how it does with a large one."""
+
+import json
+import statistics
+import time
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import quote
+
+from .cluster import LIVE_TOPIC, Cluster, check
+
+ROUNDS, ROUND_S = 3, 10
+# As a page asks again.
+REFRESH_S = 2
+SETTINGS = ["http.records=true", "http.changes=true"]
+
+
+def viewers(cluster: Cluster) -> None:
+    """ten viewers and two searches beside a producer"""
+    cluster.settings += SETTINGS
+    cluster.start(1, 2, 3)
+    cluster.fill("haystack", 6, 500_000)
+
+    def view(number: int, end: float) -> None:
+        pages = ("cluster", "topics", "groups", f"topics/{LIVE_TOPIC}", "nodes/2")
+        time.sleep(number * REFRESH_S / 10)
+        while time.monotonic() < end - REFRESH_S:
+            for page in {"cluster", pages[number % len(pages)]}:
+                cluster.http(1, f"api/v1/{page}")
+            time.sleep(REFRESH_S)
+
+    def search(end: float) -> int:
+        after, records = "", 0
+        while time.monotonic() < end:
+            step = json.loads(cluster.http(1, f"api/v1/topics/haystack/records?contains=no-such-needle{after}"))
+            after = f"&after={quote(step['next'])}" if step.get("next") else ""
+            records += step["looked_at"]
+        return records
+
+    alone, watched = [], []
+    for _ in range(ROUNDS):
+        with cluster.writing("alone") as report:
+            time.sleep(ROUND_S)
+        alone.append(report["p99_ms"])
+        with cluster.writing("watched") as report, ThreadPoolExecutor(12) as pool:
+            end = time.monotonic() + ROUND_S
+            searches = pool.map(search, [end] * 2)
+            list(pool.map(view, range(10), [end] * 10))
+            print(f"searched {sum(searches) / ROUND_S:,.0f} records/s")
+        watched.append(report["p99_ms"])
+    print(f"p99 is {statistics.median(watched) / statistics.median(alone):.2f} times what it is alone")
+
+
+def many_topics(cluster: Cluster) -> None:
+    """the console's lists of 10,000 topics and 2,000 groups"""
+    topics, groups = 10_000, 2000
+    cluster.settings += SETTINGS
+    cluster.start(1, 2, 3)
+
+    def make(number: int) -> None:
+        topic = f"topic-{number}"
+        cluster.http(1, "api/v1/topics", {"name": topic, "partitions": 1})
+        if number < groups:
+            cluster.http(1, "api/v1/group/seek", {"group": f"group-{number}", "topic": topic, "to": "start"})
+
+    begun = time.monotonic()
+    with ThreadPoolExecutor(24) as pool:
+        list(pool.map(make, range(topics)))
+    print(f"made in {time.monotonic() - begun:.0f} s")
+    # Nobody has asked these nodes yet, so the first answer waits for a look at everything.
+    for node in (2, 3):
+        for page, total in (("cluster", None), ("topics", topics), ("groups", groups)):
+            begun = time.monotonic()
+            answer = cluster.http(node, f"api/v1/{page}")
+            print(f"node {node}, {page}: {(time.monotonic() - begun) * 1000:.0f} ms, {len(answer) / 1000:.1f} KB")
+            check(json.loads(answer).get("total") == total, f"not all {page} are listed")

@@ -1,0 +1,130 @@
+"""Upgrades, machines that come and go, full disks: none may fail an acknowledgement or lose a record."""
+
+import os
+import subprocess
+import time
+
+from .cluster import LIMIT_S, LIVE_TOPIC, Cluster, check, until
+
+QUIET_S = 20
+
+
+def upgrade(cluster: Cluster) -> None:
+    """$FLOE_RELEASED_BIN and this build, exchanged node by node: forth, back and forth"""
+    released = os.environ.get("FLOE_RELEASED_BIN")
+    check(bool(released), "FLOE_RELEASED_BIN must name an earlier build; scripts/test cluster leaves one in target")
+    cluster.start(1, 2, 3, binary=released)
+    with cluster.writing("nine restarts and the rise of the level"):
+        for binary in (cluster.binary, released, cluster.binary):
+            for node in (1, 2, 3):
+                cluster.stop(node)
+                cluster.start(node, binary=binary)
+                time.sleep(1)
+        cluster.run("cluster", "upgrade")
+    cluster.check_records()
+
+
+def replace(cluster: Cluster) -> None:
+    """one node grows to five, three new ones remain, and each of them is killed"""
+    cluster.start(1, seeds=[1])
+    with cluster.writing("1, 3, 5 and 3 nodes"):
+        cluster.start(2, 3, seeds=[1])
+        cluster.run("topic", "alter", LIVE_TOPIC, "--replication", 3)
+        cluster.start(4, 5)
+        for node in (1, 2, 3):
+            if node == 3:
+                cluster.start(6, seeds=[4, 5])
+            cluster.run("node", "remove", node)
+            cluster.stop(node)
+    with cluster.writing("three kills"):
+        for node in (4, 5, 6):
+            cluster.kill(node)
+            # Only a controller makes a topic, and so many groups reach every coordinator.
+            cluster.run("topic", "create", f"without-{node}", "--replication", 2)
+            for group in range(100):
+                cluster.run("group", "seek", f"group-{group}", "--topic", LIVE_TOPIC, "--to", "end")
+            cluster.start(node, seeds=list(cluster.nodes))
+    cluster.check_records()
+
+
+def leaders(cluster: Cluster) -> None:
+    """leaders come home after a restart and leave a full disk (takes root)"""
+    cluster.give_own_disk(3)
+    cluster.start(1, 2, 3)
+    cluster.fill("wide", 300, 3000)
+    with cluster.writing("a restart and a full disk"):
+        before = cluster.count(2, "leaders")
+        cluster.stop(2)
+        cluster.start(2)
+        took_s = until(lambda: cluster.count(2, "leaders") >= before, "leaders come home")
+        print(f"{before} leaders are home {took_s:.1f} s after their node is ready")
+        with cluster.full_disk(3):
+            took_s = until(lambda: cluster.count(3, "leaders") == 0, "leaders leave")
+            print(f"leaders have left a full disk after {took_s:.1f} s")
+    cluster.check_records()
+
+
+def drain(cluster: Cluster) -> None:
+    """a node with 300 partitions and 5 GB is drained (takes 30 GB of disk)"""
+    records = 5_000_000
+    cluster.start(1, 2, 3)
+    cluster.fill("large", 300, records)
+    cluster.start(4)
+    os.sync()
+    with cluster.writing("before") as before:
+        time.sleep(QUIET_S)
+    with cluster.writing("the drain") as during:
+        done = subprocess.run(cluster.command("node", "drain", 3), check=False, timeout=LIMIT_S)
+    check(done.returncode == 0 and cluster.count(3, "copies") == 0, "the node is not empty")
+    print(f"p99 is {during['p99_ms'] / before['p99_ms']:.2f} times what it was")
+    cluster.check_records()
+    cluster.check_records("large", records)
+
+
+def drain_faults(cluster: Cluster) -> None:
+    """a drain meets a full disk, a dead target and a dead controller (takes root)"""
+    records = 400_000
+    cluster.give_own_disk(4)
+    cluster.start(1, 2, 3)
+    cluster.fill("large", 100, records)
+    cluster.start(4)
+
+    def goes_on() -> None:
+        before = cluster.count(3, "copies")
+        check(before > 0, "the drain has ended before all faults")
+        until(lambda: cluster.count(3, "copies") < before, "the drain goes on")
+
+    with cluster.writing("the drain"):
+        command = subprocess.Popen(cluster.command("node", "drain", 3))
+        try:
+            goes_on()
+            with cluster.full_disk(4):
+                time.sleep(5)
+            for is_target in (True, False):
+                goes_on()
+                victim = 4 if is_target else cluster.status()["controller"]
+                cluster.kill(victim)
+                time.sleep(3)
+                cluster.start(victim)
+            check(command.wait(LIMIT_S) == 0 and cluster.count(3, "copies") == 0, "the node is not empty")
+        finally:
+            command.kill()
+    cluster.check_records()
+    cluster.check_records("large", records)
+
+
+def restart(cluster: Cluster) -> None:
+    """all nodes with 1,150 partitions stop and start again"""
+    partitions = 1150
+    cluster.start(1, 2, 3)
+    cluster.fill("wide", partitions, 100_000)
+    for name, end in (("SIGKILL", cluster.kill), ("SIGTERM", cluster.stop)):
+        for node in (1, 2, 3):
+            end(node)
+        begun = time.monotonic()
+        cluster.start(1, 2, 3)
+        ready_s = time.monotonic() - begun
+        cluster.fill("wide", partitions, partitions)
+        print(
+            f"after {name}: ready in {ready_s:.1f} s, a record in every partition in {time.monotonic() - begun:.1f} s"
+        )

@@ -1,0 +1,59 @@
+"""The command line of scripts/drills. Each drill gets a cluster of its own and prints its figures."""
+
+import argparse
+import os
+import signal
+import sys
+import tempfile
+from pathlib import Path
+
+from . import console, encryption, operations
+from .cluster import Cluster, DrillFailure
+
+DRILLS = {
+    "upgrade": operations.upgrade,
+    "replace": operations.replace,
+    "leaders": operations.leaders,
+    "drain": operations.drain,
+    "drain-faults": operations.drain_faults,
+    "restart": operations.restart,
+    "viewers": console.viewers,
+    "many-topics": console.many_topics,
+    "tls": encryption.cost,
+}
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(
+        prog="scripts/drills",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        epilog="\n".join(f"{name:14}{drill.__doc__}" for name, drill in DRILLS.items()),
+    )
+    parser.add_argument("drills", nargs="*", metavar="DRILL", help="default: all")
+    parser.add_argument("--base-port", type=int, default=26000, metavar="P", help="the first of 200 (default: 26000)")
+    options = parser.parse_args()
+    if unknown := set(options.drills) - set(DRILLS):
+        parser.error(f"no drill {' '.join(unknown)}; there are: {' '.join(DRILLS)}")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    # Not in /tmp, which may be memory.
+    target = Path(__file__).parents[2] / "target" / "drills"
+    target.mkdir(parents=True, exist_ok=True)
+    outcome = 0
+    for name in options.drills or DRILLS:
+        print(f"== {name}: {DRILLS[name].__doc__}", flush=True)
+        with tempfile.TemporaryDirectory(dir=target) as directory:
+            cluster = Cluster(os.path.abspath(os.environ["FLOE_BIN"]), Path(directory), options.base_port)
+            try:
+                DRILLS[name](cluster)
+            except DrillFailure as failure:
+                print(f"scripts/drills: {name}: {failure}; the logs are in {target}", file=sys.stderr)
+                outcome = 1
+            finally:
+                cluster.end()
+                for log in Path(directory).glob("*.log"):
+                    log.replace(target / f"{name}-{log.name}")
+    return outcome
+
+
+if __name__ == "__main__":
+    sys.exit(main())
