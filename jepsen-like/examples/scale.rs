@@ -9,8 +9,8 @@
 use std::time::Duration;
 
 use floe_jepsen::{
-    Action, Header, Key, Plan, Polled, Positions, Recorder, SCHEMA, Sent, Stage, Verdict, check,
-    read_history,
+    Action, Header, Key, Plan, PolledValues, Positions, Recorder, SCHEMA, SentValue, Stage,
+    Verdict, check, read_history,
 };
 use floe_model::Offset;
 
@@ -52,7 +52,7 @@ fn history() -> Vec<u8> {
     for eight in 0..rounds / 8 {
         for stage in [Stage::Invoke, Stage::Ok] {
             for process in 0..8 {
-                let sends = values(eight * 8 + process).map(|(log, place)| Sent {
+                let sends = values(eight * 8 + process).map(|(log, place)| SentValue {
                     key: keys[log].clone(),
                     value: place as u64,
                     offset: (stage == Stage::Ok).then(|| offset(place)),
@@ -63,8 +63,8 @@ fn history() -> Vec<u8> {
     }
     record(100, Stage::Invoke, drain(Positions::new()));
     for round in 0..rounds {
-        record(50, Stage::Invoke, Action::Poll(Polled::new()));
-        let mut polled = Polled::new();
+        record(50, Stage::Invoke, Action::Poll(PolledValues::new()));
+        let mut polled = PolledValues::new();
         for (log, place) in values(round) {
             let values = polled.entry(keys[log].clone()).or_default();
             values.push((offset(place), place as u64));

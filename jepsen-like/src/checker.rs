@@ -53,7 +53,7 @@ pub fn check(history: &History) -> Report {
     let readings = final_readings(operations);
     let lives = Lives::of(operations, plan.whole_logs);
     let completions = replay::completions(operations);
-    let mut found = Found::default();
+    let mut found = FindingCollector::default();
 
     let lost = logs::check(&logs, &readings, &lives, plan, &mut found);
     logs::check_reads(operations, &logs, &mut found);
@@ -116,7 +116,7 @@ pub fn check(history: &History) -> Report {
 }
 
 /// What was seen by others and written down in words.
-fn check_troubles(operations: &[Operation], found: &mut Found) {
+fn check_troubles(operations: &[Operation], found: &mut FindingCollector) {
     for operation in operations {
         if let Action::Trouble(what) = &operation.action {
             found.add(Anomaly::Trouble {
@@ -129,13 +129,13 @@ fn check_troubles(operations: &[Operation], found: &mut Found) {
 
 /// Collects findings.
 #[derive(Default)]
-struct Found {
+struct FindingCollector {
     by_kind: BTreeMap<AnomalyKind, Findings>,
     doubts: Vec<Doubt>,
     observations: Observations,
 }
 
-impl Found {
+impl FindingCollector {
     fn add(&mut self, anomaly: Anomaly) {
         self.add_with(anomaly.kind(), || anomaly);
     }

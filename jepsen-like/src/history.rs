@@ -25,8 +25,8 @@ mod record;
 mod unique;
 
 pub use action::{
-    Access, Action, Batch, Identity, Join, NodeChange, Place, Polled, Positions, Produce, Protocol,
-    Replica, Sent, Step, TopicChange, Watermarks,
+    Access, Action, Batch, Identity, Join, NodeChange, Place, PolledValues, Positions, Produce,
+    Protocol, Replica, SentValue, Step, TopicChange, Watermarks,
 };
 pub use read::{HistoryError, read_history};
 pub use record::Recorder;

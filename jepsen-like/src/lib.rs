@@ -26,7 +26,7 @@ pub use canary::{finds_planted_loss, judge};
 pub use checker::check;
 pub use history::{
     Access, Action, Batch, Event, Header, History, HistoryError, Identity, Join, Key, NodeChange,
-    Operation, Place, Plan, Polled, Positions, Produce, Protocol, Recorder, Replica, SCHEMA, Sent,
-    Stage, Step, TopicChange, Value, Watermarks, read_history,
+    Operation, Place, Plan, PolledValues, Positions, Produce, Protocol, Recorder, Replica, SCHEMA,
+    SentValue, Stage, Step, TopicChange, Value, Watermarks, read_history,
 };
 pub use verdict::{Doubt, Downtime, Findings, Observations, Report, Verdict};

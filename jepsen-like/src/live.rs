@@ -16,7 +16,7 @@ mod recovery;
 mod run;
 mod workload;
 
-pub use book::{Book, Open};
+pub use book::{Book, OpenOperation};
 pub use chase::Follower;
 pub use drain::{drain, drain_once};
 pub use member::consume;

@@ -29,7 +29,7 @@ const STYLE: &str = include_str!("report/style.css");
 
 /// A fault that was asked for and not done.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Skipped {
+pub struct SkippedFault {
     /// The kind of fault.
     pub fault: String,
     /// Why not.
@@ -48,7 +48,7 @@ pub struct Page<'a> {
     /// What happened that no history can express. Any makes the verdict invalid.
     pub remarks: &'a [String],
     /// Faults not done.
-    pub skipped: &'a [Skipped],
+    pub skipped: &'a [SkippedFault],
 }
 
 /// The page as data.
@@ -74,7 +74,7 @@ pub struct Results<'a> {
     /// What no history can express.
     pub remarks: &'a [String],
     /// Faults not done.
-    pub skipped: &'a [Skipped],
+    pub skipped: &'a [SkippedFault],
 }
 
 impl<'a> Page<'a> {

@@ -6,8 +6,8 @@ use floe_model::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Sequenc
 
 use crate::{
     Action, AnomalyKind, Batch, Doubt, Header, History, Identity, Join, Key, Operation, Place,
-    Plan, Polled, Positions, Produce, Protocol, Replica, SCHEMA, Sent, Stage, Value, Verdict,
-    Watermarks, check,
+    Plan, PolledValues, Positions, Produce, Protocol, Replica, SCHEMA, SentValue, Stage, Value,
+    Verdict, Watermarks, check,
 };
 
 /// Nanoseconds between two events of a story.
@@ -33,15 +33,15 @@ pub(crate) fn at(offsets: &[(&str, i64)]) -> Positions {
     offsets.iter().map(offset).collect()
 }
 
-pub(crate) fn polled(key: &Key, values: &[(i64, Value)]) -> Polled {
+pub(crate) fn polled(key: &Key, values: &[(i64, Value)]) -> PolledValues {
     let values = values
         .iter()
         .map(|(offset, value)| (Offset(*offset), *value));
     [(key.clone(), values.collect())].into()
 }
 
-pub(crate) fn sent(key: &Key, value: Value, offset: Option<i64>) -> Sent {
-    Sent {
+pub(crate) fn sent(key: &Key, value: Value, offset: Option<i64>) -> SentValue {
+    SentValue {
         key: key.clone(),
         value,
         offset: offset.map(Offset),

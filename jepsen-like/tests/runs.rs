@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 mod model;
 
-use model::{Begin, Cluster, Fate, Step, any_steps};
+use model::{Cluster, Fate, Invocation, Step, any_steps};
 
 /// Runs the steps to their end.
 fn run(steps: &[Step]) -> History {
@@ -180,7 +180,7 @@ proptest! {
     fn a_lost_commit_is_found(mut steps in any_steps()) {
         // The member reads something and commits it, whatever it did before.
         steps.push(Step::End(0, Fate::Answered));
-        for begin in [Begin::Send(vec![0, 1]), Begin::Poll(99), Begin::Commit] {
+        for begin in [Invocation::Send(vec![0, 1]), Invocation::Poll(99), Invocation::Commit] {
             steps.extend([Step::Begin(0, begin), Step::End(0, Fate::Answered)]);
         }
         let mut history = run(&steps);

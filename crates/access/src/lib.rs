@@ -23,7 +23,8 @@ pub use quota::{ClientQuota, QuotaEntity, QuotaKey, QuotaName, QuotaRate, QuotaS
 pub use rule::{Grant, NamePattern, Need, Operation, Permission, Resource, ResourceKind, Rule};
 pub use rules::RULES_MAX;
 pub use scram::{
-    ScramClient, ScramConfirmation, ScramError, ScramServer, Verified, check_plain, password_edits,
+    ScramClient, ScramConfirmation, ScramError, ScramServer, VerifiedLogin, check_plain,
+    password_edits,
 };
 pub use scram_record::{FoundRecord, Mechanism, ScramRecord};
 pub use secret::Secret;

@@ -103,7 +103,7 @@ pub struct ScramServer {
 
 /// Who logged in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verified {
+pub struct VerifiedLogin {
     /// The user.
     pub user: UserName,
     /// The last message, by which the server proves itself.
@@ -180,7 +180,7 @@ impl ScramServer {
     ///
     /// # Errors
     /// The message is none, belongs to another login or proves nothing.
-    pub fn last(&self, client_final: &[u8]) -> Result<Verified, ScramError> {
+    pub fn last(&self, client_final: &[u8]) -> Result<VerifiedLogin, ScramError> {
         let text = message_text(client_final)?;
         let (unproven, proof) = text
             .rsplit_once(",p=")
@@ -202,7 +202,7 @@ impl ScramServer {
         let is_right: bool = hash(self.mechanism, &key).ct_eq(&record.stored_key).into();
         let signature = hmac(self.mechanism, &record.server_key, spoken.as_bytes());
         match UserName::new(self.user.as_str()) {
-            Ok(user) if is_right && self.found.is_known => Ok(Verified {
+            Ok(user) if is_right && self.found.is_known => Ok(VerifiedLogin {
                 user,
                 server_final: format!("v={}", BASE64_STANDARD.encode(signature)).into_bytes(),
             }),

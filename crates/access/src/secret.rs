@@ -50,17 +50,17 @@ mod tests {
     /// Does not compile once `Secret` has one of the traits: then two implementations fit.
     #[test]
     fn it_cannot_be_printed_serialized_or_compared() {
-        trait Lacks<Marker> {
+        trait LacksTrait<Marker> {
             fn holds() {}
         }
-        struct Printed;
-        struct Serialized;
-        struct Compared;
-        impl<T> Lacks<()> for T {}
-        impl<T: std::fmt::Debug> Lacks<Printed> for T {}
-        impl<T: serde::Serialize> Lacks<Serialized> for T {}
-        impl<T: PartialEq> Lacks<Compared> for T {}
-        <Secret as Lacks<_>>::holds();
+        struct DebugMarker;
+        struct SerializeMarker;
+        struct PartialEqMarker;
+        impl<T> LacksTrait<()> for T {}
+        impl<T: std::fmt::Debug> LacksTrait<DebugMarker> for T {}
+        impl<T: serde::Serialize> LacksTrait<SerializeMarker> for T {}
+        impl<T: PartialEq> LacksTrait<PartialEqMarker> for T {}
+        <Secret as LacksTrait<_>>::holds();
     }
 
     #[test]

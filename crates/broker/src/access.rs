@@ -13,7 +13,7 @@ use floe_model::{ErrorCode, Level, RequestId};
 use floe_rpc::{Excerpt, Failure, FailureDetail};
 
 use crate::Broker;
-use crate::core::{LetThrough, METADATA_TIMEOUT};
+use crate::core::{LetThroughRequest, METADATA_TIMEOUT};
 
 /// A cluster of this age may still be at the level that it was founded with.
 const NEW_CLUSTER_MS: i64 = 60_000;
@@ -295,7 +295,7 @@ impl Broker {
 
     /// What a closed cluster would have refused on this node since it started, the first of it.
     #[must_use]
-    pub fn let_through(&self) -> Vec<LetThrough> {
+    pub fn let_through(&self) -> Vec<LetThroughRequest> {
         self.core.access_log.let_through()
     }
 }

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::{Applied, Command, ConfigEdit, NewTopic, Refusal, State, TopicConfig, apply};
+use floe_metadata::{
+    Command, ConfigEdit, MetadataEffect, NewTopic, Refusal, State, TopicConfig, apply,
+};
 use floe_model::{ErrorCode, NodeId, RequestId, TopicId, TopicName};
 use floe_rpc::Failure;
 
@@ -265,7 +267,7 @@ impl Broker {
                 let id = RequestId(self.core.env.rng.bytes16());
                 let proposed = self.core.controller.propose_request(id, command, limit);
                 let applied = proposed.await?;
-                if let Applied::TopicCreated { topic_id, .. } = applied {
+                if let MetadataEffect::TopicCreated { topic_id, .. } = applied {
                     self.wait_for_leaders(topic_id, limit).await;
                 }
                 Ok(self.core.metadata.state())

@@ -14,7 +14,7 @@ pub use floe_rpc::{
     AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, Failure, FailureDetail, Fetch, FetchPart,
     LeaderHint, ListOffsets, ListOffsetsPart, ListedOffset, MetadataGroup, MetadataReplica,
     OffsetAt, PartitionInfo, PartitionKey, Payload, Produce, ProducePart, ProducePartReply,
-    Produced, ProducerIdentity, StopVerdict, TopicInfo, Topics, TopicsRequest, Trim,
+    ProduceReceipt, ProducerIdentity, StopVerdict, TopicInfo, Topics, TopicsRequest, Trim,
 };
 
 pub use crate::administration::{Intent, PlannedTopic, TopicPlan};

@@ -10,7 +10,7 @@ use floe_rpc::{Failure, LeaderHint, PartitionKey, StoreHealth};
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::failure_facts::not_leader;
 use crate::partition::Partition;
-use crate::{NodeStatus, NotReady, PartitionStatus, membership, seeds};
+use crate::{NodeStatus, NotReadyReason, PartitionStatus, membership, seeds};
 
 /// A node's services. Clones share the node. Calls after the node stopped answer `ShuttingDown`.
 #[derive(Clone)]
@@ -35,42 +35,42 @@ impl Broker {
 
     /// Why the node should get no traffic; empty when it should.
     #[must_use]
-    pub fn readiness(&self) -> Vec<NotReady> {
+    pub fn readiness(&self) -> Vec<NotReadyReason> {
         let core = &self.core;
         let mut reasons = Vec::new();
         // This start of this disk: metadata that is read again may still name a former one.
         let state = core.metadata.state();
         let recorded = state.node(core.config.node_id);
         if recorded.is_none_or(|node| node.registration != core.registration) {
-            reasons.push(NotReady::NotJoined);
+            reasons.push(NotReadyReason::NotJoined);
         } else {
             reasons.extend(core.lacks_controller());
         }
         reasons.extend(seeds::reasons(core));
         match *core.unopened.borrow() {
             Some(0) => {}
-            Some(remaining) => reasons.push(NotReady::OpeningReplicas { remaining }),
-            None if reasons.is_empty() => reasons.push(NotReady::NotJoined),
+            Some(remaining) => reasons.push(NotReadyReason::OpeningReplicas { remaining }),
+            None if reasons.is_empty() => reasons.push(NotReadyReason::NotJoined),
             None => {}
         }
         match core.journal.damaged_groups().len() {
             0 => {}
-            remaining => reasons.push(NotReady::DamagedReplicas { remaining }),
+            remaining => reasons.push(NotReadyReason::DamagedReplicas { remaining }),
         }
         match membership::not_voting_yet(&core.metadata.state(), core.config.node_id) {
             0 => {}
-            remaining => reasons.push(NotReady::CatchingUp { remaining }),
+            remaining => reasons.push(NotReadyReason::CatchingUp { remaining }),
         }
         reasons.extend(core.lacks_leaders(&state));
         match core.store_health() {
             StoreHealth::Healthy => {}
             // Where nothing is led nothing is refused.
             StoreHealth::Full if core.led_partitions() == 0 => {}
-            StoreHealth::Full => reasons.push(NotReady::DiskFull),
-            StoreHealth::Failed => reasons.push(NotReady::StoreFailed),
+            StoreHealth::Full => reasons.push(NotReadyReason::DiskFull),
+            StoreHealth::Failed => reasons.push(NotReadyReason::StoreFailed),
         }
         if core.draining.is_cancelled() {
-            reasons.push(NotReady::Draining);
+            reasons.push(NotReadyReason::Draining);
         }
         reasons
     }
@@ -226,26 +226,26 @@ impl Core {
         2 * alive.count() <= voters.len()
     }
 
-    fn lacks_controller(&self) -> Option<NotReady> {
+    fn lacks_controller(&self) -> Option<NotReadyReason> {
         let voters = self.controller.group().map(RaftGroup::voters);
         let voters = voters.unwrap_or_default();
         let alive = voters.iter().filter(|voter| self.is_alive(voter.node_id));
         let (voters, voters_alive) = (voters.len(), alive.count());
         let is_led = self.live_controller().is_some() && 2 * voters_alive > voters;
-        (!is_led).then_some(NotReady::NoController {
+        (!is_led).then_some(NotReadyReason::NoController {
             voters,
             voters_alive,
         })
     }
 
     /// A node that can serve some of its partitions should get traffic for them.
-    fn lacks_leaders(&self, state: &State) -> Option<NotReady> {
+    fn lacks_leaders(&self, state: &State) -> Option<NotReadyReason> {
         let partitions = self.partitions.all();
         let sets = partitions.iter().map(|partition| partition.group());
         let sets: Vec<_> = sets.filter_map(|group| state.replica_set(group)).collect();
         let is_led = sets.iter().any(|set| self.live_leader(set).is_some());
         let partitions = sets.len();
-        (partitions > 0 && !is_led).then_some(NotReady::WithoutLeaders { partitions })
+        (partitions > 0 && !is_led).then_some(NotReadyReason::WithoutLeaders { partitions })
     }
 }
 

@@ -6,7 +6,8 @@ use floe_metadata::{Command, NodeRegistration};
 use floe_model::{ErrorCode, RaftGroupId};
 use floe_raft::{ClusterHandler, Voter};
 use floe_rpc::{
-    ClusterReply, ClusterRequest, Failure, Founder, Founding, Payload, PeerIdentity, SeedState,
+    ClusterReply, ClusterRequest, Failure, Founder, FoundingRecord, Payload, PeerIdentity,
+    SeedState,
 };
 use futures::future::BoxFuture;
 
@@ -144,7 +145,7 @@ fn seed_state(core: &Core, asked_seeds: &[(floe_model::NodeId, String)]) -> Seed
 
 /// The founding as this node was told it, or as its metadata or its replica know it, be that open yet
 /// or not: who founds must hear of a cluster that is about to come back.
-fn founding(core: &Core) -> Option<Founding> {
+fn founding(core: &Core) -> Option<FoundingRecord> {
     let told = core.founding.lock().clone();
     if told.is_some() {
         return told;
@@ -174,7 +175,7 @@ fn founding(core: &Core) -> Option<Founding> {
             voters.into_iter().map(founder).collect()
         }
     };
-    Some(Founding {
+    Some(FoundingRecord {
         cluster_id,
         founders,
     })

@@ -22,7 +22,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use ask::Ask;
+pub(crate) use ask::CoordinatorRequest;
 pub use ask::{ListedGroup, Readership};
 pub(crate) use machine::OffsetsMachine;
 
@@ -37,7 +37,7 @@ pub(crate) struct OffsetsReplica {
     pub(crate) raft: RaftGroup,
     /// Changed by apply only. Held for a look.
     pub(crate) state: Arc<Mutex<OffsetsState>>,
-    mailbox: mpsc::Sender<Ask>,
+    mailbox: mpsc::Sender<CoordinatorRequest>,
     /// Another replica took its place.
     replaced: CancellationToken,
 }
@@ -116,7 +116,7 @@ impl OffsetsReplica {
     /// Puts a question to the coordinator and waits for its answer.
     pub(crate) async fn ask<T>(
         &self,
-        question: impl FnOnce(oneshot::Sender<Result<T, Failure>>) -> Ask,
+        question: impl FnOnce(oneshot::Sender<Result<T, Failure>>) -> CoordinatorRequest,
     ) -> Result<T, Failure> {
         let (answer, answered) = oneshot::channel();
         self.mailbox
@@ -130,7 +130,7 @@ impl OffsetsReplica {
 
     /// Waits until the group is empty for certain, so that outsiders may commit to it.
     pub(crate) async fn standalone(&self, group: GroupName) -> Result<(), Failure> {
-        let asked = self.ask(|reply| Ask::Standalone { group, reply });
+        let asked = self.ask(|reply| CoordinatorRequest::Standalone { group, reply });
         let timed_out = |_| Err(ErrorCode::CoordinatorLoading.into());
         tokio::time::timeout(METADATA_TIMEOUT, asked)
             .await
@@ -140,12 +140,13 @@ impl OffsetsReplica {
     /// The group in full, with all that was decided before.
     pub(crate) async fn describe(&self, group: GroupName) -> Result<Description, Failure> {
         self.read_index().await?;
-        self.ask(|reply| Ask::Describe { group, reply }).await
+        self.ask(|reply| CoordinatorRequest::Describe { group, reply })
+            .await
     }
 
     /// The groups of this coordinator.
     pub(crate) async fn list(&self) -> Result<Vec<ListedGroup>, Failure> {
-        self.ask(|reply| Ask::List { reply }).await
+        self.ask(|reply| CoordinatorRequest::List { reply }).await
     }
 
     /// Which of `topics` members of a group read.
@@ -154,7 +155,7 @@ impl OffsetsReplica {
         group: GroupName,
         topics: Vec<String>,
     ) -> Result<Readership, Failure> {
-        let question = |reply| Ask::Readership {
+        let question = |reply| CoordinatorRequest::Readership {
             group,
             topics,
             reply,
@@ -186,6 +187,10 @@ impl OffsetsReplica {
     /// Tells the coordinator that a group was deleted.
     pub(crate) async fn forget(&self, group: GroupName) {
         // Without a coordinator there is no membership either.
-        drop(self.mailbox.send(Ask::Forget { group }).await);
+        drop(
+            self.mailbox
+                .send(CoordinatorRequest::Forget { group })
+                .await,
+        );
     }
 }

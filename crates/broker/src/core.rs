@@ -30,14 +30,14 @@ use floe_journal::Journal;
 use floe_metadata::NodeRegistration;
 use floe_model::{NodeId, RaftGroupId};
 use floe_raft::{PeerAddr, RaftNode};
-use floe_rpc::{Founding, PeerIdentity};
+use floe_rpc::{FoundingRecord, PeerIdentity};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::access_log::AccessLog;
-pub use self::access_log::LetThrough;
+pub use self::access_log::LetThroughRequest;
 pub(crate) use self::answer_room::{AnswerRoom, hold};
 use self::byte_budget::ByteBudget;
 pub(crate) use self::cluster_clock::{ClockDifference, ClusterClock, DeletionTime};
@@ -81,7 +81,7 @@ pub(crate) struct Core {
     /// Nodes that are no seeds and knew this one before it belonged to a cluster, with their addresses.
     pub(crate) callers: Mutex<BTreeMap<NodeId, String>>,
     /// What this node knows of the founding, for those who ask. Held for one look or change.
-    pub(crate) founding: Mutex<Option<Founding>>,
+    pub(crate) founding: Mutex<Option<FoundingRecord>>,
     pub(crate) objections: Objections,
     pub(crate) relocations: Relocations,
     /// What was on the nodes when they were last asked, and when that was. Held for one look or change.

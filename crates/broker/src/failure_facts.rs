@@ -11,7 +11,7 @@ use floe_metadata::{ConfigError, Refusal, SettingKind, setting};
 use floe_model::{ErrorCode, FencingToken, LeaderEpoch, NodeId, Offset};
 use floe_raft::ProposeError;
 use floe_record::BatchError;
-use floe_rpc::{Awaited, Excerpt, Failure, FailureDetail, LeaderHint, RecordPlaces};
+use floe_rpc::{Excerpt, Failure, FailureDetail, LeaderHint, RecordPlaces, WaitTarget};
 
 /// A refused batch, the one at place `batch` among those for its partition.
 pub(crate) fn batch_failure(batch: usize, error: &BatchError) -> Failure {
@@ -210,7 +210,7 @@ pub(crate) fn no_produce_room(in_use_bytes: usize, limit_bytes: usize) -> Failur
 }
 
 /// Time is up; the outcome is unknown.
-pub(crate) fn timed_out(what: Awaited, waited: Duration) -> Failure {
+pub(crate) fn timed_out(what: WaitTarget, waited: Duration) -> Failure {
     let waited_ms = u32::try_from(waited.as_millis()).unwrap_or(u32::MAX);
     Failure::new(
         ErrorCode::Timeout,

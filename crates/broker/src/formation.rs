@@ -11,7 +11,7 @@ use std::time::Duration;
 use floe_journal::{GroupKind, StoreError};
 use floe_model::{ClusterId, ErrorCode, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::{CallError, GroupSpec, Voter};
-use floe_rpc::{ClusterReply, ClusterRequest, Founder, Founding, Payload, SeedState};
+use floe_rpc::{ClusterReply, ClusterRequest, Founder, FoundingRecord, Payload, SeedState};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use crate::core::Core;
@@ -131,11 +131,11 @@ fn is_local(addr: &str) -> bool {
 }
 
 /// The founding that the seeds know of, if any does.
-fn agreed_founding(answers: &[(NodeId, SeedState)]) -> Result<Option<Founding>, NodeFailure> {
+fn agreed_founding(answers: &[(NodeId, SeedState)]) -> Result<Option<FoundingRecord>, NodeFailure> {
     let known = answers
         .iter()
         .filter_map(|(peer, answer)| Some((*peer, answer.founding.as_ref()?)));
-    let mut agreed: Option<(NodeId, &Founding)> = None;
+    let mut agreed: Option<(NodeId, &FoundingRecord)> = None;
     for (peer, founding) in known {
         match agreed {
             Some((other, of_other)) if of_other.cluster_id != founding.cluster_id => {
@@ -184,7 +184,7 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<GroupSpec
     let cluster_id = core.journal.identity().cluster_id.unwrap_or_else(fresh);
     adopt(core, cluster_id).await?;
     tracing::info!(%cluster_id, voters, "founding the cluster");
-    let founding = Founding {
+    let founding = FoundingRecord {
         cluster_id,
         founders,
     };
@@ -195,7 +195,7 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<GroupSpec
     Ok(spec(core, ReplicaId(1), &founding))
 }
 
-async fn others_ready(core: &Core, founding: &Founding) {
+async fn others_ready(core: &Core, founding: &FoundingRecord) {
     let others: Vec<_> = founding
         .founders
         .iter()
@@ -219,7 +219,7 @@ async fn others_ready(core: &Core, founding: &Founding) {
     }
 }
 
-async fn join(core: &Core, founding: Founding) -> Result<Option<GroupSpec>, NodeFailure> {
+async fn join(core: &Core, founding: FoundingRecord) -> Result<Option<GroupSpec>, NodeFailure> {
     adopt(core, founding.cluster_id).await?;
     let me = |founder: &&Founder| {
         founder.node_id == core.config.node_id && founder.node_uuid == core.identity.node_uuid
@@ -230,7 +230,7 @@ async fn join(core: &Core, founding: Founding) -> Result<Option<GroupSpec>, Node
     let Some(replica_id) = ask_for_replica(core).await? else {
         return Ok(None);
     };
-    let founding = Founding {
+    let founding = FoundingRecord {
         founders: Vec::new(),
         ..founding
     };
@@ -258,7 +258,7 @@ pub(crate) async fn ask_for_replica(core: &Core) -> Result<Option<ReplicaId>, No
             Err(_) => continue,
         };
         match floe_metadata::decode_outcome(&outcome) {
-            Ok(Ok(floe_metadata::Applied::NodeRegistered {
+            Ok(Ok(floe_metadata::MetadataEffect::NodeRegistered {
                 metadata_replica, ..
             })) => {
                 return Ok(Some(metadata_replica));
@@ -293,7 +293,7 @@ async fn adopt(core: &Core, cluster_id: ClusterId) -> Result<(), NodeFailure> {
     }
 }
 
-fn spec(core: &Core, replica_id: ReplicaId, founding: &Founding) -> GroupSpec {
+fn spec(core: &Core, replica_id: ReplicaId, founding: &FoundingRecord) -> GroupSpec {
     let voter = |founder: &Founder| Voter {
         replica_id: founder.replica_id,
         node_id: founder.node_id,

@@ -15,7 +15,7 @@ use floe_rpc::{
 
 use crate::Broker;
 use crate::broker::{identity, wire_key};
-use crate::coordinator::{Ask, OffsetsReplica};
+use crate::coordinator::{CoordinatorRequest, OffsetsReplica};
 
 /// Why a group did not do as it was asked.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -53,7 +53,7 @@ pub(crate) async fn ask(
     question: Question,
 ) -> Result<Answer, GroupFailure> {
     let question = Box::new(question);
-    let asked = replica.ask(|reply| Ask::Member {
+    let asked = replica.ask(|reply| CoordinatorRequest::Member {
         group,
         question,
         reply,

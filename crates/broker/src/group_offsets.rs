@@ -59,7 +59,7 @@ impl Broker {
             at_ms: self.core.clock.wall_ms(),
             offsets: request.offsets.into_iter().map(commit).collect(),
         };
-        let offsets::Applied::Done = replica.command(epoch, &command).await?;
+        let offsets::OffsetsEffect::Done = replica.command(epoch, &command).await?;
         Ok(())
     }
 
@@ -204,7 +204,7 @@ impl Broker {
             }
         };
         match replica.command(epoch, &command).await {
-            Ok(offsets::Applied::Done) => Ok(()),
+            Ok(offsets::OffsetsEffect::Done) => Ok(()),
             // The group rebalances.
             Err(failure) if failure.code == ErrorCode::IllegalGeneration => {
                 Err(ErrorCode::CoordinatorLoading.into())

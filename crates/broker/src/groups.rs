@@ -39,7 +39,7 @@ pub(crate) async fn delete(
     let applied = replica.command(epoch, &command).await;
     // Whatever became of the offsets, the membership is of a generation that is over.
     replica.forget(group).await;
-    let offsets::Applied::Done = applied?;
+    let offsets::OffsetsEffect::Done = applied?;
     Ok(())
 }
 

@@ -69,7 +69,7 @@ mod survivor;
 mod topic_rules;
 mod topics;
 
-pub use crate::core::{GatewayMetrics, LetThrough, WarningPace};
+pub use crate::core::{GatewayMetrics, LetThroughRequest, WarningPace};
 pub use access::{Denial, Judgement};
 pub use broker::Broker;
 pub use config::{NodeConfig, RaftTimings, Seed, StewardTimings};
@@ -80,5 +80,5 @@ pub use floe_rpc::PeerGuard;
 pub use inspection::ReplicatedState;
 pub use logins::LoginRefusal;
 pub use node::{Node, start_node};
-pub use status::{NodeStatus, NotReady, PartitionStatus};
+pub use status::{NodeStatus, NotReadyReason, PartitionStatus};
 pub use survivor::{KeptPartition, Survival, SurvivalError, survive};

@@ -39,7 +39,7 @@ use crate::topic_rules::TopicRules;
 pub(crate) use control::Control;
 pub(crate) use due_queue::DueQueue;
 pub(crate) use machine::PartitionMachine;
-pub(crate) use offering::{Offering, RequestOutcome};
+pub(crate) use offering::{OfferAnswer, RequestOutcome};
 pub(crate) use producer::BatchIdentity;
 use sequencer::Sequencer;
 pub(crate) use sequencer::{BatchPlace, Offer, OfferOutcome};

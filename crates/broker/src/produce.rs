@@ -9,7 +9,8 @@ use std::time::Duration;
 use floe_model::{Acks, ErrorCode, LeaderEpoch, Offset};
 use floe_record::BatchHeader;
 use floe_rpc::{
-    Awaited, Failure, PartitionKey, Payload, Produce, ProducePart, ProducePartReply, Produced,
+    Failure, PartitionKey, Payload, Produce, ProducePart, ProducePartReply, ProduceReceipt,
+    WaitTarget,
 };
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -18,7 +19,7 @@ use crate::broker::Location;
 use crate::failure_facts::{no_produce_room, timed_out};
 use crate::intake::Intake;
 use crate::partition::{
-    BatchIdentity, BatchPlace, Offer, OfferOutcome, Offering, Partition, RequestOutcome,
+    BatchIdentity, BatchPlace, Offer, OfferAnswer, OfferOutcome, Partition, RequestOutcome,
 };
 
 /// Longest wait that a request may ask for.
@@ -32,7 +33,7 @@ struct OfferedPart {
     /// Where it was offered, and in which epoch.
     partition: Option<(Arc<Partition>, LeaderEpoch)>,
     batches: usize,
-    offering: Offering,
+    offering: OfferAnswer,
     /// Why batches were not even offered.
     refusal: Option<PartRefusal>,
     /// The time that the batches got.
@@ -106,7 +107,7 @@ impl Broker {
             let outcome = tokio::select! {
                 biased;
                 outcome = self.settle_part(part, acks) => outcome,
-                () = &mut deadline => Err(timed_out(Awaited::Majority, limit)),
+                () = &mut deadline => Err(timed_out(WaitTarget::Majority, limit)),
             };
             self.core.metrics.produced(&outcome);
             replies.push(ProducePartReply { key, outcome });
@@ -126,7 +127,7 @@ impl Broker {
             key,
             partition: None,
             batches,
-            offering: Offering::Judged(RequestOutcome::default()),
+            offering: OfferAnswer::Judged(RequestOutcome::default()),
             refusal: Some(refusal),
             append_time_ms: None,
         };
@@ -158,10 +159,10 @@ impl Broker {
         batches: Vec<Payload>,
         acks: Acks,
         admitted: &Arc<OwnedSemaphorePermit>,
-    ) -> (Offering, Option<PartRefusal>) {
+    ) -> (OfferAnswer, Option<PartRefusal>) {
         if let Err(failure) = partition.check_elected() {
             partition.remember_refused(identities(&batches));
-            let nothing = Offering::Judged(RequestOutcome::default());
+            let nothing = OfferAnswer::Judged(RequestOutcome::default());
             return (nothing, Some(PartRefusal::Final(failure)));
         }
         let (mut offers, mut records, mut bytes) = (Vec::with_capacity(batches.len()), 0, 0);
@@ -196,14 +197,14 @@ impl Broker {
         Intake::new(rules, now_ms, request_bytes)
     }
 
-    async fn settle_part(&self, part: OfferedPart, acks: Acks) -> Result<Produced, Failure> {
+    async fn settle_part(&self, part: OfferedPart, acks: Acks) -> Result<ProduceReceipt, Failure> {
         let nobody_waits = acks == Acks::None;
         let judged = match part.offering {
-            Offering::Judged(judged) => judged,
-            Offering::Early(_) if nobody_waits && part.refusal.is_none() => {
+            OfferAnswer::Judged(judged) => judged,
+            OfferAnswer::Early(_) if nobody_waits && part.refusal.is_none() => {
                 RequestOutcome::default()
             }
-            Offering::Early(judged) => judged.await.unwrap_or_else(|_| RequestOutcome {
+            OfferAnswer::Early(judged) => judged.await.unwrap_or_else(|_| RequestOutcome {
                 refusal: Some(ErrorCode::Timeout.into()),
                 ..RequestOutcome::default()
             }),
@@ -212,7 +213,7 @@ impl Broker {
         // Nobody waits for what was queued, but a refusal is known already.
         if nobody_waits && refusal.is_none() {
             let base_offsets = vec![NO_OFFSET; part.batches];
-            return Ok(Produced {
+            return Ok(ProduceReceipt {
                 base_offsets,
                 leader_epoch: LeaderEpoch(-1),
                 append_time_ms: None,
@@ -237,7 +238,7 @@ impl Broker {
             leader_epoch = epoch;
         }
         match refusal {
-            None => Ok(Produced {
+            None => Ok(ProduceReceipt {
                 base_offsets,
                 leader_epoch,
                 append_time_ms,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use floe_metadata::{Applied, Command};
+use floe_metadata::{Command, MetadataEffect};
 use floe_model::{ErrorCode, ProducerEpoch, ProducerId};
 use floe_rpc::{Failure, ProducerIdentity};
 
@@ -30,7 +30,7 @@ impl Broker {
                 let command = Command::AllocateProducerIds { count: BLOCK };
                 let controller = &self.core.controller;
                 let block = controller.propose(&command, CONTROLLER_TIMEOUT).await?;
-                let Applied::ProducerIds { first, count } = block else {
+                let MetadataEffect::ProducerIds { first, count } = block else {
                     return Err(ErrorCode::Internal.into());
                 };
                 // Two may fetch a block at once; the one that is replaced is never used.

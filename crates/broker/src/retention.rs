@@ -14,7 +14,7 @@ use std::time::Duration;
 use floe_rpc::Failure;
 
 use self::age::JumpWatch;
-use self::contents::{Contents, Keep};
+use self::contents::{Contents, RetentionBounds};
 use self::limits::KnownLimits;
 use crate::core::Core;
 use crate::group_expiry;
@@ -60,7 +60,7 @@ async fn enforce(core: &Core, partition: &Partition, moment: Moment) -> Option<i
     let state = core.metadata.state();
     let config = &state.topic(&partition.key.topic_id)?.config;
     let age_ms = config.retention_ms();
-    let keep = Keep {
+    let keep = RetentionBounds {
         moment,
         age_ms: age_ms.map(|age_ms| i64::try_from(age_ms).unwrap_or(i64::MAX)),
         bytes: config.retention_bytes(),
@@ -76,7 +76,7 @@ async fn enforce(core: &Core, partition: &Partition, moment: Moment) -> Option<i
 }
 
 /// Moves the log start behind what the topic's settings no longer keep, if this is the leader.
-async fn trim(partition: &Partition, keep: &Keep) -> Result<(), Failure> {
+async fn trim(partition: &Partition, keep: &RetentionBounds) -> Result<(), Failure> {
     if partition.serving_epoch().is_err() {
         return Ok(());
     }

@@ -11,7 +11,7 @@ use floe_rpc::{ClusterReply, ClusterRequest, Refusal, SeedState};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use crate::core::{Core, Objection};
-use crate::{NodeFailure, NotReady};
+use crate::{NodeFailure, NotReadyReason};
 
 /// How long one seed may take to answer.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -71,12 +71,12 @@ pub(crate) fn verdict(core: &Core) -> Option<NodeFailure> {
 }
 
 /// The same as reasons not to be ready.
-pub(crate) fn reasons(core: &Core) -> Vec<NotReady> {
+pub(crate) fn reasons(core: &Core) -> Vec<NotReadyReason> {
     let by_seed = core.objections.all();
     let reason = |(seed, Objection { refusal, .. }): (NodeId, Objection)| {
         let why = failure(core, seed, &refusal)
             .map_or_else(|| refusal.to_string(), |failure| failure.to_string());
-        NotReady::Refused { seed, why }
+        NotReadyReason::Refused { seed, why }
     };
     by_seed.into_iter().map(reason).collect()
 }

@@ -6,7 +6,7 @@ use serde::Serialize;
 /// Why a node should get no traffic yet, or no more.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "reason", rename_all = "snake_case")]
-pub enum NotReady {
+pub enum NotReadyReason {
     /// The node has not joined a cluster.
     NotJoined,
     /// A seed refuses this node, or the other way round.
@@ -62,7 +62,7 @@ pub struct NodeStatus {
     /// Replicas held here.
     pub partitions: Vec<PartitionStatus>,
     /// Empty when the node is ready.
-    pub not_ready: Vec<NotReady>,
+    pub not_ready: Vec<NotReadyReason>,
 }
 
 /// A replica held by this node.

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_metadata::{Applied, Command, NewTopic, State, Topic, places_alive};
+use floe_metadata::{Command, MetadataEffect, NewTopic, State, Topic, places_alive};
 use floe_model::{ErrorCode, Level, NodeId, RaftGroupId, RequestId, TopicId, TopicName};
 use floe_rpc::{
-    AlterTopic, Awaited, ClusterReply, ClusterRequest, CreateTopic, ElectLeaders, Failure,
-    PartitionInfo, TopicInfo, Topics, TopicsRequest,
+    AlterTopic, ClusterReply, ClusterRequest, CreateTopic, ElectLeaders, Failure, PartitionInfo,
+    TopicInfo, Topics, TopicsRequest, WaitTarget,
 };
 
 use crate::Broker;
@@ -72,7 +72,7 @@ impl Broker {
         let limit = Duration::from_millis(request.timeout_ms.into()).min(TIMEOUT_MAX);
         tokio::time::timeout(limit, self.create(request, limit))
             .await
-            .unwrap_or_else(|_| Err(timed_out(Awaited::Leaders, limit)))
+            .unwrap_or_else(|_| Err(timed_out(WaitTarget::Leaders, limit)))
     }
 
     async fn create(&self, request: CreateTopic, limit: Duration) -> Result<TopicInfo, Failure> {
@@ -93,7 +93,7 @@ impl Broker {
         let controller = &self.core.controller;
         let proposed = controller.propose_request(request_id, &command, limit);
         let topic_id = match proposed.await {
-            Ok(Applied::TopicCreated { topic_id, .. }) => topic_id,
+            Ok(MetadataEffect::TopicCreated { topic_id, .. }) => topic_id,
             Ok(_) => return Err(ErrorCode::Internal.into()),
             Err(rejected) => {
                 tracing::info!(topic = %name, reason = %rejected, "topic not created");
@@ -171,7 +171,7 @@ impl Broker {
             .propose_request(request.request_id, &command, METADATA_TIMEOUT)
             .await?;
         let led = tokio::time::timeout(METADATA_TIMEOUT, self.when_led(topic_id)).await;
-        led.unwrap_or_else(|_| Err(timed_out(Awaited::Leaders, METADATA_TIMEOUT)))
+        led.unwrap_or_else(|_| Err(timed_out(WaitTarget::Leaders, METADATA_TIMEOUT)))
     }
 
     /// Deletes a topic and its records.

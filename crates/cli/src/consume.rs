@@ -127,7 +127,7 @@ pub(crate) async fn run(args: ConsumeArgs) -> Result<(), CommandError> {
     };
     let finish = Finish::new(&source, args.number, args.ends_by_itself());
     let printer = Printer::new(&args);
-    let mut reading = Reading {
+    let mut reading = ConsumeRun {
         source,
         filter: args.filter(),
         finish,
@@ -159,7 +159,7 @@ fn interrupted(args: &ConsumeArgs) -> Result<(), CommandError> {
 }
 
 /// A read in progress. What is committed was printed and handed to the reader of stdout before.
-struct Reading {
+struct ConsumeRun {
     source: Source,
     filter: Filter,
     finish: Finish,
@@ -173,7 +173,7 @@ struct Reading {
     here: String,
 }
 
-impl Reading {
+impl ConsumeRun {
     /// Reads until there is nothing more to read. Cancel safe between records.
     async fn run(&mut self, topic: &str) -> Result<(), CommandError> {
         let mut waiting_since = Some(self.clock.now());

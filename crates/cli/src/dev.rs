@@ -14,7 +14,7 @@ use crate::logging;
 use crate::output::Stdout;
 use crate::program;
 use crate::serve::refusal::Home;
-use crate::serve::{Edges, Serving, Signals, real_env};
+use crate::serve::{Edges, RunningNode, Signals, real_env};
 
 const NODES: u16 = 3;
 /// Ports of node I are those of node 1 plus I-1 times this.
@@ -157,7 +157,7 @@ async fn run_nodes(
     args: &DevArgs,
     dir: &Path,
     env: &Env,
-    nodes: &mut Vec<Serving>,
+    nodes: &mut Vec<RunningNode>,
 ) -> Result<(), CommandError> {
     let mut starting = Vec::new();
     for index in 0..NODES {
@@ -165,7 +165,7 @@ async fn run_nodes(
         let config = node_config(&settings)?;
         let home = Home::of_dev(&config, elsewhere(args));
         let edges = Edges::of(&settings, env)?;
-        starting.push(async move { Serving::start(config, &home, edges, env).await });
+        starting.push(async move { RunningNode::start(config, &home, edges, env).await });
     }
     for started in futures::future::join_all(starting).await {
         nodes.push(started?);
@@ -193,7 +193,7 @@ async fn run_nodes(
     )))
 }
 
-fn welcome(args: &DevArgs, nodes: &[Serving]) -> Result<(), CommandError> {
+fn welcome(args: &DevArgs, nodes: &[RunningNode]) -> Result<(), CommandError> {
     let mut out = Stdout::new();
     out.line("three nodes are running; ctrl-c stops them")?;
     for (place, serving) in nodes.iter().enumerate() {
@@ -205,7 +205,7 @@ fn welcome(args: &DevArgs, nodes: &[Serving]) -> Result<(), CommandError> {
             kafka.map_or("off".to_owned(), |addr| addr.to_string())
         ))?;
     }
-    if let Some(addr) = nodes.first().and_then(Serving::http_addr) {
+    if let Some(addr) = nodes.first().and_then(RunningNode::http_addr) {
         out.line(&format!("look at them:  http://{addr}"))?;
     }
     let server = match args.base_port {
@@ -219,7 +219,7 @@ fn welcome(args: &DevArgs, nodes: &[Serving]) -> Result<(), CommandError> {
     out.flush()
 }
 
-async fn stop_all(nodes: Vec<Serving>) -> Result<(), CommandError> {
-    let stops = nodes.into_iter().map(Serving::stop);
+async fn stop_all(nodes: Vec<RunningNode>) -> Result<(), CommandError> {
+    let stops = nodes.into_iter().map(RunningNode::stop);
     futures::future::join_all(stops).await.into_iter().collect()
 }

@@ -34,7 +34,7 @@ pub(crate) struct LocalKey {
 }
 
 #[derive(Deserialize)]
-struct Written {
+struct KeyFileContents {
     address: String,
     password: String,
     certificate: Option<String>,
@@ -104,7 +104,7 @@ impl LocalKey {
             CommandError::failed(format!("{shown} is damaged"))
                 .next("restart the node: it writes a new one")
         };
-        let written: Written = toml::from_str(&text).map_err(|_| damaged())?;
+        let written: KeyFileContents = toml::from_str(&text).map_err(|_| damaged())?;
         let certificate = written
             .certificate
             .map(|hex| from_hex(&hex).ok_or_else(damaged));

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use floe_journal::offline::{Found, Offline, OfflineGroup};
+use floe_journal::offline::{EntryLocation, OfflineGroup, OfflineStore};
 use floe_journal::repair::RepairError;
 use floe_journal::{GroupKind, OpenError};
 use floe_model::RaftGroupId;
@@ -168,8 +168,8 @@ async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     }
 }
 
-fn open(dir: &Path) -> Result<Offline, CommandError> {
-    Offline::open(real_env()?.vfs, dir).map_err(|error| explain(&error, dir))
+fn open(dir: &Path) -> Result<OfflineStore, CommandError> {
+    OfflineStore::open(real_env()?.vfs, dir).map_err(|error| explain(&error, dir))
 }
 
 fn explain(error: &OpenError, dir: &Path) -> CommandError {
@@ -257,7 +257,7 @@ impl DumpPrinter {
         }
     }
 
-    fn take(&mut self, id: RaftGroupId, entry: &Entry, found: &Found) -> ControlFlow<()> {
+    fn take(&mut self, id: RaftGroupId, entry: &Entry, found: &EntryLocation) -> ControlFlow<()> {
         match self.print(&EntryRow::new(id, entry, found)) {
             Ok(()) => ControlFlow::Continue(()),
             Err(failure) => {
@@ -303,10 +303,12 @@ impl DumpPrinter {
 }
 
 impl EntryRow {
-    fn new(group: RaftGroupId, entry: &Entry, found: &Found) -> Self {
+    fn new(group: RaftGroupId, entry: &Entry, found: &EntryLocation) -> Self {
         let (file, position) = match found {
-            Found::Segment(path, position) => (Some(path.display().to_string()), Some(*position)),
-            Found::Journal => (None, None),
+            EntryLocation::Segment(path, position) => {
+                (Some(path.display().to_string()), Some(*position))
+            }
+            EntryLocation::Journal => (None, None),
         };
         Self {
             group: group.0,

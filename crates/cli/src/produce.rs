@@ -25,7 +25,7 @@ use crate::output::Stdout;
 use crate::progress;
 use crate::serve::real_env;
 use crate::stderr::say;
-use input::Ending;
+use input::RecordEnd;
 use template::{Separator, Template, parse_header};
 
 /// Arguments of `floe produce`.
@@ -50,8 +50,8 @@ pub(crate) struct ProduceArgs {
     tombstone: bool,
     /// What ends a record, byte for byte; \t, \n and \xNN are understood, and '' takes all of stdin as
     /// one value [default: the end of a line, also as Windows writes it]
-    #[arg(long, value_parser = Ending::parse, value_name = "SEP")]
-    separator: Option<Ending>,
+    #[arg(long, value_parser = RecordEnd::parse, value_name = "SEP")]
+    separator: Option<RecordEnd>,
     /// When a record counts as written. Only quorum never loses an acknowledged record
     #[arg(long, value_enum, default_value_t = AcksChoice::Quorum)]
     acks: AcksChoice,
@@ -127,10 +127,10 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
             if io::stdin().is_terminal() {
                 say("each line is a record; ctrl-d ends");
             }
-            input::read_stdin(&env, args.separator.unwrap_or(Ending::Line))
+            input::read_stdin(&env, args.separator.unwrap_or(RecordEnd::Line))
         }
     };
-    let mut sending = Sending {
+    let mut sending = ProduceRun {
         template: Template {
             key,
             key_separator: args.key_separator,
@@ -153,7 +153,7 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
 }
 
 /// Records on their way. Acknowledgements are reported in the order of the lines.
-struct Sending {
+struct ProduceRun {
     template: Template,
     producer: Producer,
     in_flight: FuturesOrdered<BoxFuture<'static, Result<Ack, Error>>>,
@@ -168,7 +168,7 @@ struct Sending {
     progress: indicatif::ProgressBar,
 }
 
-impl Sending {
+impl ProduceRun {
     /// Sends lines until they end, one is bad, or a record fails.
     async fn send_all(&mut self, mut lines: input::Lines) -> Result<(), CommandError> {
         loop {

@@ -94,7 +94,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
     let mut signals = Signals::install()?;
     let edges = Edges::of(&settings, &env)?;
     let serving = tokio::select! {
-        started = Serving::start(config, &home, edges, &env) => started?,
+        started = RunningNode::start(config, &home, edges, &env) => started?,
         () = signals.next() => return Ok(()),
     };
     let outcome = tokio::select! {
@@ -152,7 +152,7 @@ fn console_hosts(settings: &Settings) -> Vec<String> {
 }
 
 /// A node, its Kafka gateway and its console.
-pub(crate) struct Serving {
+pub(crate) struct RunningNode {
     /// The node.
     pub(crate) node: Node,
     gateway: Option<Gateway>,
@@ -179,7 +179,7 @@ fn follow_files(
     tls
 }
 
-impl Serving {
+impl RunningNode {
     /// Binds the edges first: a port that is taken is found before any data is touched.
     pub(crate) async fn start(
         mut config: NodeConfig,

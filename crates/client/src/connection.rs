@@ -84,7 +84,7 @@ enum State {
     Up(ClientConnection),
 }
 
-enum Found {
+enum ConnectionLookup {
     Connection(ClientConnection),
     Failed(Arc<ConnectError>),
     Dialling(Dial),
@@ -101,9 +101,9 @@ impl Connections {
     /// The connection to `addr`, dialling if there is none. A dial is bounded by the transport.
     pub(crate) async fn get(&self, addr: &str) -> Result<ClientConnection, Arc<ConnectError>> {
         let dial = match self.look_up(addr) {
-            Found::Connection(connection) => return Ok(connection),
-            Found::Failed(error) => return Err(error),
-            Found::Dialling(dial) => dial,
+            ConnectionLookup::Connection(connection) => return Ok(connection),
+            ConnectionLookup::Failed(error) => return Err(error),
+            ConnectionLookup::Dialling(dial) => dial,
         };
         let outcome = dial.clone().await;
         self.settle(addr, &dial, &outcome);
@@ -125,17 +125,17 @@ impl Connections {
         }
     }
 
-    fn look_up(&self, addr: &str) -> Found {
+    fn look_up(&self, addr: &str) -> ConnectionLookup {
         let now = self.dialler.env.clock.now();
         let mut slots = self.slots.lock();
         match slots.get(addr).map(|slot| &slot.state) {
             Some(State::Up(connection)) if !connection.is_closed() => {
-                return Found::Connection(connection.clone());
+                return ConnectionLookup::Connection(connection.clone());
             }
             Some(State::Down { until, error }) if *until > now => {
-                return Found::Failed(Arc::clone(error));
+                return ConnectionLookup::Failed(Arc::clone(error));
             }
-            Some(State::Dialling(dial)) => return Found::Dialling(dial.clone()),
+            Some(State::Dialling(dial)) => return ConnectionLookup::Dialling(dial.clone()),
             Some(State::Up(_) | State::Down { .. }) | None => {}
         }
         let (dialler, to) = (Arc::clone(&self.dialler), addr.to_owned());
@@ -148,7 +148,7 @@ impl Connections {
                 slots.insert(addr.to_owned(), Slot { state, backoff });
             }
         }
-        Found::Dialling(dial)
+        ConnectionLookup::Dialling(dial)
     }
 
     /// Records how `dial` ended; the first of those who waited for it does.

@@ -29,11 +29,11 @@ use futures::Stream;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
-use self::current::Current;
+use self::current::CurrentBatch;
 use self::fetcher::Fetcher;
 use self::membership::Membership;
-use self::partition::Begin;
-use self::shared::{Group, Shared};
+use self::partition::StartPosition;
+use self::shared::{ConsumerCore, Group};
 use crate::error::Cause;
 use crate::routing::{Coordinator, group_name, topic_name};
 use crate::{Error, Message};
@@ -67,9 +67,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// # }
 /// ```
 pub struct Consumer {
-    shared: Arc<Shared>,
+    shared: Arc<ConsumerCore>,
     /// The batch whose messages are being returned.
-    current: Option<Current>,
+    current: Option<CurrentBatch>,
     fetcher: Option<JoinHandle<()>>,
     membership: Option<JoinHandle<Result<(), Error>>>,
 }
@@ -107,7 +107,7 @@ impl Consumer {
                 rebalance_timeout: builder.rebalance_timeout,
                 assignor: builder.assignor,
             };
-            let shared = Arc::new(Shared::new(client, builder.fetch, Some(group)));
+            let shared = Arc::new(ConsumerCore::new(client, builder.fetch, Some(group)));
             let membership = Membership::join(Arc::clone(&shared), BUILD_TIMEOUT).await?;
             let mut consumer = Self::start(shared);
             let spawn = &consumer.shared.client.core.env.spawn;
@@ -118,7 +118,7 @@ impl Consumer {
 
     pub(crate) fn read(builder: ReaderBuilder) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
-            let shared = Arc::new(Shared::new(builder.client, builder.fetch, None));
+            let shared = Arc::new(ConsumerCore::new(builder.client, builder.fetch, None));
             for (topic, partition, start) in builder.choices {
                 choose(&shared, topic, partition, start, BUILD_TIMEOUT).await?;
             }
@@ -126,7 +126,7 @@ impl Consumer {
         })
     }
 
-    fn start(shared: Arc<Shared>) -> Self {
+    fn start(shared: Arc<ConsumerCore>) -> Self {
         let fetcher = Fetcher::new(Arc::clone(&shared));
         let fetcher = shared.client.core.env.spawn.task(fetcher.run());
         Self {
@@ -398,7 +398,7 @@ impl Consumer {
             drop(holding);
             shared.fetch_wake.notify_one();
             let (key, version) = (ready.key, ready.version);
-            match Current::decode(ready) {
+            match CurrentBatch::decode(ready) {
                 Ok(current) => self.current = Some(current),
                 Err(error) => {
                     let mut holding = shared.holding.lock();
@@ -415,7 +415,7 @@ impl Consumer {
 
 /// Lets a reader have a partition, or all that the topic has now.
 async fn choose(
-    shared: &Shared,
+    shared: &ConsumerCore,
     topic: String,
     partition: Option<u32>,
     start: Start,
@@ -434,7 +434,7 @@ async fn choose(
     let mut holding = shared.holding.lock();
     for key in keys {
         if !holding.partitions.contains_key(&key) {
-            holding.add(key, Arc::clone(&topic), None, Begin::of(start));
+            holding.add(key, Arc::clone(&topic), None, StartPosition::of(start));
         }
     }
     Ok(())

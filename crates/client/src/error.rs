@@ -85,7 +85,7 @@ pub(crate) enum Cause {
     ConnectionLost { addr: String },
     #[error("no answer from {addr} within {} ms, outcome unknown", .after.as_millis())]
     NoAnswer { addr: String, after: Duration },
-    #[error("not finished within {} ms{}{}", .after.as_millis(), doubt(*.is_unsure), Last(.last.as_ref()))]
+    #[error("not finished within {} ms{}{}", .after.as_millis(), doubt(*.is_unsure), LastErrorText(.last.as_ref()))]
     DeadlineExceeded {
         after: Duration,
         /// Whether an attempt may have been carried out.
@@ -474,9 +474,9 @@ fn doubt(is_unsure: bool) -> &'static str {
     }
 }
 
-struct Last<'a>(Option<&'a Error>);
+struct LastErrorText<'a>(Option<&'a Error>);
 
-impl fmt::Display for Last<'_> {
+impl fmt::Display for LastErrorText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Some(error) => write!(f, ", last: {error}"),

@@ -30,7 +30,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use self::buffers::Buffers;
-use self::flushing::Flushing;
+use self::flushing::FlushGuard;
 use self::lane::SealedBatch;
 use self::sender::Sender;
 use crate::error::Cause;
@@ -73,13 +73,13 @@ pub struct Producer {
 
 /// What the clones of a producer share; the last one stops the sender.
 struct Handle {
-    shared: Arc<Shared>,
+    shared: Arc<ProducerCore>,
     /// Held to take the task out once.
     sender: Mutex<Option<JoinHandle<()>>>,
 }
 
 /// What handles and sender share.
-struct Shared {
+struct ProducerCore {
     client: Client,
     topic: TopicName,
     linger: Duration,
@@ -131,7 +131,7 @@ impl Producer {
                 builder.compression,
                 client.core.env.rng.fork(),
             );
-            let shared = Arc::new(Shared {
+            let shared = Arc::new(ProducerCore {
                 topic,
                 linger: builder.linger,
                 compression: builder.compression,
@@ -230,7 +230,7 @@ impl Producer {
     /// The first failure since the last flush.
     pub async fn flush(&self) -> Result<(), Error> {
         let shared = &self.handle.shared;
-        let flushing = Flushing::start(shared);
+        let flushing = FlushGuard::start(shared);
         flushing.finish().await;
         shared.buffers.lock().failure.take().map_or(Ok(()), Err)
     }
@@ -248,7 +248,7 @@ impl Producer {
             .refusal
             .get_or_insert_with(|| Error::from(Cause::Closed).in_topic(&shared.topic));
         shared.room.close();
-        Flushing::start(shared).finish().await;
+        FlushGuard::start(shared).finish().await;
         shared.stop.cancel();
         let sender = self.handle.sender.lock().take();
         if let Some(sender) = sender {
@@ -260,7 +260,7 @@ impl Producer {
     }
 }
 
-impl Shared {
+impl ProducerCore {
     /// A batch is through: frees its memory and tells everybody.
     fn settle(&self, sealed: SealedBatch, outcome: Result<Offset, Error>) {
         sealed.slot.settle(outcome.clone());

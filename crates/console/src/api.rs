@@ -17,7 +17,7 @@ use tokio::sync::{OnceCell, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::behind::Behind;
+use crate::behind::GroupLag;
 use crate::documents::{
     GroupDocument, GroupRow, NodeRow, PartitionRow, StatusDocument, TopicDocument, TopicRow,
     oldest_unread, phase_name, stopped_without,
@@ -323,7 +323,8 @@ impl Api {
             (Err(error), Some(seen)) if error.is_retriable() => {
                 // Known, but nobody can tell now where it is: that is worth showing.
                 let mut view = GroupView::new(seen);
-                view.behind = Behind::unknown(format!("its coordinator does not answer: {error}"));
+                view.behind =
+                    GroupLag::unknown(format!("its coordinator does not answer: {error}"));
                 let document = json!({ "group": null, "behind": view, "history": [] });
                 return Ok(self.document(&look, document));
             }
@@ -440,7 +441,7 @@ impl<T: Copy> Page<T> {
 
 /// Groups that are behind by the most time come first, then unknown ones, and unused ones at the end.
 fn rank(group: &GroupLook) -> (u8, i64, i64) {
-    let Behind { lag, lag_ms, .. } = &group.behind;
+    let GroupLag { lag, lag_ms, .. } = &group.behind;
     let (lag, lag_ms) = (lag.unwrap_or(0), lag_ms.unwrap_or(0));
     let class = match group.behind.lag {
         _ if group.is_unused => 3,
@@ -524,7 +525,7 @@ struct GroupView {
     #[serde(flatten)]
     row: GroupRow,
     #[serde(flatten)]
-    behind: Behind,
+    behind: GroupLag,
     unused: bool,
 }
 

@@ -33,7 +33,7 @@ pub(crate) enum Pace {
 
 /// How far behind a group is.
 #[derive(Clone, Debug, Serialize)]
-pub(crate) struct Behind {
+pub(crate) struct GroupLag {
     /// In records.
     pub(crate) lag: Option<i64>,
     /// Age of the oldest unread record.
@@ -55,7 +55,7 @@ pub(crate) struct Point {
     pub(crate) lag_ms: Option<i64>,
 }
 
-impl Behind {
+impl GroupLag {
     /// Nobody can tell, because of `why`.
     pub(crate) fn unknown(why: String) -> Self {
         Self {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     fn pace(of: &[(u64, i64, i64)]) -> Pace {
-        Behind::of(&points(of), false).pace
+        GroupLag::of(&points(of), false).pace
     }
 
     #[test]
@@ -134,20 +134,20 @@ mod tests {
         assert_eq!(pace(&[(0, 900, 60), (2, 100, 60)]), Pace::Behind);
         assert_eq!(pace(&[(0, 900, 60), (10, 2000, 60)]), Pace::FallsBehind);
         assert_eq!(pace(&[(0, 900, 60), (10, 901, 70)]), Pace::Behind, "steady");
-        let still = Behind::of(&points(&[(0, 5, 90)]), true);
+        let still = GroupLag::of(&points(&[(0, 5, 90)]), true);
         assert_eq!(still.pace, Pace::StandsStill);
     }
 
     #[test]
     fn the_time_to_catch_up_follows_from_the_pace() {
-        let behind = Behind::of(&points(&[(0, 3000, 60), (10, 2000, 40)]), false);
+        let behind = GroupLag::of(&points(&[(0, 3000, 60), (10, 2000, 40)]), false);
         assert_eq!(behind.pace, Pace::CatchesUp);
         assert_eq!(behind.caught_up_in_ms, Some(20_000));
     }
 
     #[test]
     fn a_group_that_has_read_everything_is_not_behind_however_old_the_last_record_is() {
-        let behind = Behind::of(&points(&[(0, 0, 0), (900, 0, 0)]), true);
+        let behind = GroupLag::of(&points(&[(0, 0, 0), (900, 0, 0)]), true);
         assert_eq!((behind.lag_ms, behind.pace), (Some(0), Pace::KeepsUp));
     }
 }

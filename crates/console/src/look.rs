@@ -17,7 +17,7 @@ use floe_env::Env;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, watch};
 
-use crate::behind::{Behind, Point};
+use crate::behind::{GroupLag, Point};
 use crate::documents::{Diagnosis, NodeRow, Summary};
 use crate::memory::Memory;
 
@@ -67,7 +67,7 @@ pub(crate) struct GroupLook {
     pub(crate) group: GroupName,
     pub(crate) phase: GroupPhase,
     pub(crate) members: u32,
-    pub(crate) behind: Behind,
+    pub(crate) behind: GroupLag,
     /// How far it is behind in each topic: records, and the age of the oldest unread one.
     pub(crate) topics: BTreeMap<TopicId, (Option<i64>, Option<i64>)>,
     /// Whether nobody uses it any more.
@@ -86,7 +86,7 @@ impl Look {
 
 /// What came of the newest look.
 #[derive(Clone, Default)]
-struct Latest {
+struct LatestLook {
     look: Option<Arc<Look>>,
     begun: Option<Duration>,
     failure: Option<Error>,
@@ -99,7 +99,7 @@ pub(crate) struct Looker {
     /// Whom to log in as.
     login: Option<(String, Secret)>,
     client: OnceCell<Client>,
-    latest: watch::Sender<Latest>,
+    latest: watch::Sender<LatestLook>,
     /// When somebody asked last, and since when a look must be newer. Held for one look at them.
     wanted: Mutex<(Duration, Duration)>,
     wake: Notify,
@@ -145,12 +145,12 @@ impl Looker {
             wanted.1.max(now.saturating_sub(STALE_AFTER))
         };
         let mut latest = self.latest.subscribe();
-        let is_new = |latest: &Latest| latest.begun.is_some_and(|begun| begun >= since);
+        let is_new = |latest: &LatestLook| latest.begun.is_some_and(|begun| begun >= since);
         if !is_new(&latest.borrow()) {
             self.wake.notify_one();
             drop(tokio::time::timeout(LOOK_TIMEOUT, latest.wait_for(is_new)).await);
         }
-        let Latest { look, failure, .. } = latest.borrow().clone();
+        let LatestLook { look, failure, .. } = latest.borrow().clone();
         look.ok_or(failure)
     }
 
@@ -475,7 +475,7 @@ impl Scene<'_> {
                 group: group.clone(),
                 phase,
                 members,
-                behind: Behind::unknown(why.to_owned()),
+                behind: GroupLag::unknown(why.to_owned()),
                 topics: BTreeMap::new(),
                 is_unused: false,
             };
@@ -493,7 +493,7 @@ impl Scene<'_> {
             {
                 let mut missed = last.clone();
                 let why = "its coordinator does not answer";
-                missed.behind = Behind::unknown(why.to_owned());
+                missed.behind = GroupLag::unknown(why.to_owned());
                 for (lag, lag_ms) in missed.topics.values_mut() {
                     (*lag, *lag_ms) = (None, None);
                 }
@@ -552,13 +552,13 @@ impl Scene<'_> {
         let lag_ms = lag_ms.map(|ages| ages.into_iter().max().unwrap_or(0));
         let behind = match lag {
             _ if topics.is_empty() && told.members > 0 => {
-                Behind::unknown("it has committed nothing yet".to_owned())
+                GroupLag::unknown("it has committed nothing yet".to_owned())
             }
             Some(lag) => {
                 past.points.push(self.begun, Point { lag, lag_ms });
-                Behind::of(&past.points.recent, stands_still)
+                GroupLag::of(&past.points.recent, stands_still)
             }
-            None => Behind::unknown(unknown.unwrap_or_default()),
+            None => GroupLag::unknown(unknown.unwrap_or_default()),
         };
         let is_old = |at_ms: i64| self.at_ms - at_ms > UNUSED_AFTER_MS;
         let look = GroupLook {

@@ -22,7 +22,7 @@ const RATE_MIN: Duration = Duration::from_secs(4);
 #[derive(Default)]
 pub(crate) struct Memory {
     /// Records that each topic ever had.
-    topics: Kept<HashMap<TopicId, i64>>,
+    topics: Timeline<HashMap<TopicId, i64>>,
     pub(crate) groups: HashMap<GroupName, GroupPast>,
     /// When the oldest unread records were made. A record's time never changes.
     pub(crate) times: HashMap<(PartitionKey, Offset), i64>,
@@ -31,7 +31,7 @@ pub(crate) struct Memory {
 /// A group in former looks.
 #[derive(Default)]
 pub(crate) struct GroupPast {
-    pub(crate) points: Kept<Point>,
+    pub(crate) points: Timeline<Point>,
     pub(crate) last: Option<GroupLook>,
     pub(crate) seen_at: Duration,
     marks: BTreeMap<PartitionKey, Mark>,
@@ -124,12 +124,12 @@ fn rate_between(then: (Duration, i64), now: (Duration, i64)) -> Option<f64> {
 }
 
 /// What looks saw: the recent ones, and one in each step of the history.
-pub(crate) struct Kept<T> {
+pub(crate) struct Timeline<T> {
     pub(crate) recent: VecDeque<(Duration, T)>,
     pub(crate) history: VecDeque<(Duration, T)>,
 }
 
-impl<T> Default for Kept<T> {
+impl<T> Default for Timeline<T> {
     fn default() -> Self {
         Self {
             recent: VecDeque::new(),
@@ -138,7 +138,7 @@ impl<T> Default for Kept<T> {
     }
 }
 
-impl<T: Clone> Kept<T> {
+impl<T: Clone> Timeline<T> {
     pub(crate) fn push(&mut self, now: Duration, seen: T) {
         let is_step = |last: &(Duration, T)| now.saturating_sub(last.0) >= STEP;
         if self.history.back().is_none_or(is_step) {

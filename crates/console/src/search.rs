@@ -104,7 +104,7 @@ struct Gain {
 }
 
 /// What one step found.
-pub(crate) struct Found {
+pub(crate) struct SearchPage {
     /// In the order of their times, the closest first.
     pub(crate) messages: Vec<Message>,
     /// Where the next step begins; none when everything was read.
@@ -131,7 +131,7 @@ impl Search<'_> {
     pub(crate) async fn step(
         &self,
         places: impl IntoIterator<Item = (PartitionIndex, Offset, Offset)>,
-    ) -> Result<Found, Error> {
+    ) -> Result<SearchPage, Error> {
         let is_search = !self.filter.is_empty();
         let (length, at_once) = match is_search {
             false => {
@@ -204,7 +204,7 @@ impl Search<'_> {
     }
 
     /// Leaves what is beyond the limit to the next step.
-    fn finish(&self, mut strips: Vec<Strip>, mut found: Vec<Message>, records: u64) -> Found {
+    fn finish(&self, mut strips: Vec<Strip>, mut found: Vec<Message>, records: u64) -> SearchPage {
         let left = found.split_off(self.limit.min(found.len()));
         let is_over = |strip: &&Strip| !strip.is_over(self.direction);
         let reached = strips.iter().filter(is_over);
@@ -227,7 +227,7 @@ impl Search<'_> {
         let open = strips.iter().filter(|strip| !strip.is_over(self.direction));
         let open: std::collections::BTreeMap<_, _> =
             open.map(|strip| (strip.partition, strip.next)).collect();
-        Found {
+        SearchPage {
             messages: found,
             next: (!open.is_empty()).then_some(Cursor(open)),
             records,

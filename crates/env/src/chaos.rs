@@ -48,14 +48,14 @@ pub struct FaultHits {
 /// Breaks the seams of one node. Clones break the same ones.
 #[derive(Clone)]
 pub struct Faults {
-    shared: Arc<Shared>,
+    shared: Arc<ChaosCore>,
 }
 
-struct Shared {
+struct ChaosCore {
     /// Deadlines go by monotonic time, which no fault touches.
     clock: Arc<dyn Clock>,
     /// Read and replaced in place, never held across a call.
-    active: Mutex<Active>,
+    active: Mutex<ActiveFaults>,
     /// Wakes what a cut holds when faults change.
     changed: watch::Sender<()>,
     cut_hits: AtomicU64,
@@ -66,7 +66,7 @@ struct Shared {
 
 /// The faults of now.
 #[derive(Default)]
-struct Active {
+struct ActiveFaults {
     cut: Option<TimedFault<BTreeSet<String>>>,
     disk: Option<TimedFault<DiskFault>>,
     wall_offset_ms: Option<TimedFault<i64>>,
@@ -93,7 +93,7 @@ impl Faults {
     #[must_use]
     pub fn around(env: &Env, supervisor: Option<Supervisor>) -> (Env, Self) {
         let faults = Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(ChaosCore {
                 clock: Arc::clone(&env.clock),
                 active: Mutex::default(),
                 changed: watch::Sender::new(()),
@@ -140,7 +140,7 @@ impl Faults {
 
     /// Ends all faults.
     pub fn heal(&self) {
-        self.change(|active| *active = Active::default());
+        self.change(|active| *active = ActiveFaults::default());
     }
 
     /// Whether any fault is on.
@@ -168,7 +168,7 @@ impl Faults {
         TimedFault { fault, until }
     }
 
-    fn change(&self, edit: impl FnOnce(&mut Active)) {
+    fn change(&self, edit: impl FnOnce(&mut ActiveFaults)) {
         edit(&mut self.shared.active.lock());
         self.shared.changed.send_replace(());
     }

@@ -33,11 +33,11 @@ pub trait IoMachine: Send + 'static {
 /// Wakes an idle machine. Cheap when it is already awake; a wake before the wait is not lost.
 #[derive(Clone, Debug, Default)]
 pub struct IoWake {
-    shared: Arc<Shared>,
+    shared: Arc<WakeSignal>,
 }
 
 #[derive(Debug, Default)]
-struct Shared {
+struct WakeSignal {
     /// Guards the flag for the blocking waiter; never held across a step.
     awake: Mutex<bool>,
     thread: Condvar,

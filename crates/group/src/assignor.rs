@@ -74,7 +74,7 @@ pub fn assign(
             }
             range(&readers)
         }
-        Assignor::StickyCooperative => Sticky::new(&readers, present).assign(),
+        Assignor::StickyCooperative => StickyAssignment::new(&readers, present).assign(),
     }
 }
 
@@ -102,7 +102,7 @@ fn range(readers: &[(TopicShape, Vec<&MemberId>)]) -> Owners {
     owners
 }
 
-struct Sticky<'a> {
+struct StickyAssignment<'a> {
     /// Subscribers of the topic of each partition.
     eligible: BTreeMap<TopicIdPartition, &'a [&'a MemberId]>,
     present: &'a Owners,
@@ -110,7 +110,7 @@ struct Sticky<'a> {
     owned: BTreeMap<&'a MemberId, BTreeSet<TopicIdPartition>>,
 }
 
-impl<'a> Sticky<'a> {
+impl<'a> StickyAssignment<'a> {
     fn new(readers: &'a [(TopicShape, Vec<&'a MemberId>)], present: &'a Owners) -> Self {
         let mut sticky = Self {
             eligible: BTreeMap::new(),

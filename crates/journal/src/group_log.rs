@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::group_core::GroupCore;
 use crate::group_read::first_offset;
-use crate::{AppendError, Damage, Durable, GroupKind, OnDurable, ReadError, StoreError};
+use crate::{AppendError, Damage, GroupKind, OnDurable, ReadError, StoreError, SyncReceipt};
 
 /// The log of one group.
 #[derive(Clone)]
@@ -235,7 +235,7 @@ impl GroupLog {
     ///
     /// # Errors
     /// `StateBehind` when a newer state is saved or `id` is not applied; `Full` and `Poisoned`.
-    pub async fn save_state(&self, id: LogId, state: Bytes) -> Result<Durable, StoreError> {
+    pub async fn save_state(&self, id: LogId, state: Bytes) -> Result<SyncReceipt, StoreError> {
         self.core.save_state(id, state).await
     }
 
@@ -272,7 +272,7 @@ impl GroupLog {
         log_start: LogId,
         next_offset: Offset,
         state: Bytes,
-    ) -> Result<Durable, StoreError> {
+    ) -> Result<SyncReceipt, StoreError> {
         self.core.reset(log_start, next_offset, state).await
     }
 

@@ -18,7 +18,7 @@ use crate::node::{Node, groups_dir};
 use crate::node_meta::replace_file;
 use crate::partition_segment::{FileKind, file_name};
 use crate::segment_work::FileWork;
-use crate::{AppendError, Damage, Durable, GroupKind, OnDurable, StoreError, state_file};
+use crate::{AppendError, Damage, GroupKind, OnDurable, StoreError, SyncReceipt, state_file};
 
 /// Bytes of a LOG_START payload.
 const LOG_START_BYTES: usize = 16;
@@ -152,7 +152,7 @@ impl GroupCore {
         self: &Arc<Self>,
         id: LogId,
         bytes: Bytes,
-    ) -> Result<Durable, StoreError> {
+    ) -> Result<SyncReceipt, StoreError> {
         let node = self.node().map_err(|_| StoreError::Closed)?;
         if check_open(&node).is_err() {
             return Err(node.stopped());
@@ -174,7 +174,7 @@ impl GroupCore {
         }
         drop(state);
         node.work.push_files(FileWork::Clean(self.clone()));
-        Ok(Durable::synced_to(0))
+        Ok(SyncReceipt::synced_to(0))
     }
 
     pub(crate) async fn reset(
@@ -182,7 +182,7 @@ impl GroupCore {
         log_start: LogId,
         next_offset: Offset,
         bytes: Bytes,
-    ) -> Result<Durable, StoreError> {
+    ) -> Result<SyncReceipt, StoreError> {
         let node = self.node().map_err(|_| StoreError::Closed)?;
         if check_open(&node).is_err() {
             return Err(node.stopped());

@@ -17,7 +17,7 @@ use crate::log_position::LogPosition;
 use crate::log_state::LogState;
 use crate::node::Node;
 use crate::segment_work::FileWork;
-use crate::{Damage, Durable, GroupKind, GroupLog, Journal, StoreError};
+use crate::{Damage, GroupKind, GroupLog, Journal, StoreError, SyncReceipt};
 
 /// The groups of a store.
 #[derive(Default)]
@@ -193,9 +193,9 @@ pub(crate) async fn durable(
     body: FrameBody,
     payload_bytes: usize,
     effect: impl FnOnce() + Send + 'static,
-) -> Result<Durable, StoreError> {
+) -> Result<SyncReceipt, StoreError> {
     let (answer, finished) = on_durable();
-    let done = Box::new(move |result: Result<Durable, StoreError>| {
+    let done = Box::new(move |result: Result<SyncReceipt, StoreError>| {
         if result.is_ok() {
             effect();
         }

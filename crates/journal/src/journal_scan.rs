@@ -35,7 +35,7 @@ pub(crate) struct JournalFile {
 }
 
 /// Something found in a segment.
-pub(crate) enum Found<'a> {
+pub(crate) enum ScanItem<'a> {
     /// A frame whose checksums hold, with its payload and where that is in the file.
     Frame(&'a FrameHeader, &'a [u8], u64),
     /// A frame whose payload is damaged.
@@ -177,7 +177,7 @@ pub(crate) fn scan_segment(
     header: &SegmentHeader,
     next_first_lsn: Option<u64>,
     mut prev_crc: Option<u32>,
-    mut found: impl FnMut(Found<'_>),
+    mut found: impl FnMut(ScanItem<'_>),
 ) -> SegmentEnd {
     let scan = Scan { bytes, header };
     let mut at = JOURNAL_BLOCK_BYTES;
@@ -206,12 +206,12 @@ pub(crate) fn scan_segment(
         };
         match (scan.group_after(at + JOURNAL_BLOCK_BYTES), end) {
             (Some(next), _) => {
-                found(Found::DamagedStretch(damage));
+                found(ScanItem::DamagedStretch(damage));
                 at = next;
                 prev_crc = None;
             }
             (None, Some(end)) => {
-                found(Found::DamagedStretch(damage));
+                found(ScanItem::DamagedStretch(damage));
                 at = end;
                 prev_crc = None;
             }
@@ -265,7 +265,7 @@ impl Scan<'_> {
         at: usize,
         view: &GroupView,
         bad: &[usize],
-        found: &mut impl FnMut(Found<'_>),
+        found: &mut impl FnMut(ScanItem<'_>),
     ) {
         for (place, (frame, range)) in view.frames.iter().enumerate() {
             let position = at + range.start;
@@ -274,10 +274,10 @@ impl Scan<'_> {
                     seg_seq: self.header.seg_seq,
                     position: position as u64,
                 };
-                found(Found::DamagedFrame(frame, damage));
+                found(ScanItem::DamagedFrame(frame, damage));
             } else {
                 let payload = &self.bytes[position..at + range.end];
-                found(Found::Frame(frame, payload, position as u64));
+                found(ScanItem::Frame(frame, payload, position as u64));
             }
         }
     }

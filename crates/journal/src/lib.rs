@@ -1,6 +1,6 @@
 //! The durable store of a node: one journal for all Raft groups, partition segments behind it.
 //!
-//! Invariant: an acknowledgement ([`Durable`]) can be made only by a finished sync, and nothing
+//! Invariant: an acknowledgement ([`SyncReceipt`]) can be made only by a finished sync, and nothing
 //! is retried over a failed one. This is the only crate that touches the data directory; it knows
 //! groups, log indexes, terms and offsets, and nothing of Raft roles, topics or Kafka.
 //!
@@ -66,7 +66,7 @@ mod write_back;
 mod writer;
 
 pub use config::{GroupKind, JournalConfig, NodeIdentity};
-pub use durable::{Durable, OnDurable};
+pub use durable::{OnDurable, SyncReceipt};
 pub use error::{AppendError, Damage, OpenError, PoisonCause, ReadError, StoreError, StoreStatus};
 pub use group_log::{GroupLog, LogProgress, SegmentInfo};
 pub use journal::Journal;

@@ -23,7 +23,7 @@ use crate::segment_recovery::RecoveryMode;
 use crate::{Damage, GroupKind, NodeIdentity, OpenError, node_meta, state_file};
 
 /// A data directory that no node has open.
-pub struct Offline {
+pub struct OfflineStore {
     vfs: Arc<dyn Vfs>,
     dir: PathBuf,
     identity: NodeIdentity,
@@ -50,14 +50,14 @@ pub struct OfflineGroup {
 
 /// Where an entry was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum EntryLocation {
     /// In a partition segment, at this byte.
     Segment(PathBuf, u64),
     /// Only in the journal.
     Journal,
 }
 
-impl Offline {
+impl OfflineStore {
     /// Takes the directory and reads the journal.
     ///
     /// # Errors
@@ -121,7 +121,7 @@ impl Offline {
             .map(|(id, at)| (*id, *at))
             .collect();
         for id in self.groups() {
-            let all = &mut |_: &Entry, _: &Found| ControlFlow::Continue(());
+            let all = &mut |_: &Entry, _: &EntryLocation| ControlFlow::Continue(());
             let damage = self.read_group(id, all)?.and_then(|group| group.damage);
             damages.extend(damage.map(|(_, damage)| (id, damage)));
         }
@@ -135,7 +135,7 @@ impl Offline {
     pub fn read_group(
         &self,
         id: RaftGroupId,
-        visit: &mut dyn FnMut(&Entry, &Found) -> ControlFlow<()>,
+        visit: &mut dyn FnMut(&Entry, &EntryLocation) -> ControlFlow<()>,
     ) -> Result<Option<OfflineGroup>, OpenError> {
         let Some(replay) = self.journal.replay.groups.get(&id) else {
             return Ok(None);
@@ -157,7 +157,7 @@ impl Offline {
             file_bytes: 0,
             damage: state.damage.map(|damage| (dir.clone(), damage)),
         };
-        let mut reading = Reading {
+        let mut reading = LogPass {
             vfs: &*self.vfs,
             dir: &dir,
             group: &mut group,
@@ -169,14 +169,14 @@ impl Offline {
 }
 
 /// One pass over a group.
-struct Reading<'a> {
+struct LogPass<'a> {
     vfs: &'a dyn Vfs,
     dir: &'a Path,
     group: &'a mut OfflineGroup,
-    visit: &'a mut dyn FnMut(&Entry, &Found) -> ControlFlow<()>,
+    visit: &'a mut dyn FnMut(&Entry, &EntryLocation) -> ControlFlow<()>,
 }
 
-impl Reading<'_> {
+impl LogPass<'_> {
     fn all(&mut self, state: &LogState) -> io::Result<()> {
         self.states(state)?;
         for segment in &state.segments.list {
@@ -190,7 +190,7 @@ impl Reading<'_> {
                 &*file,
                 SEGMENT_HEADER_BYTES..segment.len_bytes,
                 |entry, at| {
-                    let flow = self.take(&entry, &Found::Segment(path.clone(), at));
+                    let flow = self.take(&entry, &EntryLocation::Segment(path.clone(), at));
                     stopped = flow.is_break();
                     flow
                 },
@@ -203,7 +203,7 @@ impl Reading<'_> {
             }
         }
         for slot in state.tail.from(state.written.next_index()) {
-            if self.take(&slot.entry, &Found::Journal).is_break() {
+            if self.take(&slot.entry, &EntryLocation::Journal).is_break() {
                 break;
             }
         }
@@ -227,7 +227,7 @@ impl Reading<'_> {
         self.group.damage.get_or_insert((path, damage));
     }
 
-    fn take(&mut self, entry: &Entry, found: &Found) -> ControlFlow<()> {
+    fn take(&mut self, entry: &Entry, found: &EntryLocation) -> ControlFlow<()> {
         self.group.entries += 1;
         self.group.records += entry.offset_count();
         (self.visit)(entry, found)

@@ -28,11 +28,11 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The machine.
 pub(crate) struct Prewriter {
     node: Arc<Node>,
-    making: Option<Making>,
+    making: Option<FileInProgress>,
     zeros: AlignedBuffer,
 }
 
-struct Making {
+struct FileInProgress {
     slot: u32,
     file: Arc<dyn VfsFile>,
     done_bytes: u64,
@@ -62,7 +62,7 @@ impl Prewriter {
             }
             let opened = open_for_zeros(&*node.vfs, &node.space.path(slot));
             let file = opened.inspect_err(|_| node.space.abandon())?;
-            self.making = Some(Making {
+            self.making = Some(FileInProgress {
                 slot,
                 file,
                 done_bytes: 0,

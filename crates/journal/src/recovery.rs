@@ -23,7 +23,7 @@ use crate::frame::FrameKind;
 use crate::group_recovery::{SlotFiles, recover_group, unsynced_files};
 use crate::journal_file::open_for_writing;
 use crate::journal_scan::{
-    Found, JournalFile, ListError, in_order, list_files, read_direct, scan_segment,
+    JournalFile, ListError, ScanItem, in_order, list_files, read_direct, scan_segment,
 };
 use crate::journal_space::{FreeSegment, SealedSegment};
 use crate::log_state::LogState;
@@ -211,8 +211,8 @@ impl JournalReplay {
     ) -> Option<u32> {
         let highest = self.entries.entry(header.seg_seq).or_default();
         let replay = &mut self.replay;
-        let take = |found: Found<'_>| match found {
-            Found::Frame(frame, payload, position) => {
+        let take = |found: ScanItem<'_>| match found {
+            ScanItem::Frame(frame, payload, position) => {
                 let locator = Locator {
                     slot: file.slot,
                     seg_seq: header.seg_seq,
@@ -225,8 +225,8 @@ impl JournalReplay {
                 }
                 replay.frame(frame, payload, locator);
             }
-            Found::DamagedFrame(frame, damage) => replay.damage(frame.group, damage),
-            Found::DamagedStretch(damage) => replay.damage_all(damage),
+            ScanItem::DamagedFrame(frame, damage) => replay.damage(frame.group, damage),
+            ScanItem::DamagedStretch(damage) => replay.damage_all(damage),
         };
         let scanned = scan_segment(bytes, header, next_lsn, prev_crc, take);
         self.end = JournalEnd {

@@ -12,7 +12,7 @@ use floe_env::Env;
 use floe_model::{LogIndex, NodeId, RaftGroupId};
 
 use crate::durable::on_durable;
-use crate::offline::Offline;
+use crate::offline::OfflineStore;
 use crate::segment_recovery::RecoveryMode;
 use crate::{Damage, Journal, JournalConfig, OpenError, StoreError};
 
@@ -108,7 +108,7 @@ struct StoppedStore {
 async fn look(dir: &Path, env: &Env) -> Result<StoppedStore, OpenError> {
     let (vfs, looked_at) = (env.vfs.clone(), dir.to_owned());
     let look = move || {
-        let offline = Offline::open(vfs, &looked_at)?;
+        let offline = OfflineStore::open(vfs, &looked_at)?;
         let node_id = offline.identity().node_id;
         Ok::<_, OpenError>((node_id, offline.journal_segment_bytes(), offline.damages()?))
     };

@@ -17,7 +17,7 @@ use crate::file_removal::{clean, remove_group};
 use crate::io_failure::IoFailure;
 use crate::node::Node;
 use crate::node_meta::NodeMeta;
-use crate::segment_work::{DirtyGroup, FileWork, Pending};
+use crate::segment_work::{DirtyGroup, FileWork, PendingWork};
 use crate::segment_write::write_piece;
 
 /// Applied entries wait at most this long for company, and half of the time between checkpoints.
@@ -109,7 +109,7 @@ impl SegmentMachine {
     }
 
     /// Whether the group that waits longest is to be written now.
-    fn is_write_due(&self, now: Duration, pending: Pending) -> bool {
+    fn is_write_due(&self, now: Duration, pending: PendingWork) -> bool {
         let Some(since) = pending.dirty_since else {
             return false;
         };
@@ -190,7 +190,7 @@ impl SegmentMachine {
     }
 
     /// Begins a checkpoint when one is due and does a step of the running one.
-    fn checkpoint(&mut self, now: Duration, pending: Pending) -> Result<(), Step> {
+    fn checkpoint(&mut self, now: Duration, pending: PendingWork) -> Result<(), Step> {
         let is_unsynced = pending.dirty_since.is_some() || self.checkpointer.is_dirty();
         self.unsynced_since = is_unsynced.then(|| self.unsynced_since.unwrap_or(now));
         if self.write_up_to.is_none() && self.sync_at().is_some_and(|at| now >= at) {

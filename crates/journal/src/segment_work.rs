@@ -50,7 +50,7 @@ pub(crate) struct DirtyGroup {
 
 /// What the machine does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Pending {
+pub(crate) struct PendingWork {
     /// Since when the first group waits that has something to write.
     pub(crate) dirty_since: Option<Duration>,
     pub(crate) checkpoint_wanted: bool,
@@ -151,9 +151,9 @@ impl SegmentWork {
     }
 
     /// What is there to do; clears the wishes for a checkpoint and for room.
-    pub(crate) fn pending(&self) -> Pending {
+    pub(crate) fn pending(&self) -> PendingWork {
         let mut inner = self.inner.lock();
-        Pending {
+        PendingWork {
             dirty_since: inner.dirty.front().map(|first| first.since),
             checkpoint_wanted: std::mem::take(&mut inner.checkpoint_wanted),
             room_wanted: std::mem::take(&mut inner.room_wanted),

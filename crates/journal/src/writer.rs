@@ -24,7 +24,7 @@ use crate::journal_space::{FreeSegment, SealedSegment};
 use crate::metrics::Counters;
 use crate::node::Node;
 use crate::segment_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
-use crate::{Durable, StoreError};
+use crate::{StoreError, SyncReceipt};
 
 /// Largest commit group, unless one frame is larger.
 const GROUP_BYTES_MAX: u64 = 4 << 20;
@@ -85,7 +85,7 @@ impl JournalWriter {
             // It goes on record.
             self.node.work.wake();
         }
-        let durable = Durable::synced_to(self.end.lsn);
+        let durable = SyncReceipt::synced_to(self.end.lsn);
         for frame in self.taken.drain(..) {
             frame.group.frame_durable(&self.node, &frame.body, seg_seq);
             if let Some(done) = frame.done {

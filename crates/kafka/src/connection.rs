@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::GatewayLimits;
 use crate::addresses::AddressPlace;
-use crate::context::{RequestContext, Shared};
+use crate::context::{GatewayCore, RequestContext};
 use crate::dispatch::{self, Answer};
 use crate::frame_reader::{FrameReader, ReadEnd, RequestFrame};
 use crate::frame_writer::write_frame;
@@ -30,7 +30,7 @@ use crate::request_room::RequestRoom;
 /// What a connection needs of its gateway.
 #[derive(Clone)]
 pub(crate) struct ConnectionSetting {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<GatewayCore>,
     pub(crate) limits: GatewayLimits,
     /// For requests in progress on all connections.
     pub(crate) room: RequestRoom,
@@ -39,7 +39,7 @@ pub(crate) struct ConnectionSetting {
 }
 
 /// A request whose answer leaves when its turn comes.
-struct Pending {
+struct PendingAnswer {
     answer: BoxFuture<'static, Answer>,
     /// Its room in memory, and its place in the pipeline.
     _room: OwnedSemaphorePermit,
@@ -92,7 +92,7 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
 /// Takes a connection through TLS, where the port has it. Nothing is left of one that fails, and the log says
 /// why: most clients only tell that they were cut off.
 async fn secure(
-    shared: &Shared,
+    shared: &GatewayCore,
     connection: Connection,
     limits: GatewayLimits,
 ) -> Option<SecuredStream> {
@@ -132,12 +132,12 @@ async fn secure(
 
 /// One open connection in the node's metrics, and among those of its address.
 struct Places<'a> {
-    shared: &'a Shared,
+    shared: &'a GatewayCore,
     _address: Option<AddressPlace>,
 }
 
 impl<'a> Places<'a> {
-    fn take(shared: &'a Shared, peer_addr: SocketAddr) -> Option<Self> {
+    fn take(shared: &'a GatewayCore, peer_addr: SocketAddr) -> Option<Self> {
         let address = match shared.broker.config().connections_per_address {
             None => None,
             Some(max) => match shared.addresses.enter(peer_addr.ip(), max) {
@@ -164,7 +164,7 @@ impl Drop for Places<'_> {
     }
 }
 
-fn log_end(shared: &Shared, peer_addr: SocketAddr, end: Option<ReadEnd>) {
+fn log_end(shared: &GatewayCore, peer_addr: SocketAddr, end: Option<ReadEnd>) {
     match end {
         Some(end @ (ReadEnd::FrameSize { .. } | ReadEnd::Stalled { .. })) => {
             if let Some(left_out) = shared.may_warn() {
@@ -178,7 +178,7 @@ fn log_end(shared: &Shared, peer_addr: SocketAddr, end: Option<ReadEnd>) {
 
 async fn read_requests<R: AsyncRead + Unpin>(
     stream: R,
-    queue: mpsc::Sender<Pending>,
+    queue: mpsc::Sender<PendingAnswer>,
     mut cx: RequestContext,
     mut login: Login,
     setting: ConnectionSetting,
@@ -229,7 +229,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
             }
             Admission::Answered(answer) => Box::pin(std::future::ready(answer)),
         };
-        let pending = Pending {
+        let pending = PendingAnswer {
             answer,
             _room: frame.room,
             _place: place,
@@ -252,9 +252,9 @@ async fn next_frame<R: AsyncRead + Unpin>(
 
 async fn write_answers<W: AsyncWrite + Unpin>(
     mut stream: W,
-    mut pending: mpsc::Receiver<Pending>,
+    mut pending: mpsc::Receiver<PendingAnswer>,
     limits: GatewayLimits,
-    shared: &Shared,
+    shared: &GatewayCore,
 ) {
     while let Some(mut next) = pending.recv().await {
         let mut is_last = false;

@@ -16,7 +16,7 @@ use crate::strangers::Strangers;
 use crate::throttle::Pause;
 
 /// What all connections of a gateway share.
-pub(crate) struct Shared {
+pub(crate) struct GatewayCore {
     pub(crate) broker: Broker,
     pub(crate) env: Env,
     pub(crate) fetch_sessions: FetchSessions,
@@ -26,7 +26,7 @@ pub(crate) struct Shared {
     pub(crate) addresses: Addresses,
 }
 
-impl Shared {
+impl GatewayCore {
     /// Whether there may be a warning of what a client did, and if so how many were left out
     /// before it.
     pub(crate) fn may_warn(&self) -> Option<u64> {
@@ -34,11 +34,11 @@ impl Shared {
     }
 }
 
-/// One request's surroundings. Handlers keep no state between requests but in [`Shared`] and
+/// One request's surroundings. Handlers keep no state between requests but in [`GatewayCore`] and
 /// [`ConnectionMemory`].
 #[derive(Clone)]
 pub(crate) struct RequestContext {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<GatewayCore>,
     /// How the client calls itself.
     pub(crate) client_id: Option<Arc<str>>,
     /// Where it connects from.
@@ -58,7 +58,7 @@ pub(crate) struct ConnectionMemory {
 
 impl RequestContext {
     /// A connection of a stranger.
-    pub(crate) fn new(shared: Arc<Shared>, peer_addr: SocketAddr) -> Self {
+    pub(crate) fn new(shared: Arc<GatewayCore>, peer_addr: SocketAddr) -> Self {
         Self {
             shared,
             client_id: None,

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::GatewayLimits;
 use crate::addresses::Addresses;
 use crate::connection::{ConnectionSetting, serve};
-use crate::context::Shared;
+use crate::context::GatewayCore;
 use crate::fetch_sessions::FetchSessions;
 use crate::missing_topics::MissingTopics;
 use crate::request_room::RequestRoom;
@@ -37,7 +37,7 @@ impl Gateway {
     ) -> Self {
         let local_addr = listener.local_addr();
         let draining = CancellationToken::new();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(GatewayCore {
             broker,
             env: env.clone(),
             fetch_sessions: FetchSessions::default(),

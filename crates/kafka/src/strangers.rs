@@ -12,13 +12,13 @@ use tokio_util::sync::CancellationToken;
 const STRANGERS_MAX: usize = 1024;
 
 /// When each was heard last, its number, and what ends it.
-type Waiting = BTreeMap<(Duration, u64), CancellationToken>;
+type WaitingStrangers = BTreeMap<(Duration, u64), CancellationToken>;
 
 /// The strangers of a gateway.
 #[derive(Default)]
 pub(crate) struct Strangers {
     /// Held for one look or change.
-    waiting: Mutex<(u64, Waiting)>,
+    waiting: Mutex<(u64, WaitingStrangers)>,
 }
 
 /// The place of one of them, until it logs in or ends.

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use floe_model::RequestId;
 
 pub use self::topics::places_alive;
-use crate::{Applied, Command, Outcome, Refusal, State};
+use crate::{Command, MetadataEffect, Outcome, Refusal, State};
 
 /// How far a command's change reaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ enum Reach {
     Layout,
 }
 
-type Change = Result<(Applied, Reach), Refusal>;
+type Change = Result<(MetadataEffect, Reach), Refusal>;
 
 /// Applies one command.
 ///

@@ -31,7 +31,7 @@ pub use command::{Command, NewTopic, Rebalance, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
 pub use group_record::GroupRecord;
 pub use operations::{MoveRate, NodeWish, Operations};
-pub use outcome::{Applied, Outcome, decode_outcome, encode_outcome};
+pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
 pub use refusal::{AssignmentFault, Refusal};
 pub use replica_move::ReplicaMove;
 pub use replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};

@@ -12,11 +12,11 @@ use crate::Refusal;
 use crate::versioned::{self, DecodeError};
 
 /// The result of one applied command; a refused command changed nothing.
-pub type Outcome = Result<Applied, Refusal>;
+pub type Outcome = Result<MetadataEffect, Refusal>;
 
 /// What an accepted command did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Applied {
+pub enum MetadataEffect {
     /// Nothing to report beyond success.
     Done,
     /// The node is registered.

@@ -97,12 +97,12 @@ pub struct Forecast {
     /// The moves, in order of their beginning.
     pub moves: Vec<Move>,
     /// What will stay on nodes that are to leave.
-    pub stuck: Vec<Stuck>,
+    pub stuck: Vec<StuckReplica>,
 }
 
 /// A replica that cannot leave its node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stuck {
+pub struct StuckReplica {
     /// Its group.
     pub raft_group: RaftGroupId,
     /// The node.

@@ -23,9 +23,9 @@ use floe_rpc::{ClusterReply, ClusterRequest, Failure, PeerIdentity};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-struct Nothing;
+struct EmptyMachine;
 
-impl StateMachine for Nothing {
+impl StateMachine for EmptyMachine {
     fn apply(&mut self, _: &Entry) -> Result<Bytes, UnreadableEntry> {
         Ok(Bytes::new())
     }
@@ -143,7 +143,7 @@ async fn open_all(nodes: &BTreeMap<NodeId, Node>, groups: u64) {
                 replica_id: replica_id(*id),
                 founders: founders.clone(),
             };
-            node.raft.open_group(spec, Box::new(Nothing))
+            node.raft.open_group(spec, Box::new(EmptyMachine))
         });
         for opened in futures::future::join_all(opened).await {
             opened.unwrap();

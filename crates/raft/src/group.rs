@@ -26,8 +26,8 @@ use crate::binding::type_config::{Command, CommandBody};
 use crate::node::core::NodeCore;
 use crate::replica::Replica;
 use crate::{
-    Applied, ChangeError, LocallyDurable, ObservedProposal, Proposal, ProposeError, ReadIndexError,
-    Role, RoleState, Voter,
+    AppliedEntry, ChangeError, LocallyDurableEntry, ObservedProposal, Proposal, ProposeError,
+    ReadIndexError, Role, RoleState, Voter,
 };
 
 /// Time for a majority to confirm a leader.
@@ -143,7 +143,7 @@ impl RaftGroup {
         &self,
         epoch: LeaderEpoch,
         proposal: Proposal,
-    ) -> impl Future<Output = Result<Applied, ProposeError>> + Send + 'static {
+    ) -> impl Future<Output = Result<AppliedEntry, ProposeError>> + Send + 'static {
         let queued = self.queue(epoch, proposal, None);
         let replica = self.replica.clone();
         async move { committed(&replica, queued?).await }
@@ -172,7 +172,7 @@ impl RaftGroup {
         &self,
         epoch: LeaderEpoch,
         proposal: Proposal,
-        local: Option<oneshot::Sender<LocallyDurable>>,
+        local: Option<oneshot::Sender<LocallyDurableEntry>>,
     ) -> Result<QueuedProposal, ProposeError> {
         let role = self.role();
         if role.serving_epoch() != Some(epoch) {
@@ -311,7 +311,10 @@ impl RaftGroup {
 }
 
 /// Waits for the outcome of a queued proposal.
-async fn committed(replica: &Replica, queued: QueuedProposal) -> Result<Applied, ProposeError> {
+async fn committed(
+    replica: &Replica,
+    queued: QueuedProposal,
+) -> Result<AppliedEntry, ProposeError> {
     if let Some((write, late)) = queued.write {
         write.await?;
         drop(late);

@@ -33,6 +33,6 @@ pub use group::{Ballot, Member, RaftGroup};
 pub use group_spec::{GroupSpec, Voter};
 pub use liveness::NodeHealth;
 pub use node::{ClusterHandler, RaftMetrics, RaftNode};
-pub use proposal::{Applied, LocallyDurable, ObservedProposal, Proposal};
+pub use proposal::{AppliedEntry, LocallyDurableEntry, ObservedProposal, Proposal};
 pub use role::{Role, RoleState};
 pub use state_machine::{CorruptState, StateMachine, UnreadableEntry};

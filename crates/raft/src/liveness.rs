@@ -75,7 +75,7 @@ pub(crate) struct Effects {
 
 /// Something that is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Due {
+pub(crate) enum DueAction {
     /// Ask the voters whether they agree, then stand.
     Stand(RaftGroupId),
     /// Send one heartbeat to the group's followers.

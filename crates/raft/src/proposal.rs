@@ -31,7 +31,7 @@ impl Proposal {
 
 /// An entry on the proposing leader's own disk. Another leader may still replace it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LocallyDurable {
+pub struct LocallyDurableEntry {
     /// Its place in the log.
     pub log_id: LogId,
     /// Offset of its first record.
@@ -43,14 +43,14 @@ pub struct LocallyDurable {
 /// A proposal on its way, with both of its answers.
 pub struct ObservedProposal {
     /// Answered when this node's journal has it durable; dropped when it never will.
-    pub local: oneshot::Receiver<LocallyDurable>,
+    pub local: oneshot::Receiver<LocallyDurableEntry>,
     /// Answered when it is committed and applied here. Must be awaited or dropped last.
-    pub committed: BoxFuture<'static, Result<Applied, ProposeError>>,
+    pub committed: BoxFuture<'static, Result<AppliedEntry, ProposeError>>,
 }
 
 /// A committed and applied entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Applied {
+pub struct AppliedEntry {
     /// Its place in the log.
     pub log_id: LogId,
     /// Offset of its first record.

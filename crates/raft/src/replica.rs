@@ -90,7 +90,7 @@ pub(crate) struct Replica {
 }
 
 /// A reading of a replica: the role without the fence, and the facts for the detector.
-pub(crate) struct Reading {
+pub(crate) struct ReplicaReading {
     pub(crate) role: Role,
     pub(crate) facts: GroupFacts,
 }
@@ -105,7 +105,7 @@ impl Replica {
         self.signals.stopped.load(Ordering::Acquire) || self.signals.is_damaged()
     }
 
-    pub(crate) fn read(&self, metrics: &RaftServerMetrics<Types>, me: NodeId) -> Reading {
+    pub(crate) fn read(&self, metrics: &RaftServerMetrics<Types>, me: NodeId) -> ReplicaReading {
         let membership = &metrics.membership_config;
         let term = metrics.vote.leader_id.term;
         let epoch = LeaderEpoch::from_term(Term(term));
@@ -164,7 +164,7 @@ impl Replica {
                 .collect(),
             members: members(membership),
         };
-        Reading { role, facts }
+        ReplicaReading { role, facts }
     }
 }
 

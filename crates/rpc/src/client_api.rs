@@ -21,7 +21,7 @@ pub use admin::{
     SetReplication, StoreHealth, TopicInfo, Topics, TopicsRequest,
 };
 pub use chaos::{ChaosFault, ChaosHits, ChaosRequest, ChaosState};
-pub use detail::{Awaited, Excerpt, FailureDetail, RecordPlaces};
+pub use detail::{Excerpt, FailureDetail, RecordPlaces, WaitTarget};
 pub use findings::{FindingReport, NodeFindings, Severity};
 pub use group::{
     AssignedPartition, Assignor, CommitOffsets, CommittedOffset, FetchOffsets, GroupDescription,
@@ -34,8 +34,8 @@ pub use nodes::{
 pub use positions::{GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
 pub use records::{
     Fetch, FetchPart, FetchPartReply, ListOffsets, ListOffsetsPart, ListedOffset, OffsetAt,
-    Ownership, PartitionKey, Produce, ProducePart, ProducePartReply, Produced, ProducerIdentity,
-    Trim, WireBatch,
+    Ownership, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt,
+    ProducerIdentity, Trim, WireBatch,
 };
 
 pub use upgrade::{ClusterLevel, NodeLevel, UpgradeCluster};

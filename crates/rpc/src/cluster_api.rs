@@ -157,12 +157,12 @@ pub struct SeedState {
     /// How it registers with the controller, encoded.
     pub registration: Payload,
     /// The metadata group, once the node has a replica of it or is about to.
-    pub founding: Option<Founding>,
+    pub founding: Option<FoundingRecord>,
 }
 
 /// How the metadata group was founded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Founding {
+pub struct FoundingRecord {
     /// The cluster.
     pub cluster_id: ClusterId,
     /// The first voters, the preferred leader first.

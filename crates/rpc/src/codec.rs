@@ -26,7 +26,7 @@ use crate::call::{Pulse, TimedRequest};
 use crate::frame::{self, FrameError};
 use crate::in_flight::RequestLoad;
 use crate::limits::TTL_MAX;
-use crate::payload::Pinning;
+use crate::payload::PinPolicy;
 use crate::wire::{self, WireError};
 
 const REQUEST: u8 = 0;
@@ -36,7 +36,7 @@ const OK: u8 = 0;
 
 /// What a server reads.
 #[derive(Debug)]
-pub(crate) enum Incoming<Req> {
+pub(crate) enum IncomingMessage<Req> {
     Request { admitted: RequestLoad, message: Req },
     Cancel { id: u64 },
 }
@@ -57,30 +57,33 @@ impl<Req> RequestReader<Req> {
 }
 
 impl<Req: DeserializeOwned> Decoder for RequestReader<Req> {
-    type Item = Incoming<Req>;
+    type Item = IncomingMessage<Req>;
     type Error = FrameError;
 
-    fn decode(&mut self, arrived: &mut BytesMut) -> Result<Option<Incoming<Req>>, FrameError> {
+    fn decode(
+        &mut self,
+        arrived: &mut BytesMut,
+    ) -> Result<Option<IncomingMessage<Req>>, FrameError> {
         let Some(mut frame) = frame::take(arrived, self.limit_bytes)? else {
             return Ok(None);
         };
         let size_bytes = frame.len();
         let kind = frame.try_get_u8().map_err(|_| WireError::Empty)?;
         if kind == CANCEL {
-            let id = wire::decode_frame(&frame, self.limit_bytes, Pinning::Free)?;
-            return Ok(Some(Incoming::Cancel { id }));
+            let id = wire::decode_frame(&frame, self.limit_bytes, PinPolicy::Free)?;
+            return Ok(Some(IncomingMessage::Cancel { id }));
         }
         if kind != REQUEST {
             return Err(WireError::Version { found: kind }.into());
         }
         let (id, ttl_ms, message): (u64, u32, Req) =
-            wire::decode_frame(&frame, self.limit_bytes, Pinning::Bounded)?;
+            wire::decode_frame(&frame, self.limit_bytes, PinPolicy::Bounded)?;
         let admitted = RequestLoad {
             id,
             ttl: Duration::from_millis(u64::from(ttl_ms)).min(TTL_MAX),
             size_bytes,
         };
-        Ok(Some(Incoming::Request { admitted, message }))
+        Ok(Some(IncomingMessage::Request { admitted, message }))
     }
 }
 
@@ -205,7 +208,7 @@ fn reply_body<Resp: DeserializeOwned>(
     body: &Bytes,
     limit_bytes: usize,
 ) -> Result<Result<Resp, ServerError>, WireError> {
-    let message: Result<Resp, String> = wire::decode_frame(body, limit_bytes, Pinning::Free)?;
+    let message: Result<Resp, String> = wire::decode_frame(body, limit_bytes, PinPolicy::Free)?;
     Ok(message.map_err(|detail| ServerError::new(io::ErrorKind::Other, detail)))
 }
 

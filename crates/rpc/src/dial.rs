@@ -65,7 +65,7 @@ impl From<io::Error> for ConnectError {
 
 /// What is said beside a hello.
 #[derive(Clone, Copy)]
-enum Beside<'a> {
+enum HelloExtra<'a> {
     Nothing,
     /// That a node tells of itself.
     Node(&'a PeerIdentity),
@@ -83,13 +83,13 @@ pub(crate) async fn dial(
     if let Hello::Peer { identity, .. } = hello
         && identity.levels.newest > Level::FIRST
     {
-        match greet(env, port, addr, hello, Beside::Node(identity)).await {
+        match greet(env, port, addr, hello, HelloExtra::Node(identity)).await {
             Err(ConnectError::Refused(Refusal::UnsupportedVersion { .. }))
                 if identity.levels.sealed == Level::FIRST => {}
             answered => return answered,
         }
     }
-    greet(env, port, addr, hello, Beside::Nothing).await
+    greet(env, port, addr, hello, HelloExtra::Nothing).await
 }
 
 /// Connects, says `hello` and logs in.
@@ -99,7 +99,7 @@ pub(crate) async fn dial_with_login(
     hello: &Hello,
     login: &ClientLogin,
 ) -> Result<(Stream, PeerIdentity), ConnectError> {
-    greet(env, Port::Client, addr, hello, Beside::Login(login)).await
+    greet(env, Port::Client, addr, hello, HelloExtra::Login(login)).await
 }
 
 /// Makes one connection.
@@ -108,15 +108,15 @@ async fn greet(
     port: Port,
     addr: &str,
     hello: &Hello,
-    beside: Beside<'_>,
+    beside: HelloExtra<'_>,
 ) -> Result<(Stream, PeerIdentity), ConnectError> {
     let SecuredStream {
         mut stream, uris, ..
     } = tls::connect(env, port, addr).await?;
     let answered = match beside {
-        Beside::Nothing => handshake::dial(&mut stream, hello).await,
-        Beside::Node(me) => handshake::dial_with_fields(&mut stream, hello, me).await,
-        Beside::Login(login) => login::dial(env, &mut stream, hello, login).await,
+        HelloExtra::Nothing => handshake::dial(&mut stream, hello).await,
+        HelloExtra::Node(me) => handshake::dial_with_fields(&mut stream, hello, me).await,
+        HelloExtra::Login(login) => login::dial(env, &mut stream, hello, login).await,
     };
     let server = answered.map_err(|error| match (error, env.net.tls(port)) {
         // How the other side refuses this one's certificate.

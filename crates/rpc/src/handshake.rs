@@ -19,7 +19,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::limits::HANDSHAKE_TIMEOUT;
 use crate::login::{self, Caller, ClientGate, LoginFault};
-use crate::payload::Pinning;
+use crate::payload::PinPolicy;
 use crate::{Refusal, wire};
 
 /// The protocol that every build speaks.
@@ -416,7 +416,7 @@ async fn read_message(stream: &mut Stream) -> Result<(u16, Bytes), HandshakeErro
 }
 
 fn decode<T: DeserializeOwned>(body: &Bytes) -> Result<T, Refusal> {
-    wire::decode_frame(body, BODY_BYTES_MAX, Pinning::Free).map_err(|_| Refusal::Malformed)
+    wire::decode_frame(body, BODY_BYTES_MAX, PinPolicy::Free).map_err(|_| Refusal::Malformed)
 }
 
 /// Whether two nodes may belong to one cluster. A node without a cluster id may talk to any

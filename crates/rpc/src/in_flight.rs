@@ -23,7 +23,7 @@ use crate::frame::FrameError;
 pub(crate) struct InFlight<Resp> {
     limits: ServerLimits,
     bytes: usize,
-    running: BTreeMap<u64, Running>,
+    running: BTreeMap<u64, RunningRequest>,
     /// Request ids by task; only ever looked up.
     by_task: HashMap<task::Id, u64>,
     handlers: JoinSet<Option<Result<Resp, ServerError>>>,
@@ -39,7 +39,7 @@ pub(crate) struct RequestLoad {
     pub(crate) size_bytes: usize,
 }
 
-struct Running {
+struct RunningRequest {
     handler: AbortHandle,
     size_bytes: usize,
 }
@@ -89,7 +89,7 @@ impl<Resp: Send + 'static> InFlight<Resp> {
         self.bytes += size_bytes;
         self.running.insert(
             id,
-            Running {
+            RunningRequest {
                 handler,
                 size_bytes,
             },

@@ -39,8 +39,8 @@ pub use client_connection::{
     ClientCalls, ClientConnection, connect_client, connect_client_as, connect_client_at,
 };
 pub use cluster_api::{
-    ClusterReply, ClusterRequest, Founder, Founding, MetadataGroup, MetadataReplica, SeedState,
-    StopVerdict, StoredReplicas,
+    ClusterReply, ClusterRequest, Founder, FoundingRecord, MetadataGroup, MetadataReplica,
+    SeedState, StopVerdict, StoredReplicas,
 };
 pub use dial::ConnectError;
 pub use entry_form::WireEntry;

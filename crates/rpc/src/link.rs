@@ -93,10 +93,10 @@ pub type PeerCalls = PeerApiClient<CallStub<PeerApiRequest, PeerApiResponse>>;
 /// The link to one other node. Clones share it; it ends with the last one.
 #[derive(Clone)]
 pub struct PeerLink {
-    shared: Arc<Shared>,
+    shared: Arc<LinkCore>,
 }
 
-struct Shared {
+struct LinkCore {
     control: Arc<Line>,
     data: Arc<Line>,
     bulk: Arc<Line>,
@@ -133,7 +133,7 @@ impl PeerLink {
         let pump_stop = stop.clone();
         tasks.spawn(async move { pump.run(&pump_stop).await });
         let room_bytes = limits.append_bytes.min(Semaphore::MAX_PERMITS);
-        let shared = Shared {
+        let shared = LinkCore {
             control,
             data,
             bulk,

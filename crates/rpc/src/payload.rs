@@ -1,7 +1,7 @@
 //! Bytes that are decoded without a copy.
 //!
 //! While a frame is decoded its bytes stand in a thread-local; a [`Payload`] found inside it
-//! becomes a slice of the frame. Invariant: under `Pinning::Bounded` what is kept of a frame
+//! becomes a slice of the frame. Invariant: under `PinPolicy::Bounded` what is kept of a frame
 //! holds at most about [`PIN_FACTOR`] times its own size; smaller pieces are copied out, so that
 //! a few bytes kept for long cannot hold megabytes.
 
@@ -15,7 +15,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::BUFFER_BYTES;
 
-/// A piece shorter than its buffer divided by this is copied under `Pinning::Bounded`.
+/// A piece shorter than its buffer divided by this is copied under `PinPolicy::Bounded`.
 const PIN_FACTOR: usize = 4;
 
 /// Opaque bytes on the wire.
@@ -24,7 +24,7 @@ pub struct Payload(pub Bytes);
 
 /// Whether small pieces may hold their frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pinning {
+pub(crate) enum PinPolicy {
     /// Requests: a server may keep pieces for long.
     Bounded,
     /// Replies and single values: the frame lives as long as its largest user anyway.
@@ -32,14 +32,14 @@ pub(crate) enum Pinning {
 }
 
 thread_local! {
-    static FRAME: RefCell<Option<(Bytes, Pinning)>> = const { RefCell::new(None) };
+    static FRAME: RefCell<Option<(Bytes, PinPolicy)>> = const { RefCell::new(None) };
 }
 
 /// Names the frame that this thread decodes until it is dropped.
 pub(crate) struct FrameGuard(());
 
 impl FrameGuard {
-    pub(crate) fn set(frame: &Bytes, pinning: Pinning) -> Self {
+    pub(crate) fn set(frame: &Bytes, pinning: PinPolicy) -> Self {
         FRAME.set(Some((frame.clone(), pinning)));
         Self(())
     }
@@ -58,7 +58,7 @@ fn share(part: &[u8]) -> Bytes {
             // A small frame is itself a slice of a read buffer.
             let buffer_bytes = frame.len().max(BUFFER_BYTES);
             let small = part.len() < buffer_bytes / PIN_FACTOR;
-            if small && *pinning == Pinning::Bounded {
+            if small && *pinning == PinPolicy::Bounded {
                 Bytes::copy_from_slice(part)
             } else {
                 frame.slice_ref(part)

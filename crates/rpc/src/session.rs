@@ -19,7 +19,7 @@ use tokio::io::{ReadHalf, WriteHalf};
 use tokio_util::codec::{FramedRead, FramedWrite};
 use tokio_util::sync::CancellationToken;
 
-use crate::codec::{Incoming, ReplyWriter, RequestReader};
+use crate::codec::{IncomingMessage, ReplyWriter, RequestReader};
 use crate::frame::FrameError;
 use crate::in_flight::{self, InFlight};
 use crate::limits::BUFFER_BYTES;
@@ -113,10 +113,10 @@ where
         }
     }
 
-    async fn take(&mut self, incoming: Incoming<Req>) -> Result<(), FrameError> {
+    async fn take(&mut self, incoming: IncomingMessage<Req>) -> Result<(), FrameError> {
         match incoming {
-            Incoming::Cancel { id } => self.in_flight.cancel(id),
-            Incoming::Request { admitted, message } => {
+            IncomingMessage::Cancel { id } => self.in_flight.cancel(id),
+            IncomingMessage::Request { admitted, message } => {
                 let context = crate::call::context(admitted.ttl);
                 let making = AssertUnwindSafe(|| (self.handler)(context, message));
                 let reply = match catch_unwind(making) {

@@ -13,7 +13,7 @@ use floe_model::limits::{CONTROL_FRAME_BYTES_MAX, FRAME_BYTES_MAX};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::payload::{FrameGuard, Pinning};
+use crate::payload::{FrameGuard, PinPolicy};
 
 /// Largest value, bytes.
 pub const BYTES_MAX: usize = FRAME_BYTES_MAX;
@@ -74,7 +74,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, WireError> {
         Some(&found) => return Err(WireError::Version { found }),
         None => return Err(WireError::Empty),
     }
-    decode_frame(&bytes.slice(1..), BYTES_MAX, Pinning::Free)
+    decode_frame(&bytes.slice(1..), BYTES_MAX, PinPolicy::Free)
 }
 
 /// Appends the encoding of `value`, at most `limit_bytes`, without a version byte. On error `out`
@@ -99,7 +99,7 @@ pub(crate) fn append<T: Serialize + ?Sized>(
 pub(crate) fn decode_frame<T: DeserializeOwned>(
     frame: &Bytes,
     limit_bytes: usize,
-    pinning: Pinning,
+    pinning: PinPolicy,
 ) -> Result<T, WireError> {
     if frame.len() > limit_bytes {
         return Err(WireError::TooLarge { limit_bytes });
@@ -122,7 +122,7 @@ pub(crate) fn decode_start<T: DeserializeOwned>(frame: &[u8]) -> Result<(T, usiz
 
 fn decode_with<T: DeserializeOwned>(
     frame: &Bytes,
-    pinning: Pinning,
+    pinning: PinPolicy,
     config: impl Config,
 ) -> Result<T, WireError> {
     let _guard = FrameGuard::set(frame, pinning);

@@ -10,7 +10,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use floe_client::PartitionIndex;
-use floe_jepsen::live::{Follower, Open, Workload};
+use floe_jepsen::live::{Follower, OpenOperation, Workload};
 use floe_jepsen::{Action, Key, Stage};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -75,7 +75,7 @@ pub(crate) struct KafkaClients {
 
 /// One line that the program says.
 #[derive(Deserialize)]
-struct Said {
+struct DriverLine {
     id: u64,
     who: String,
     #[serde(rename = "type")]
@@ -177,13 +177,13 @@ struct Scribe<'a> {
     stdin: Option<ChildStdin>,
     /// Processes of the history, by the names the program gives them.
     processes: BTreeMap<String, u64>,
-    open: BTreeMap<u64, Open>,
+    open: BTreeMap<u64, OpenOperation>,
 }
 
 impl Scribe<'_> {
     async fn take_down(&mut self, line: &str) {
         let book = &self.workload.book;
-        let said: Said = match serde_json::from_str(line) {
+        let said: DriverLine = match serde_json::from_str(line) {
             Ok(said) => said,
             Err(error) => {
                 book.trouble(format!(
@@ -216,7 +216,7 @@ impl Scribe<'_> {
     }
 
     /// What was acknowledged, and how far reader and group have come.
-    fn count(&self, said: &Said) {
+    fn count(&self, said: &DriverLine) {
         let pulse = &self.workload.pulse;
         match &said.action {
             Action::Send(sent) => {

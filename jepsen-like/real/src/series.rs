@@ -8,7 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use floe_jepsen::Verdict;
-use floe_jepsen::report::Skipped;
+use floe_jepsen::report::SkippedFault;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
 
@@ -70,13 +70,13 @@ pub(crate) async fn run(series: &Series, say: impl Fn(&str)) -> Result<Summary, 
     Ok(summary)
 }
 
-fn skipped(series: &Series, diagnosis: &Diagnosis) -> Vec<Skipped> {
+fn skipped(series: &Series, diagnosis: &Diagnosis) -> Vec<SkippedFault> {
     let asked = |name: &str| series.kinds.iter().any(|kind| kind.name() == name);
     let faults = diagnosis.faults.iter().filter(|found| asked(&found.name));
     faults
         .chain(&diagnosis.clients)
         .filter(|found| !found.possible)
-        .map(|found| Skipped {
+        .map(|found| SkippedFault {
             fault: found.name.clone(),
             reason: found.reason.clone().unwrap_or_default(),
         })

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use floe_jepsen::report::Skipped;
+use floe_jepsen::report::SkippedFault;
 use floe_jepsen::{AnomalyKind, Doubt, Report, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -101,14 +101,14 @@ pub(crate) struct Summary {
     /// Real processes have no trace that could be the same again.
     traces: BTreeMap<u64, String>,
     failing_seeds: Vec<u64>,
-    skipped: Vec<Skipped>,
+    skipped: Vec<SkippedFault>,
     /// One command per failing seed.
     reproduce: Vec<String>,
 }
 
 impl Summary {
     /// Before the first round; `skipped` is what will not be done.
-    pub(crate) fn new(skipped: Vec<Skipped>) -> Self {
+    pub(crate) fn new(skipped: Vec<SkippedFault>) -> Self {
         Self {
             skipped,
             ..Self::default()
@@ -138,7 +138,7 @@ impl Summary {
         let named: BTreeSet<String> = self.skipped.iter().map(|line| line.fault.clone()).collect();
         for kind in asked {
             if !self.faults.contains_key(kind) && !named.contains(kind.name()) {
-                self.skipped.push(Skipped {
+                self.skipped.push(SkippedFault {
                     fault: kind.name().to_owned(),
                     reason: "none landed in the time there was".to_owned(),
                 });
@@ -200,7 +200,7 @@ mod tests {
     #[test]
     fn what_never_landed_is_named_and_what_is_impossible_keeps_its_reason() {
         let reason = "no such kernel".to_owned();
-        let impossible = Skipped {
+        let impossible = SkippedFault {
             fault: "delay".to_owned(),
             reason: reason.clone(),
         };

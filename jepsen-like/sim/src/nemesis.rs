@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_jepsen::live::Open;
+use floe_jepsen::live::OpenOperation;
 use floe_jepsen::{Action, Stage};
 use turmoil::Sim;
 
@@ -17,7 +17,7 @@ use crate::plan::{Fault, NemesisPlan, TimedFault};
 mod machines;
 
 pub use machines::Machines;
-use machines::{Landing, Undo};
+use machines::{FaultOutcome, Undo};
 
 /// After this long a process that ended by itself is started again.
 const SUPERVISOR_PAUSE: Duration = Duration::from_millis(300);
@@ -31,15 +31,15 @@ pub struct Nemesis {
     /// Faults to come, the next one last.
     planned: Vec<TimedFault>,
     /// Faults in effect.
-    running: Vec<Running>,
+    running: Vec<ActiveFault>,
     /// When the supervisor starts a node again that ended by itself.
     restarts: BTreeMap<u32, Duration>,
     landed: BTreeMap<String, u64>,
 }
 
-struct Running {
+struct ActiveFault {
     until: Duration,
-    open: Open,
+    open: OpenOperation,
     action: Action,
     undo: Undo,
 }
@@ -132,11 +132,11 @@ impl Nemesis {
         let before = self.machines.fingerprint(sim);
         let (target, undo) = match self.machines.land(sim, fault) {
             // Only what can be seen has landed.
-            Landing::Landed { target, .. } if self.machines.fingerprint(sim) == before => {
+            FaultOutcome::Landed { target, .. } if self.machines.fingerprint(sim) == before => {
                 (target, None)
             }
-            Landing::Landed { target, undo } => (target, Some(undo)),
-            Landing::Missed { target } => (target, None),
+            FaultOutcome::Landed { target, undo } => (target, Some(undo)),
+            FaultOutcome::Missed { target } => (target, None),
         };
         let kind = fault.name().to_owned();
         tracing::info!(kind, target, landed = undo.is_some(), "fault");
@@ -149,7 +149,7 @@ impl Nemesis {
             return false;
         };
         *self.landed.entry(fault.name().to_owned()).or_default() += 1;
-        self.running.push(Running {
+        self.running.push(ActiveFault {
             until: now + lasts,
             open,
             action,
@@ -163,7 +163,7 @@ impl Nemesis {
         &self.landed
     }
 
-    fn end(&mut self, sim: &mut Sim<'_>, running: Running) {
+    fn end(&mut self, sim: &mut Sim<'_>, running: ActiveFault) {
         self.machines.undo(sim, &running.undo);
         let book = self.book.at(sim.elapsed());
         book.end(running.open, Stage::Ok, running.action, None);

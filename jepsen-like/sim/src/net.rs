@@ -22,8 +22,8 @@ mod breakable;
 mod dialling;
 mod route;
 
-use breakable::Breakable;
-use dialling::Dialling;
+use breakable::BreakableStream;
+use dialling::DialAttempt;
 pub use dialling::Dials;
 use route::Route;
 pub use route::Weather;
@@ -223,9 +223,14 @@ impl SimNet {
         }
     }
 
-    fn breakable(&self, stream: TcpStream, route: Route, dialled: Option<Dialling>) -> Breakable {
+    fn breakable(
+        &self,
+        stream: TcpStream,
+        route: Route,
+        dialled: Option<DialAttempt>,
+    ) -> BreakableStream {
         let reset = self.links.reset_of(&self.host);
-        Breakable::new(stream, reset, route, self.gate.clone(), dialled)
+        BreakableStream::new(stream, reset, route, self.gate.clone(), dialled)
     }
 
     async fn connect_stream(&self, addr: &str, route: &Route) -> io::Result<TcpStream> {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Found;
+use super::FindingCollector;
 use crate::{Action, Anomaly, Join, Key, Operation, OperationIndex, Protocol, Stage};
 
 /// All assignments so far.
@@ -26,7 +26,7 @@ struct Assignment<'a> {
 
 /// Finds logs that two members own in one generation, reads of logs that were given to others, and
 /// members whose generation falls.
-pub(super) fn check(operations: &[Operation], found: &mut Found) {
+pub(super) fn check(operations: &[Operation], found: &mut FindingCollector) {
     let mut assignments = Assignments::default();
     for operation in operations {
         match &operation.action {
@@ -49,7 +49,12 @@ pub(super) fn check(operations: &[Operation], found: &mut Found) {
 }
 
 impl<'a> Assignments<'a> {
-    fn check_owners(&mut self, join: &'a Join, index: OperationIndex, found: &mut Found) {
+    fn check_owners(
+        &mut self,
+        join: &'a Join,
+        index: OperationIndex,
+        found: &mut FindingCollector,
+    ) {
         for key in &join.keys {
             let here = (&*join.group, key, join.generation);
             let owner = self.owners.entry(here).or_insert((&join.member, index));
@@ -74,7 +79,7 @@ impl<'a> Assignments<'a> {
         join: &'a Join,
         process: u64,
         index: OperationIndex,
-        found: &mut Found,
+        found: &mut FindingCollector,
     ) {
         if join.generation <= 0 || join.protocol != Some(Protocol::Consumer) {
             return;
@@ -107,7 +112,7 @@ impl<'a> Assignments<'a> {
     /// Whoever knows its generation tells of each assignment before it reads by it, and the next poll
     /// asks for the logs of the last one only. A client library that reads ahead, and so may return
     /// records from before a move, says so in `rb`, or keeps generations to itself (0).
-    fn check_reads(&self, operation: &Operation, found: &mut Found) {
+    fn check_reads(&self, operation: &Operation, found: &mut FindingCollector) {
         let given = self.given.get(&operation.process);
         let Some(given) = given.filter(|given| given.join.generation > 0) else {
             return;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use floe_model::Offset;
 
-use super::Found;
+use super::FindingCollector;
 use crate::history::behind;
 use crate::{Action, Anomaly, Batch, Key, Operation, OperationIndex, Replica, Stage};
 
@@ -35,7 +35,7 @@ pub(super) fn stored_batches(operations: &[Operation]) -> BTreeMap<&Key, StoredB
 }
 
 /// Holes between the batches of one reading or replica, and log time that falls.
-pub(super) fn check(operations: &[Operation], dense_offsets: bool, found: &mut Found) {
+pub(super) fn check(operations: &[Operation], dense_offsets: bool, found: &mut FindingCollector) {
     for operation in operations
         .iter()
         .filter(|operation| operation.outcome == Stage::Ok)
@@ -63,7 +63,7 @@ pub(super) fn check(operations: &[Operation], dense_offsets: bool, found: &mut F
     }
 }
 
-fn check_next(key: &Key, next: &mut Offset, batch: &Batch, found: &mut Found) {
+fn check_next(key: &Key, next: &mut Offset, batch: &Batch, found: &mut FindingCollector) {
     if batch.base_offset != *next {
         found.add(Anomaly::OffsetGap {
             key: key.clone(),
@@ -75,7 +75,7 @@ fn check_next(key: &Key, next: &mut Offset, batch: &Batch, found: &mut Found) {
 
 /// Finds batches that one reading returned with other bytes than another had, or than stand on a
 /// replica. Readers get what is committed, and that is the same on all replicas at all times.
-pub(super) fn check_bytes(operations: &[Operation], found: &mut Found) {
+pub(super) fn check_bytes(operations: &[Operation], found: &mut FindingCollector) {
     let mut first = Readings::new();
     for operation in operations
         .iter()
@@ -114,7 +114,7 @@ fn check_same(
     batch: &Batch,
     index: OperationIndex,
     first: &Readings<'_>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let Some((known, reader)) = first.get(&(key, batch.base_offset)) else {
         return;
@@ -129,7 +129,7 @@ fn check_same(
 }
 
 /// A replica must hold all that it calls committed.
-fn check_replica(replica: &Replica, found: &mut Found) {
+fn check_replica(replica: &Replica, found: &mut FindingCollector) {
     let mut next = replica.start;
     if let Some(first) = replica.batches.first() {
         // Removal goes by offset, storage by batch: the first may begin before the start.
@@ -146,7 +146,7 @@ fn check_replica(replica: &Replica, found: &mut Found) {
     }
 }
 
-fn check_times(key: &Key, batches: &[Batch], found: &mut Found) {
+fn check_times(key: &Key, batches: &[Batch], found: &mut FindingCollector) {
     let timed = |batch: &Batch| Some((batch.base_offset, batch.appended_at_ms?));
     let mut before: Option<(Offset, i64)> = None;
     for (offset, at_ms) in batches.iter().filter_map(timed) {
@@ -168,7 +168,7 @@ pub(super) fn end(batch: &Batch) -> Offset {
 
 /// Compares each look at a replica with the one that reaches furthest. What one knows to be
 /// committed is the same on all, at whatever time they were looked at.
-pub(super) fn check_replicas(operations: &[Operation], found: &mut Found) {
+pub(super) fn check_replicas(operations: &[Operation], found: &mut FindingCollector) {
     let mut looks: BTreeMap<&Key, Vec<(&Replica, OperationIndex)>> = BTreeMap::new();
     for operation in operations
         .iter()

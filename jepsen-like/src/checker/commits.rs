@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use floe_model::Offset;
 
-use super::Found;
+use super::FindingCollector;
 use super::attempts::{self, Attempts};
 use super::generations::Generations;
 use super::lives::Lives;
@@ -20,7 +20,7 @@ const NOWHERE: Offset = Offset(-1);
 
 /// What is certain of a group and key.
 #[derive(Default)]
-struct Furthest {
+struct CertainPosition {
     /// The furthest acknowledged commit.
     offset: Option<(Offset, OperationIndex)>,
     /// Commits invoked before this event may have been undone by a reset.
@@ -29,7 +29,7 @@ struct Furthest {
     ceiling: Option<Offset>,
 }
 
-type GroupPositions<'a> = BTreeMap<&'a str, BTreeMap<&'a Key, Furthest>>;
+type GroupPositions<'a> = BTreeMap<&'a str, BTreeMap<&'a Key, CertainPosition>>;
 
 /// What had certainly happened.
 #[derive(Default)]
@@ -47,7 +47,7 @@ pub(super) fn check(
     completions: &[usize],
     lives: &Lives<'_>,
     whole_logs: bool,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let resets: Vec<&Operation> = operations
         .iter()
@@ -137,7 +137,7 @@ struct Judge<'a> {
     attempts: &'a attempts::Groups<'a>,
     whole_logs: bool,
     lives: &'a Lives<'a>,
-    found: &'a mut Found,
+    found: &'a mut FindingCollector,
 }
 
 impl Judge<'_> {
@@ -238,7 +238,7 @@ impl Judge<'_> {
     /// Compares a position with the furthest that was acknowledged; `true` if it fell behind.
     fn offset(
         &mut self,
-        before: &Furthest,
+        before: &CertainPosition,
         operation: &Operation,
         group: &str,
         key: &Key,

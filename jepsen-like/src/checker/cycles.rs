@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Found;
+use super::FindingCollector;
 use super::graph::{Edge, Graph, Labels};
 use super::moments::{FREE, Moments, PROCESS, REALTIME, WR, WW};
 use crate::version_order::KeyLog;
@@ -15,7 +15,11 @@ use crate::{Anomaly, AnomalyKind, Dependency, Key, Link, Operation};
 type Class = (Labels, AnomalyKind, fn(Vec<Link>) -> Anomaly);
 
 /// Finds circles.
-pub(super) fn check(operations: &[Operation], logs: &BTreeMap<Key, KeyLog>, found: &mut Found) {
+pub(super) fn check(
+    operations: &[Operation],
+    logs: &BTreeMap<Key, KeyLog>,
+    found: &mut FindingCollector,
+) {
     let mut moments = Moments::of(operations, logs);
     moments.add_time();
     let graph = Graph::new(moments.nodes.len(), std::mem::take(&mut moments.edges));
@@ -27,7 +31,7 @@ pub(super) fn check(operations: &[Operation], logs: &BTreeMap<Key, KeyLog>, foun
 }
 
 /// From the narrowest class to the widest: a circle counts in the first that has it.
-fn classify(operations: &[Operation], logs: &BTreeMap<Key, KeyLog>, found: &mut Found) {
+fn classify(operations: &[Operation], logs: &BTreeMap<Key, KeyLog>, found: &mut FindingCollector) {
     let mut moments = Moments::of(operations, logs);
     moments.add_time();
     moments.add_processes(operations);

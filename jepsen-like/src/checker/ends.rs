@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use floe_model::Offset;
 
-use super::{Found, batches};
+use super::{FindingCollector, batches};
 use crate::history::behind;
 use crate::version_order::KeyLog;
 use crate::{Action, Anomaly, Key, Operation, OperationIndex, Plan, Stage};
@@ -53,7 +53,7 @@ pub(super) fn check(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
     plan: &Plan,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let is_counted = plan.whole_logs && plan.dense_offsets;
     let mut growths: BTreeMap<&Key, Growth> = BTreeMap::new();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::Offset;
 
-use super::Found;
+use super::FindingCollector;
 use super::lives::Lives;
 use crate::version_order::KeyLog;
 use crate::{Action, Anomaly, Key, Operation};
@@ -32,7 +32,7 @@ pub(super) fn check_coverage(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
     lives: &Lives<'_>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let mut groups = Membership::of(operations);
     let mut progress: BTreeMap<&str, Progress<'_>> = BTreeMap::new();
@@ -79,7 +79,7 @@ fn check_group(
     mut progress: Progress<'_>,
     logs: &BTreeMap<Key, KeyLog>,
     lives: &Lives<'_>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     for (key, committed) in progress.committed {
         if progress.reset.contains(key) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Found;
+use super::FindingCollector;
 use crate::availability::{Window, Writes, healed_at_ns, writes};
 use crate::report::OUTAGE_NS;
 use crate::{Anomaly, Doubt, Downtime, History, Key, Moment};
@@ -11,7 +11,7 @@ const NS_PER_MS: u64 = 1_000_000;
 
 /// Measures each log's downtime. Where the plan says how soon a log must be writable, finds those
 /// that were not, after everything was healed.
-pub(super) fn check(history: &History, found: &mut Found) -> BTreeMap<Key, Downtime> {
+pub(super) fn check(history: &History, found: &mut FindingCollector) -> BTreeMap<Key, Downtime> {
     let writes = writes(&history.operations);
     let end_ns = history.end_ns();
     if let Some(within_ms) = history.header.plan.available_within_ms {
@@ -38,7 +38,7 @@ fn check_key(
     writes: &Writes,
     [healed_ns, end_ns]: [u64; 2],
     within_ms: u32,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let within_ns = u64::from(within_ms) * NS_PER_MS;
     let never_served = never_served_since(writes, healed_ns);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use floe_model::Offset;
 
-use super::Found;
+use super::FindingCollector;
 use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage, TopicChange};
 
 /// Where logs began and ended.
@@ -97,7 +97,11 @@ impl<'a> Lives<'a> {
 
 /// Finds values that were acknowledged or read in a life of a topic before anybody began to make it.
 /// What has no incarnation in its name may be older than the history.
-pub(super) fn check_births(operations: &[Operation], lives: &Lives<'_>, found: &mut Found) {
+pub(super) fn check_births(
+    operations: &[Operation],
+    lives: &Lives<'_>,
+    found: &mut FindingCollector,
+) {
     if lives.creations.is_empty() {
         return;
     }

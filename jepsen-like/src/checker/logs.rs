@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use floe_model::Offset;
 
-use super::Found;
+use super::FindingCollector;
 use super::final_reading::FinalReading;
 use super::lives::Lives;
 use crate::version_order::{KeyLog, Writer};
@@ -18,7 +18,7 @@ pub(super) fn check(
     readings: &BTreeMap<&Key, FinalReading>,
     lives: &Lives<'_>,
     plan: &Plan,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) -> u64 {
     let mut gone = 0;
     for (key, log) in logs {
@@ -84,7 +84,7 @@ fn is_judged(
 }
 
 /// One value per offset and one offset per value.
-fn check_places(key: &Key, log: &KeyLog, found: &mut Found) {
+fn check_places(key: &Key, log: &KeyLog, found: &mut FindingCollector) {
     for index in 0..log.offsets().len() {
         if let &[(offset, one), (_, two), ..] = log.values_at(index) {
             let (key, values) = (key.clone(), [one, two]);
@@ -116,7 +116,7 @@ fn check_lost(
     log: &KeyLog,
     reading: Option<&FinalReading>,
     lives: &Lives<'_>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) -> u64 {
     let reading =
         reading.filter(|reading| reading.is_complete() || !lives.is_deleted(key, reading.ended));
@@ -167,7 +167,7 @@ fn check_gaps(
     log: &KeyLog,
     begin: Option<Offset>,
     seen: &Range<Offset>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let known = begin.iter().chain(log.offsets());
     for (before, after) in known.clone().zip(known.skip(1)) {
@@ -186,7 +186,7 @@ fn check_gaps(
 pub(super) fn check_reads(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     for operation in operations
         .iter()

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use floe_model::Offset;
 
-use super::Found;
+use super::FindingCollector;
 use super::lives::Lives;
 use crate::version_order::KeyLog;
 use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage, Value};
@@ -29,7 +29,7 @@ pub(super) fn check_polls(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
     lives: &Lives<'_>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let mut readers: BTreeMap<u64, Reader<'_>> = BTreeMap::new();
     for operation in operations {
@@ -66,7 +66,7 @@ fn check_operation<'a>(
     logs: &BTreeMap<Key, KeyLog>,
     lives: &Lives<'_>,
     reader: &mut Reader<'a>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let mut positions: BTreeMap<&Key, Offset> = BTreeMap::new();
     operation.action.each_polled(|key, values| {
@@ -106,7 +106,7 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
-    fn within(&self, offsets: [Offset; 2], found: &mut Found) {
+    fn within(&self, offsets: [Offset; 2], found: &mut FindingCollector) {
         let (key, reader) = (|| self.key.clone(), self.reader);
         match self.distance(offsets) {
             1 => {}
@@ -124,7 +124,7 @@ impl Step<'_> {
         }
     }
 
-    fn across(&self, offsets: [Offset; 2], is_member: bool, found: &mut Found) {
+    fn across(&self, offsets: [Offset; 2], is_member: bool, found: &mut FindingCollector) {
         let (key, reader) = (|| self.key.clone(), self.reader);
         match (self.distance(offsets), is_member) {
             (1, _) => {}
@@ -173,7 +173,7 @@ impl Step<'_> {
 pub(super) fn check_sends(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let mut last: BTreeMap<(u64, &Key), (OperationIndex, Offset)> = BTreeMap::new();
     for operation in operations
@@ -226,7 +226,11 @@ pub(super) fn check_sends(
 
 /// Values of one send of which nobody heard. They were given up together, so that none of them was
 /// sent anew behind another. One behind which something was acknowledged may have come late.
-fn check_unheard(operation: &Operation, logs: &BTreeMap<Key, KeyLog>, found: &mut Found) {
+fn check_unheard(
+    operation: &Operation,
+    logs: &BTreeMap<Key, KeyLog>,
+    found: &mut FindingCollector,
+) {
     let mut last: BTreeMap<&Key, Offset> = BTreeMap::new();
     operation.action.each_sent(|key, value, offset| {
         if offset.is_some() {

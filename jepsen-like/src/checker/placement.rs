@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use floe_model::{LeaderEpoch, NodeId};
 
-use super::Found;
+use super::FindingCollector;
 use crate::{Action, Anomaly, Key, NodeChange, Operation, OperationIndex, Place, Stage};
 
 /// Finds epochs with two leaders, and emptied nodes that are in use in the end.
-pub(super) fn check(operations: &[Operation], found: &mut Found) {
+pub(super) fn check(operations: &[Operation], found: &mut FindingCollector) {
     let mut leaders: BTreeMap<(&Key, LeaderEpoch), (NodeId, OperationIndex)> = BTreeMap::new();
     // Nodes that were emptied and not taken back, with when that was done and what did it.
     let mut emptied: BTreeMap<NodeId, (u64, OperationIndex)> = BTreeMap::new();

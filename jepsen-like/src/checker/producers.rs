@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use floe_model::{Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::Found;
+use super::FindingCollector;
 use super::batches::{self, stored_batches};
 use super::replay::replay;
 use crate::version_order::KeyLog;
@@ -32,13 +32,13 @@ fn ahead(expected: Sequence, sequence: Sequence) -> i64 {
 }
 
 /// One producer's last batch in a log.
-struct Last {
+struct LastBatch {
     epoch: ProducerEpoch,
     next: Sequence,
     offset: Offset,
 }
 
-impl Last {
+impl LastBatch {
     /// Before the first batch of an epoch.
     fn none(epoch: ProducerEpoch) -> Self {
         Self {
@@ -51,9 +51,13 @@ impl Last {
 
 /// Follows the sequences through the batches that stand in the logs. The first batch of a producer may
 /// have any sequence unless the log is whole: what came before it may be trimmed or forgotten.
-pub(super) fn check_batches(operations: &[Operation], whole_logs: bool, found: &mut Found) {
+pub(super) fn check_batches(
+    operations: &[Operation],
+    whole_logs: bool,
+    found: &mut FindingCollector,
+) {
     for (key, batches) in stored_batches(operations) {
-        let mut producers: BTreeMap<ProducerId, Last> = BTreeMap::new();
+        let mut producers: BTreeMap<ProducerId, LastBatch> = BTreeMap::new();
         // Up to where every batch from the beginning is known.
         let mut known = Offset::ZERO;
         for (offset, (batch, operation)) in batches {
@@ -63,14 +67,14 @@ pub(super) fn check_batches(operations: &[Operation], whole_logs: bool, found: &
             let Some(identity) = batch.producer.filter(|of| of.producer_id.0 >= 0) else {
                 continue;
             };
-            let here = Last {
+            let here = LastBatch {
                 epoch: identity.epoch,
                 next: after(identity.sequence, i64::from(batch.count)),
                 offset,
             };
             let last = match producers.insert(identity.producer_id, here) {
                 Some(last) => last,
-                None if whole_logs && offset < known => Last::none(identity.epoch),
+                None if whole_logs && offset < known => LastBatch::none(identity.epoch),
                 None => continue,
             };
             if identity.epoch < last.epoch {
@@ -94,7 +98,13 @@ pub(super) fn check_batches(operations: &[Operation], whole_logs: bool, found: &
 }
 
 /// Compares the sequence of a batch with the one that was to come.
-fn compare(key: &Key, identity: Identity, next: Sequence, offsets: [Offset; 2], found: &mut Found) {
+fn compare(
+    key: &Key,
+    identity: Identity,
+    next: Sequence,
+    offsets: [Offset; 2],
+    found: &mut FindingCollector,
+) {
     let (producer, epoch, sequences) = (
         identity.producer_id,
         identity.epoch,
@@ -120,7 +130,7 @@ fn compare(key: &Key, identity: Identity, next: Sequence, offsets: [Offset; 2], 
 }
 
 /// The newest epoch acknowledged, per log and producer.
-type Newest<'a> = BTreeMap<(&'a Key, ProducerId), (ProducerEpoch, OperationIndex)>;
+type NewestEpochs<'a> = BTreeMap<(&'a Key, ProducerId), (ProducerEpoch, OperationIndex)>;
 
 /// Judges what producers were told: no success for an epoch after a newer one had succeeded,
 /// and for the batches of one epoch the places that their sequences demand.
@@ -129,9 +139,9 @@ pub(super) fn check_acknowledged(
     completions: &[usize],
     logs: &BTreeMap<Key, KeyLog>,
     whole_logs: bool,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
-    let mut newest = Newest::new();
+    let mut newest = NewestEpochs::new();
     replay(
         operations,
         completions,
@@ -174,7 +184,7 @@ fn check_sequences(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
     whole_logs: bool,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let mut runs: BTreeMap<(&Key, ProducerId, ProducerEpoch), Run<'_>> = BTreeMap::new();
     for operation in operations
@@ -193,7 +203,7 @@ fn check_sequences(
     for ((key, producer, epoch), run) in runs {
         let log = logs.get(key);
         let is_known = whole_logs || former == Some((key, producer));
-        let begin = is_known.then(|| Last::none(epoch));
+        let begin = is_known.then(|| LastBatch::none(epoch));
         check_run(&run, log, begin, found);
         let mut batches = run.values().flatten();
         if batches.any(|batch| place_of(batch, log).is_some()) {
@@ -224,7 +234,12 @@ fn in_order<'a, 'b>(run: &'b Run<'a>) -> impl Iterator<Item = &'b Vec<&'a Produc
 
 /// `last` is the furthest that batches which are there, and those that may be there, reach: at first
 /// what was before the run, if that is known.
-fn check_run(run: &Run<'_>, log: Option<&KeyLog>, mut last: Option<Last>, found: &mut Found) {
+fn check_run(
+    run: &Run<'_>,
+    log: Option<&KeyLog>,
+    mut last: Option<LastBatch>,
+    found: &mut FindingCollector,
+) {
     for batches in in_order(run) {
         let mut placed: Option<(&Produce, Offset)> = None;
         for &batch in batches {
@@ -244,7 +259,7 @@ fn check_run(run: &Run<'_>, log: Option<&KeyLog>, mut last: Option<Last>, found:
         };
         let placed = placed.or_else(|| Some((any, place_of(any, log)?)));
         let next = after(any.producer.sequence, any.values.len() as i64);
-        let is_beyond = |last: &Last| ahead(last.next, any.producer.sequence) > 0;
+        let is_beyond = |last: &LastBatch| ahead(last.next, any.producer.sequence) > 0;
         if placed.is_none() && last.as_ref().is_some_and(is_beyond) {
             // Behind a gap it cannot be there either.
             continue;
@@ -267,7 +282,7 @@ fn check_run(run: &Run<'_>, log: Option<&KeyLog>, mut last: Option<Last>, found:
         let known = last.as_ref().map_or(Offset::ZERO, |last| last.offset);
         // What may be there explains that nothing is missing; it proves nothing of offsets.
         if last.is_some() || placed.is_some() {
-            last = Some(Last {
+            last = Some(LastBatch {
                 epoch: any.producer.epoch,
                 next,
                 offset: offset.unwrap_or(known).max(known),

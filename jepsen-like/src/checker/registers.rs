@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::Found;
+use super::FindingCollector;
 use super::linear::{Call, Outcome, search};
 use crate::{Access, Action, Anomaly, Doubt, Operation, OperationIndex, Stage, TopicChange};
 
 /// Searches an order for the accesses to each piece of metadata. A topic's name is a register
 /// whose state is the incarnation that has it.
-pub(super) fn check(operations: &[Operation], found: &mut Found) {
+pub(super) fn check(operations: &[Operation], found: &mut FindingCollector) {
     let mut registers: BTreeMap<String, Vec<Call>> = BTreeMap::new();
     for operation in operations {
         let (name, access) = match &operation.action {

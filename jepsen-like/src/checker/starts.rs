@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::Offset;
 
-use super::Found;
+use super::FindingCollector;
 use super::attempts::{self, Attempts};
 use super::groups::Membership;
 use super::lives::Lives;
@@ -24,20 +24,20 @@ struct Commits {
     /// By invocation, whatever came of it.
     tried: Vec<(u64, Offset)>,
     /// By completion.
-    acknowledged: Vec<(u64, Furthest)>,
+    acknowledged: Vec<(u64, FurthestCommits)>,
     /// Where commits of unknown outcome may have left the group.
     unsure: BTreeSet<Offset>,
 }
 
 /// The furthest commit, and the furthest by anybody else.
 #[derive(Clone, Copy, Default)]
-struct Furthest {
+struct FurthestCommits {
     offset: Offset,
     process: u64,
     by_others: Offset,
 }
 
-impl Furthest {
+impl FurthestCommits {
     fn and(self, offset: Offset, process: u64) -> Self {
         if process == self.process {
             let offset = offset.max(self.offset);
@@ -124,7 +124,7 @@ pub(super) fn check(
     completions: &[usize],
     logs: &BTreeMap<Key, KeyLog>,
     lives: &Lives<'_>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let judge = Judge {
         commits: commits(operations, completions),
@@ -274,7 +274,7 @@ fn commits<'a>(operations: &'a [Operation], completions: &[usize]) -> Groups<'a>
             let done = &mut groups.entry((group, key)).or_default().acknowledged;
             let before = done
                 .last()
-                .map_or(Furthest::default(), |(_, before)| *before);
+                .map_or(FurthestCommits::default(), |(_, before)| *before);
             done.push((at, before.and(*offset, operation.process)));
         }
     }
@@ -290,11 +290,11 @@ impl Commits {
     }
 
     /// The furthest that had been done before event `index`.
-    fn done_before(&self, index: u64) -> Furthest {
+    fn done_before(&self, index: u64) -> FurthestCommits {
         let count = self.acknowledged.partition_point(|(at, _)| *at < index);
         let last = count
             .checked_sub(1)
             .and_then(|last| self.acknowledged.get(last));
-        last.map_or(Furthest::default(), |(_, furthest)| *furthest)
+        last.map_or(FurthestCommits::default(), |(_, furthest)| *furthest)
     }
 }

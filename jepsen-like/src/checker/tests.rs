@@ -6,7 +6,7 @@ use floe_model::Offset;
 use super::*;
 use crate::story::*;
 use crate::{
-    Action, Anomaly, Batch, Doubt, Identity, Join, Key, Place, Protocol, Replica, Sent, Stage,
+    Action, Anomaly, Batch, Doubt, Identity, Join, Key, Place, Protocol, Replica, SentValue, Stage,
     Step, TopicChange, Value, Watermarks,
 };
 

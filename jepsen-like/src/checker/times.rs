@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use floe_model::Offset;
 
-use super::Found;
+use super::FindingCollector;
 use super::lives::Lives;
 use super::replay::replay;
 use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage};
@@ -22,7 +22,7 @@ pub(super) fn check(
     operations: &[Operation],
     completions: &[usize],
     lives: &Lives<'_>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let mut answers: BTreeMap<&Key, KnownTimes> = BTreeMap::new();
     replay(
@@ -87,7 +87,7 @@ impl Question<'_> {
         &self,
         times: &[(i64, Option<Offset>)],
         known: Option<&KnownTimes>,
-        found: &mut Found,
+        found: &mut FindingCollector,
     ) {
         let mut own = KnownTimes::new();
         for (at_ms, offset) in found_for(times) {
@@ -105,7 +105,7 @@ impl Question<'_> {
         at_ms: i64,
         offset: Option<Offset>,
         known: &KnownTimes,
-        found: &mut Found,
+        found: &mut FindingCollector,
     ) {
         let earlier = known.range(..=at_ms).next_back();
         let later = known.range(at_ms..).next();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use floe_model::Offset;
 
-use super::Found;
+use super::FindingCollector;
 use super::final_reading::FinalReading;
 use crate::history::behind;
 use crate::version_order::KeyLog;
@@ -16,7 +16,7 @@ pub(super) fn check(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
     readings: &BTreeMap<&Key, FinalReading>,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     for operation in operations {
         let Action::Produce(batch) = &operation.action else {

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Found;
+use super::FindingCollector;
 use super::replay::replay;
 use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage};
 
@@ -21,12 +21,12 @@ struct Commit {
 
 /// The commits of one group to one log that were invoked last: of all, and of another member.
 #[derive(Default)]
-struct Latest {
+struct LatestCommits {
     any: Option<Commit>,
     other: Option<Commit>,
 }
 
-impl Latest {
+impl LatestCommits {
     fn add(&mut self, commit: Commit) {
         let is_newer = |known: &Commit| known.invoked < commit.invoked;
         match self.any {
@@ -59,11 +59,11 @@ struct Member<'a> {
 #[derive(Default)]
 struct Groups<'a> {
     members: BTreeMap<u64, Member<'a>>,
-    latest: BTreeMap<(&'a str, &'a Key), Latest>,
+    latest: BTreeMap<(&'a str, &'a Key), LatestCommits>,
 }
 
 /// Finds logs that two members own at a time.
-pub(super) fn check(operations: &[Operation], completions: &[usize], found: &mut Found) {
+pub(super) fn check(operations: &[Operation], completions: &[usize], found: &mut FindingCollector) {
     let mut groups = Groups::default();
     replay(
         operations,
@@ -103,7 +103,7 @@ fn each_commit<'a>(operation: &'a Operation, mut visit: impl FnMut(&'a str, &'a 
 }
 
 impl<'a> Groups<'a> {
-    fn follow(&mut self, operation: &'a Operation, found: &mut Found) {
+    fn follow(&mut self, operation: &'a Operation, found: &mut FindingCollector) {
         if let Action::Join(_) = &operation.action {
             self.members.insert(operation.process, Member::default());
         }

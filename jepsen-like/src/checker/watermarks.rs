@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use floe_model::{LeaderEpoch, Offset};
 
-use super::Found;
+use super::FindingCollector;
 use super::replay::replay;
 use crate::{Action, Anomaly, Key, Operation, OperationIndex, Plan, Stage, Watermarks};
 
@@ -29,7 +29,7 @@ pub(super) fn check(
     operations: &[Operation],
     completions: &[usize],
     plan: &Plan,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let asks = |operation: &Operation| matches!(operation.action, Action::Watermarks(_));
     if !operations.iter().any(asks) {
@@ -129,7 +129,7 @@ fn check_order(
     told: &Watermarks,
     whole_logs: bool,
     operation: OperationIndex,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     if whole_logs && told.start > Offset::ZERO {
         // Nothing trims such a log, so that not even a deposed leader's begins later.
@@ -157,7 +157,7 @@ fn compare(
     known: &KnownBounds,
     has_transactions: bool,
     operation: OperationIndex,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     let stable = told.stable.unwrap_or(told.high);
     check_fall(key, known.start, told.start, operation, found);
@@ -182,7 +182,7 @@ fn check_fall(
     known: Option<(Offset, OperationIndex)>,
     told: Offset,
     operation: OperationIndex,
-    found: &mut Found,
+    found: &mut FindingCollector,
 ) {
     if let Some((before, earlier)) = known.filter(|(before, _)| told < *before) {
         found.add(Anomaly::WatermarkRegression {

@@ -13,7 +13,7 @@ use super::{Key, Value, behind, unique};
 /// One value sent to one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Sent {
+pub struct SentValue {
     /// Where to.
     #[serde(rename = "k")]
     pub key: Key,
@@ -26,7 +26,7 @@ pub struct Sent {
 }
 
 /// Offsets and values per key, as they came.
-pub type Polled = BTreeMap<Key, Vec<(Offset, Value)>>;
+pub type PolledValues = BTreeMap<Key, Vec<(Offset, Value)>>;
 
 /// The next offset to read, per key.
 pub type Positions = BTreeMap<Key, Offset>;
@@ -36,9 +36,9 @@ pub type Positions = BTreeMap<Key, Offset>;
 #[serde(rename_all = "lowercase")]
 pub enum Step {
     /// Sends one value.
-    Send(Sent),
+    Send(SentValue),
     /// Reads what follows the process's position.
-    Poll(#[serde(deserialize_with = "unique::map")] Polled),
+    Poll(#[serde(deserialize_with = "unique::map")] PolledValues),
 }
 
 /// The place of a batch among all that one idempotent producer sent to a key.
@@ -224,11 +224,11 @@ pub enum Access {
 pub enum Action {
     /// Sends values, in this order, as one producer. Not atomic: when the operation ends as
     /// `info`, a value that has an offset was acknowledged all the same.
-    Send(Vec<Sent>),
+    Send(Vec<SentValue>),
     /// Sends one batch with its sequence.
     Produce(Produce),
     /// Reads what follows the process's position.
-    Poll(#[serde(deserialize_with = "unique::map")] Polled),
+    Poll(#[serde(deserialize_with = "unique::map")] PolledValues),
     /// A transaction: all of its sends happen, or none.
     Txn(Vec<Step>),
     /// Reads these keys by itself from now on. Positions of keys it had before stay; one that
@@ -400,7 +400,7 @@ impl Action {
 
     /// Visits every run of values it read from a key.
     pub fn each_polled<'a>(&'a self, mut visit: impl FnMut(&'a Key, &'a [(Offset, Value)])) {
-        let mut all = |polled: &'a Polled| {
+        let mut all = |polled: &'a PolledValues| {
             for (key, values) in polled {
                 visit(key, values);
             }

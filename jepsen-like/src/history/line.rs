@@ -26,7 +26,7 @@ pub(super) struct Line {
     #[serde(rename = "rb", default)]
     rebalanced: Vec<Key>,
     #[serde(flatten)]
-    _nothing: Nothing,
+    _nothing: EmptyObject,
 }
 
 impl From<Line> for Event {
@@ -44,9 +44,9 @@ impl From<Line> for Event {
 }
 
 /// No further fields.
-struct Nothing;
+struct EmptyObject;
 
-impl<'de> Deserialize<'de> for Nothing {
+impl<'de> Deserialize<'de> for EmptyObject {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(NoFields)
     }
@@ -55,15 +55,15 @@ impl<'de> Deserialize<'de> for Nothing {
 struct NoFields;
 
 impl<'de> Visitor<'de> for NoFields {
-    type Value = Nothing;
+    type Value = EmptyObject;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("no further fields")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Nothing, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<EmptyObject, A::Error> {
         match fields.next_key::<String>()? {
-            None => Ok(Nothing),
+            None => Ok(EmptyObject),
             Some(name) => Err(A::Error::custom(format_args!("unknown field `{name}`"))),
         }
     }

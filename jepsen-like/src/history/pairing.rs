@@ -12,7 +12,7 @@ use super::{Action, Event, HistoryError, Identity, Join, Key, Operation, Stage, 
 
 /// The operations so far.
 #[derive(Default)]
-pub(super) struct Pairing {
+pub(super) struct OperationPairer {
     next_index: u64,
     time_ns: u64,
     operations: Vec<Operation>,
@@ -23,7 +23,7 @@ pub(super) struct Pairing {
     batches: BTreeMap<(Key, Identity), Vec<Value>>,
 }
 
-impl Pairing {
+impl OperationPairer {
     /// All operations, in the order of their invocations.
     pub(super) fn operations(self) -> Vec<Operation> {
         self.operations

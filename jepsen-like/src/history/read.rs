@@ -9,7 +9,7 @@ use floe_model::Offset;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::pairing::Pairing;
+use super::pairing::OperationPairer;
 use super::{Event, Header, History, Key, SCHEMA, Value};
 
 /// Longest line, bytes.
@@ -103,7 +103,7 @@ pub fn read_history(mut input: impl BufRead) -> Result<History, HistoryError> {
         return Err(HistoryError::Schema { schema });
     }
     let header: Header = parse(&first, line)?;
-    let mut pairing = Pairing::default();
+    let mut pairing = OperationPairer::default();
     loop {
         line += 1;
         let Some(bytes) = next_line(&mut input, line)? else {

@@ -35,7 +35,7 @@ struct Pages {
 
 /// An operation that has begun.
 #[must_use = "an operation ends as ok, fail or info"]
-pub struct Open {
+pub struct OpenOperation {
     process: u64,
 }
 
@@ -88,13 +88,13 @@ impl Book {
     }
 
     /// Begins an operation, now.
-    pub fn begin(&self, process: u64, action: Action) -> Open {
+    pub fn begin(&self, process: u64, action: Action) -> OpenOperation {
         self.write(process, Stage::Invoke, action, None, Vec::new());
-        Open { process }
+        OpenOperation { process }
     }
 
     /// Ends an operation, now.
-    pub fn end(&self, open: Open, stage: Stage, action: Action, error: Option<String>) {
+    pub fn end(&self, open: OpenOperation, stage: Stage, action: Action, error: Option<String>) {
         self.end_moved(open, stage, action, error, Vec::new());
     }
 
@@ -102,7 +102,7 @@ impl Book {
     #[expect(clippy::needless_pass_by_value, reason = "an operation ends once")]
     pub fn end_moved(
         &self,
-        open: Open,
+        open: OpenOperation,
         stage: Stage,
         action: Action,
         error: Option<String>,

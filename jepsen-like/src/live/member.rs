@@ -8,7 +8,7 @@ use floe_env::Rng;
 
 use super::Follower;
 use super::run::{FETCH_WAIT, RETRY, Run, poll};
-use crate::{Action, Join, Key, Polled, Protocol, Stage};
+use crate::{Action, Join, Key, PolledValues, Protocol, Stage};
 
 const CLOSE_LIMIT: Duration = Duration::from_secs(10);
 
@@ -95,7 +95,7 @@ impl<R: Run> Member<'_, R> {
     /// Reads for a moment. `false` when the membership is over.
     async fn poll(&mut self, consumer: &mut Consumer) -> bool {
         let book = self.run.book();
-        let open = book.begin(self.process, Action::Poll(Polled::new()));
+        let open = book.begin(self.process, Action::Poll(PolledValues::new()));
         let reading = poll(self.run, consumer).await;
         self.is_behind = reading.is_full;
         let moved = self.moved().await;

@@ -12,10 +12,10 @@ use super::chase::{Chase, Follower, Front};
 /// Of one topic; shared by everybody who uses it.
 #[derive(Clone)]
 pub struct Pulse {
-    shared: Arc<Shared>,
+    shared: Arc<PulseCore>,
 }
 
-struct Shared {
+struct PulseCore {
     topic: String,
     followers: usize,
     acked: AtomicU64,
@@ -59,7 +59,7 @@ impl Pulse {
             landed: 0,
         };
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(PulseCore {
                 topic: topic.to_owned(),
                 followers: followers.len(),
                 acked: AtomicU64::new(0),

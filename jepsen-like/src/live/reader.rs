@@ -6,8 +6,8 @@ use floe_client::{Client, Consumer, Offset, PartitionIndex};
 use floe_env::Rng;
 
 use super::Follower;
-use super::run::{RETRY, Reading, Run, assign, poll};
-use crate::{Action, Polled};
+use super::run::{PollOutcome, RETRY, Run, assign, poll};
+use crate::{Action, PolledValues};
 
 /// A reader starts over while the topic has grown by no more records; then it would only read.
 const STARTS_OVER_BELOW: i64 = 100_000;
@@ -69,7 +69,7 @@ impl<R: Run> Life<'_, R> {
         }
     }
 
-    fn advance(&mut self, polled: &Polled) {
+    fn advance(&mut self, polled: &PolledValues) {
         for (partition, front) in self.front.iter_mut() {
             let values = polled.get(&self.run.key(*partition));
             if let Some((last, _)) = values.and_then(|values| values.last()) {
@@ -81,8 +81,8 @@ impl<R: Run> Life<'_, R> {
 }
 
 /// One poll of a reader, written down.
-pub(super) async fn read_on<R: Run>(run: &R, process: u64, reader: &mut Consumer) -> Reading {
-    let open = run.book().begin(process, Action::Poll(Polled::new()));
+pub(super) async fn read_on<R: Run>(run: &R, process: u64, reader: &mut Consumer) -> PollOutcome {
+    let open = run.book().begin(process, Action::Poll(PolledValues::new()));
     let reading = poll(run, reader).await;
     let error = reading.error.as_ref().map(ToString::to_string);
     let polled = Action::Poll(reading.polled.clone());

@@ -11,7 +11,7 @@ use floe_client::{
 use floe_env::Rng;
 
 use super::{Book, Follower};
-use crate::{Action, Key, Polled, Sent, Stage, Value};
+use crate::{Action, Key, PolledValues, SentValue, Stage, Value};
 
 /// Before something that failed is tried again.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
@@ -54,8 +54,8 @@ pub trait Run: Sync {
 }
 
 /// What one poll came to.
-pub(super) struct Reading {
-    pub(super) polled: Polled,
+pub(super) struct PollOutcome {
+    pub(super) polled: PolledValues,
     /// What ended it.
     pub(super) error: Option<Error>,
     /// Whether it took as much as it may: then more is there, and nobody pauses.
@@ -77,12 +77,12 @@ pub async fn send<R: Run>(
     process: u64,
     records: Vec<(PartitionIndex, Value, Record)>,
 ) -> bool {
-    let sent = records.iter().map(|(partition, value, _)| Sent {
+    let sent = records.iter().map(|(partition, value, _)| SentValue {
         key: run.key(*partition),
         value: *value,
         offset: None,
     });
-    let mut sent: Vec<Sent> = sent.collect();
+    let mut sent: Vec<SentValue> = sent.collect();
     let open = run.book().begin(process, Action::Send(sent.clone()));
     let mut deliveries = Vec::new();
     for (_, _, record) in records {
@@ -139,8 +139,8 @@ pub(super) async fn assign<R: Run>(
 }
 
 /// What comes within a moment.
-pub(super) async fn poll<R: Run>(run: &R, reader: &mut Consumer) -> Reading {
-    let mut polled = Polled::new();
+pub(super) async fn poll<R: Run>(run: &R, reader: &mut Consumer) -> PollOutcome {
+    let mut polled = PolledValues::new();
     let mut patience = FIRST;
     for _ in 0..POLL_MESSAGES_MAX {
         let error = match tokio::time::timeout(patience, reader.next()).await {
@@ -161,20 +161,20 @@ pub(super) async fn poll<R: Run>(run: &R, reader: &mut Consumer) -> Reading {
             }
             Ok(None) | Err(_) => None,
         };
-        return Reading {
+        return PollOutcome {
             polled,
             error,
             is_full: false,
         };
     }
-    Reading {
+    PollOutcome {
         polled,
         error: None,
         is_full: true,
     }
 }
 
-impl Reading {
+impl PollOutcome {
     /// How the poll ends in the history.
     pub(super) fn stage(&self) -> Stage {
         match self.error.is_some() && self.polled.is_empty() {

@@ -9,7 +9,7 @@ use crate::{Action, Stage, check};
 fn page(history: &History, shown: impl FnOnce(&Page<'_>)) {
     let report = check(history);
     let remarks = ["node 2 ended by itself".to_owned()];
-    let skipped = [Skipped {
+    let skipped = [SkippedFault {
         fault: "clock".to_owned(),
         reason: "not permitted".to_owned(),
     }];
@@ -176,7 +176,7 @@ fn no_text_of_a_history_becomes_markup() {
     history.header.version = evil.to_owned();
     let report = check(&history);
     let remarks = [evil.to_owned()];
-    let skipped = [Skipped {
+    let skipped = [SkippedFault {
         fault: evil.to_owned(),
         reason: evil.to_owned(),
     }];

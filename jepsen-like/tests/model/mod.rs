@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use floe_jepsen::{
-    Access, Action, Header, History, Key, Plan, Polled, Positions, Recorder, SCHEMA, Sent, Stage,
-    Watermarks, read_history,
+    Access, Action, Header, History, Key, Plan, PolledValues, Positions, Recorder, SCHEMA,
+    SentValue, Stage, Watermarks, read_history,
 };
 use floe_model::Offset;
 use proptest::prelude::*;
@@ -17,7 +17,7 @@ const CLIENTS: usize = 5;
 
 /// What a client begins to do.
 #[derive(Clone, Debug)]
-pub(crate) enum Begin {
+pub(crate) enum Invocation {
     /// Sends values, each to one of the logs.
     Send(Vec<usize>),
     /// Reads up to this many of each log.
@@ -36,7 +36,7 @@ pub(crate) enum Begin {
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     /// If the client is idle.
-    Begin(usize, Begin),
+    Begin(usize, Invocation),
     /// If it is not.
     End(usize, Fate),
 }
@@ -56,12 +56,12 @@ pub(crate) enum Fate {
 
 fn any_step() -> impl Strategy<Value = Step> {
     let begin = prop_oneof![
-        4 => prop::collection::vec(0..KEYS.len(), 1..4).prop_map(Begin::Send),
-        3 => (1..6_usize).prop_map(Begin::Poll),
-        1 => Just(Begin::Commit),
-        1 => Just(Begin::Watermarks),
-        1 => (1..9_u64).prop_map(Begin::Write),
-        1 => Just(Begin::Read),
+        4 => prop::collection::vec(0..KEYS.len(), 1..4).prop_map(Invocation::Send),
+        3 => (1..6_usize).prop_map(Invocation::Poll),
+        1 => Just(Invocation::Commit),
+        1 => Just(Invocation::Watermarks),
+        1 => (1..9_u64).prop_map(Invocation::Write),
+        1 => Just(Invocation::Read),
     ];
     let fate = prop_oneof![
         6 => Just(Fate::Answered),
@@ -169,7 +169,7 @@ impl Cluster {
                 .map(|(place, value)| (offset(place), *value))
                 .collect()
         };
-        let all: Polled = (0..2).map(|log| (key(log), whole(log))).collect();
+        let all: PolledValues = (0..2).map(|log| (key(log), whole(log))).collect();
         let ends = (0..2)
             .map(|log| (key(log), offset(self.logs[log].len())))
             .collect();
@@ -222,21 +222,21 @@ impl Cluster {
         self.both(process, action);
     }
 
-    fn begin(&mut self, client: usize, begin: &Begin) {
+    fn begin(&mut self, client: usize, begin: &Invocation) {
         let it = &self.clients[client];
         let action = match begin {
-            Begin::Send(logs) => {
+            Invocation::Send(logs) => {
                 let mut sends = Vec::new();
                 for log in logs {
                     let value = self.next_value;
                     self.next_value += 1;
                     let (key, offset) = (key(*log), None);
-                    sends.push(Sent { key, value, offset });
+                    sends.push(SentValue { key, value, offset });
                 }
                 Action::Send(sends)
             }
-            Begin::Poll(_) => Action::Poll(Polled::new()),
-            Begin::Commit if it.is_member => Action::Commit {
+            Invocation::Poll(_) => Action::Poll(PolledValues::new()),
+            Invocation::Commit if it.is_member => Action::Commit {
                 group: "g".to_owned(),
                 generation: 1,
                 offsets: it
@@ -245,13 +245,13 @@ impl Cluster {
                     .map(|(log, at)| (key(*log), offset(*at)))
                     .collect(),
             },
-            Begin::Commit | Begin::Watermarks => Action::Watermarks(BTreeMap::new()),
-            Begin::Write(value) => register(Access::Write {
+            Invocation::Commit | Invocation::Watermarks => Action::Watermarks(BTreeMap::new()),
+            Invocation::Write(value) => register(Access::Write {
                 value: Some(*value),
             }),
-            Begin::Read => register(Access::Read { value: None }),
+            Invocation::Read => register(Access::Read { value: None }),
         };
-        if let Begin::Poll(limit) = begin {
+        if let Invocation::Poll(limit) = begin {
             self.clients[client].limit = *limit;
         }
         self.clients[client].doing = Some(action.clone());

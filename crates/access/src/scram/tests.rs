@@ -26,7 +26,7 @@ fn log_in(
     user: &str,
     password: &str,
     found: FoundRecord,
-) -> (ScramServer, Vec<u8>, Result<Verified, ScramError>) {
+) -> (ScramServer, Vec<u8>, Result<VerifiedLogin, ScramError>) {
     let client = ScramClient::new(user, CLIENT_NONCE);
     let server = ScramServer::first(&client.first(), SERVER_NONCE, |name| {
         assert_eq!(name, user);

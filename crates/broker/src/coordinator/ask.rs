@@ -12,7 +12,7 @@ pub(crate) type Reply<T> = oneshot::Sender<Result<T, Failure>>;
 pub(super) type MemberReply = Reply<Result<Answer, Refusal>>;
 
 /// A question to a coordinator.
-pub(crate) enum Ask {
+pub(crate) enum CoordinatorRequest {
     /// Something of a member.
     Member {
         group: GroupName,
@@ -61,7 +61,7 @@ pub struct ListedGroup {
     pub members: usize,
 }
 
-impl Ask {
+impl CoordinatorRequest {
     /// Answers that this node cannot, for now.
     pub(super) fn refuse(self, code: floe_model::ErrorCode) {
         let failure = Failure::from(code);

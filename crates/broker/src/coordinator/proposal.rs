@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use floe_group::offsets::{self, Fence};
 use floe_group::{Event, Failure as Unconfirmed, Proposal, Record};
-use floe_metadata::{Applied, Command, Rebalance, Refusal, State};
+use floe_metadata::{Command, MetadataEffect, Rebalance, Refusal, State};
 use floe_model::{ErrorCode, GroupName, LeaderEpoch};
 use floe_raft::ProposeError;
 use floe_rpc::Failure;
@@ -70,7 +70,7 @@ pub(super) async fn propose(
         }
     };
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
-        Ok(Applied::Rebalanced { generation, tokens }) => {
+        Ok(MetadataEffect::Rebalanced { generation, tokens }) => {
             core.metrics.group_rebalances.inc();
             Event::ProposalCommitted(generation, tokens)
         }
@@ -138,7 +138,7 @@ impl OffsetsReplica {
         &self,
         epoch: LeaderEpoch,
         command: &offsets::Command,
-    ) -> Result<offsets::Applied, Failure> {
+    ) -> Result<offsets::OffsetsEffect, Failure> {
         match self.propose(epoch, command).await {
             Ok(Ok(applied)) => Ok(applied),
             Ok(Err(refused)) => Err(offsets_refusal(&refused)),

@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 
 use self::members::Occupancy;
 use super::OffsetsReplica;
-use super::ask::{Ask, MemberReply, Reply};
+use super::ask::{CoordinatorRequest, MemberReply, Reply};
 use super::proposal;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::metadata::ProposalError;
@@ -33,7 +33,7 @@ use crate::metadata::ProposalError;
 pub(super) async fn run(
     core: Arc<Core>,
     replica: Arc<OffsetsReplica>,
-    mut asks: mpsc::Receiver<Ask>,
+    mut asks: mpsc::Receiver<CoordinatorRequest>,
 ) {
     let mut role = replica.raft.watch_role();
     loop {
@@ -67,7 +67,10 @@ pub(super) async fn run(
     }
 }
 
-async fn refuse_until<T>(over: impl Future<Output = T>, asks: &mut mpsc::Receiver<Ask>) {
+async fn refuse_until<T>(
+    over: impl Future<Output = T>,
+    asks: &mut mpsc::Receiver<CoordinatorRequest>,
+) {
     tokio::pin!(over);
     loop {
         tokio::select! {
@@ -92,7 +95,7 @@ async fn serve(
     core: &Arc<Core>,
     replica: &Arc<OffsetsReplica>,
     epoch: LeaderEpoch,
-    asks: &mut mpsc::Receiver<Ask>,
+    asks: &mut mpsc::Receiver<CoordinatorRequest>,
 ) -> End {
     if !take_office(core, replica.index, epoch, asks).await {
         return End::Fenced;
@@ -122,7 +125,7 @@ async fn take_office(
     core: &Core,
     offsets_partition: u32,
     epoch: LeaderEpoch,
-    asks: &mut mpsc::Receiver<Ask>,
+    asks: &mut mpsc::Receiver<CoordinatorRequest>,
 ) -> bool {
     let command = Command::CoordinatorEpoch {
         offsets_partition,
@@ -307,22 +310,24 @@ impl Tenure {
         }
     }
 
-    fn ask(&mut self, ask: Ask) {
+    fn ask(&mut self, ask: CoordinatorRequest) {
         match ask {
-            Ask::Member {
+            CoordinatorRequest::Member {
                 group,
                 question,
                 reply,
             } => self.ask_group(&group, *question, reply),
-            Ask::Standalone { group, reply } => self.standalone(&group, reply),
-            Ask::Describe { group, reply } => drop(reply.send(self.describe(&group))),
-            Ask::Readership {
+            CoordinatorRequest::Standalone { group, reply } => self.standalone(&group, reply),
+            CoordinatorRequest::Describe { group, reply } => {
+                drop(reply.send(self.describe(&group)))
+            }
+            CoordinatorRequest::Readership {
                 group,
                 topics,
                 reply,
             } => drop(reply.send(self.readership(&group, &topics))),
-            Ask::List { reply } => drop(reply.send(Ok(self.list()))),
-            Ask::Forget { group } => {
+            CoordinatorRequest::List { reply } => drop(reply.send(Ok(self.list()))),
+            CoordinatorRequest::Forget { group } => {
                 // Who joined meanwhile learns the new generation when it is refused.
                 if self.is_vacant(&group) {
                     self.groups.remove(&group);

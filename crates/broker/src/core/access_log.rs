@@ -14,7 +14,7 @@ const LISTED_MAX: usize = 100;
 
 /// What a closed cluster would have refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LetThrough {
+pub struct LetThroughRequest {
     /// Who did it, as rules name him.
     pub asker: String,
     /// What he did.
@@ -28,28 +28,29 @@ pub struct LetThrough {
 }
 
 /// By asker, operation and resource: how often, and when last.
-type Listed = BTreeMap<(String, Operation, String), (u64, i64)>;
+type LetThroughCounts = BTreeMap<(String, Operation, String), (u64, i64)>;
 
 /// Remembers what was not allowed.
 #[derive(Debug, Default)]
 pub(crate) struct AccessLog {
     pace: WarningPace,
     /// Held for one look or entry.
-    let_through: Mutex<Listed>,
+    let_through: Mutex<LetThroughCounts>,
 }
 
 impl AccessLog {
     /// What was let through until now, for nobody refuses it yet.
-    pub(crate) fn let_through(&self) -> Vec<LetThrough> {
+    pub(crate) fn let_through(&self) -> Vec<LetThroughRequest> {
         let listed = self.let_through.lock();
         let entries = listed.iter();
-        let entry = |(key, &(count, last_ms)): (&(String, Operation, String), _)| LetThrough {
-            asker: key.0.clone(),
-            operation: key.1,
-            resource: key.2.clone(),
-            count,
-            last_ms,
-        };
+        let entry =
+            |(key, &(count, last_ms)): (&(String, Operation, String), _)| LetThroughRequest {
+                asker: key.0.clone(),
+                operation: key.1,
+                resource: key.2.clone(),
+                count,
+                last_ms,
+            };
         entries.map(entry).collect()
     }
 

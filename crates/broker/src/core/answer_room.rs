@@ -48,7 +48,7 @@ impl AnswerRoom {
 
     /// Waits for room for `bytes`; first come, first served.
     pub(crate) async fn wait(&self, bytes: usize) -> OwnedSemaphorePermit {
-        let _waiting = Waiting::new(&self.waiting);
+        let _waiting = WaitingReader::new(&self.waiting);
         self.budget.wait(bytes).await
     }
 
@@ -71,16 +71,16 @@ impl AnswerRoom {
 }
 
 /// One reader that waits.
-struct Waiting<'a>(&'a watch::Sender<usize>);
+struct WaitingReader<'a>(&'a watch::Sender<usize>);
 
-impl<'a> Waiting<'a> {
+impl<'a> WaitingReader<'a> {
     fn new(count: &'a watch::Sender<usize>) -> Self {
         count.send_modify(|count| *count += 1);
         Self(count)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitingReader<'_> {
     fn drop(&mut self) {
         self.0.send_modify(|count| *count -= 1);
     }

@@ -26,13 +26,13 @@ const HEARD_ANEW: Duration = Duration::from_secs(10);
 pub(crate) struct ClusterClock {
     own: Arc<dyn Clock>,
     /// Held to copy or to replace it; `None` while no other clock is known.
-    middle: Mutex<Option<Middle>>,
+    middle: Mutex<Option<MedianTime>>,
 }
 
 /// Of all known clocks the one in the middle, or the two of an even number: between them nobody can
 /// tell which one is right.
 #[derive(Clone, Copy)]
-struct Middle {
+struct MedianTime {
     /// What the earlier one showed when monotonic time was zero. So a jump of the own clock does not
     /// move it.
     earlier_ms: i64,
@@ -94,7 +94,7 @@ impl ClusterClock {
     fn compare(&self, offsets_ms: &[i64]) {
         let middle = middle_of(offsets_ms).map(|(earlier_ms, later_ms)| {
             let origin_ms = self.own_origin_ms();
-            Middle {
+            MedianTime {
                 earlier_ms: origin_ms.saturating_add(earlier_ms),
                 later_ms: origin_ms.saturating_add(later_ms),
                 clocks: offsets_ms.len() + 1,

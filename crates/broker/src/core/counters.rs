@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use floe_access::Operation;
 use floe_model::ErrorCode;
-use floe_rpc::{Failure, FailureDetail, Produced};
+use floe_rpc::{Failure, FailureDetail, ProduceReceipt};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -179,7 +179,7 @@ impl Counters {
     }
 
     /// Counts the outcome of one produced part.
-    pub(crate) fn produced(&self, outcome: &Result<Produced, Failure>) {
+    pub(crate) fn produced(&self, outcome: &Result<ProduceReceipt, Failure>) {
         if let Err(failure) = outcome {
             self.failed("produce", failure);
         }

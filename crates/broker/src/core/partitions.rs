@@ -12,11 +12,11 @@ use crate::partition::Partition;
 #[derive(Default)]
 pub(crate) struct Partitions {
     /// Held for one lookup or change.
-    open: RwLock<Open>,
+    open: RwLock<OpenPartitions>,
 }
 
 #[derive(Default)]
-struct Open {
+struct OpenPartitions {
     by_key: BTreeMap<TopicIdPartition, Arc<Partition>>,
     by_group: BTreeMap<RaftGroupId, Arc<Partition>>,
 }
@@ -50,6 +50,6 @@ impl Partitions {
 
     /// Lets go of all partitions, when the node stops.
     pub(crate) fn clear(&self) {
-        *self.open.write() = Open::default();
+        *self.open.write() = OpenPartitions::default();
     }
 }

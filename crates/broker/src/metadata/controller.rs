@@ -9,12 +9,12 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_metadata::{Applied, Command, Refusal};
+use floe_metadata::{Command, MetadataEffect, Refusal};
 use floe_model::{ErrorCode, LogId, LogIndex, NodeId, RaftGroupId, RequestId};
 use floe_raft::{CallError, Member, Proposal, ProposeError, RaftGroup, RaftNode, ReadIndexError};
 use floe_rpc::{
-    Awaited, ClusterReply, ClusterRequest, Failure, LeaderHint, MetadataGroup, MetadataReplica,
-    Payload,
+    ClusterReply, ClusterRequest, Failure, LeaderHint, MetadataGroup, MetadataReplica, Payload,
+    WaitTarget,
 };
 
 use super::view::{MetadataView, MetadataWatch};
@@ -96,7 +96,7 @@ impl Controller {
         &self,
         command: &Command,
         timeout: Duration,
-    ) -> Result<Applied, ProposalError> {
+    ) -> Result<MetadataEffect, ProposalError> {
         let bytes = floe_metadata::encode(command);
         self.propose_encoded(bytes.into(), timeout).await
     }
@@ -108,7 +108,7 @@ impl Controller {
         id: RequestId,
         command: &Command,
         timeout: Duration,
-    ) -> Result<Applied, ProposalError> {
+    ) -> Result<MetadataEffect, ProposalError> {
         let bytes = floe_metadata::encode_request(id, command);
         self.propose_encoded(bytes.into(), timeout).await
     }
@@ -117,7 +117,7 @@ impl Controller {
         &self,
         bytes: Bytes,
         timeout: Duration,
-    ) -> Result<Applied, ProposalError> {
+    ) -> Result<MetadataEffect, ProposalError> {
         let attempts = async {
             let (index, outcome) = self.propose_bytes(&bytes).await?;
             self.view.applied(Some(index)).await;
@@ -125,7 +125,7 @@ impl Controller {
         };
         let outcome = tokio::time::timeout(timeout, attempts)
             .await
-            .unwrap_or_else(|_| Err(timed_out(Awaited::Controller, timeout)))?;
+            .unwrap_or_else(|_| Err(timed_out(WaitTarget::Controller, timeout)))?;
         match floe_metadata::decode_outcome(&outcome) {
             Ok(outcome) => Ok(outcome?),
             Err(error) => {
@@ -162,7 +162,7 @@ impl Controller {
         };
         tokio::time::timeout(timeout, attempts)
             .await
-            .unwrap_or_else(|_| Err(timed_out(Awaited::Controller, timeout)))
+            .unwrap_or_else(|_| Err(timed_out(WaitTarget::Controller, timeout)))
     }
 
     /// Answers another node's proposal. Only the controller does, and only what every node reads.

@@ -28,7 +28,7 @@ const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(1);
 /// After this a producer that is waited for is taken for gone, if there is no room for another.
 const GONE: Duration = PATIENCE.saturating_mul(3);
 
-struct Missing {
+struct MissingBatch {
     /// The producer's first batch that was refused for now: later ones wait.
     batch: BatchIdentity,
     /// When the producer first was told to try again.
@@ -40,7 +40,7 @@ struct Missing {
 /// The first missing batch of each such producer.
 #[derive(Default)]
 pub(crate) struct MissingBatches {
-    by_producer: BTreeMap<ProducerId, Missing>,
+    by_producer: BTreeMap<ProducerId, MissingBatch>,
     /// The same producers by the time when they were last seen.
     by_time: BTreeSet<(Duration, ProducerId)>,
 }
@@ -58,7 +58,7 @@ impl MissingBatches {
             return;
         }
         self.by_time.insert((now, batch.producer_id));
-        let missing = Missing {
+        let missing = MissingBatch {
             batch,
             first_seen,
             last_seen: now,
@@ -124,7 +124,7 @@ impl MissingBatches {
         })
     }
 
-    fn of_same_life(&self, batch: &BatchIdentity) -> Option<&Missing> {
+    fn of_same_life(&self, batch: &BatchIdentity) -> Option<&MissingBatch> {
         let known = self.by_producer.get(&batch.producer_id);
         known.filter(|one| one.batch.producer_epoch == batch.producer_epoch)
     }

@@ -26,7 +26,7 @@ pub(crate) struct RequestOutcome {
 }
 
 /// The answer to an offer.
-pub(crate) enum Offering {
+pub(crate) enum OfferAnswer {
     Judged(RequestOutcome),
     /// The leader is not ready. Told once; dropped only when the node stops.
     Early(oneshot::Receiver<RequestOutcome>),
@@ -41,13 +41,13 @@ pub(super) struct EarlyRequest {
 impl Partition {
     /// Judges and queues batches of one request, in order, and has proposed what may go. Without an
     /// await: batches enter the queue in the order of the calls. Stops at the first refused one.
-    pub(crate) fn offer(self: &Arc<Self>, offers: Vec<Offer>) -> Offering {
+    pub(crate) fn offer(self: &Arc<Self>, offers: Vec<Offer>) -> OfferAnswer {
         let mut sequencer = self.sequencer.lock();
         if self.role().state == (RoleState::Leader { ready: false }) {
-            return Offering::Early(self.keep_early(&mut sequencer, offers));
+            return OfferAnswer::Early(self.keep_early(&mut sequencer, offers));
         }
         self.offer_early(&mut sequencer);
-        Offering::Judged(self.offer_now(&mut sequencer, offers))
+        OfferAnswer::Judged(self.offer_now(&mut sequencer, offers))
     }
 
     fn keep_early(

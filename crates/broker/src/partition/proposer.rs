@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::{ErrorCode, LeaderEpoch};
-use floe_raft::{Applied, LocallyDurable, Proposal, ProposeError};
+use floe_raft::{AppliedEntry, LocallyDurableEntry, Proposal, ProposeError};
 use futures::future::{BoxFuture, Either, select};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -23,8 +23,8 @@ struct EntryInFlight {
     epoch: LeaderEpoch,
     proposed_at: Duration,
     /// Told when this node's disk has it, where somebody waits for no more.
-    local: Option<oneshot::Receiver<LocallyDurable>>,
-    committed: BoxFuture<'static, Result<Applied, ProposeError>>,
+    local: Option<oneshot::Receiver<LocallyDurableEntry>>,
+    committed: BoxFuture<'static, Result<AppliedEntry, ProposeError>>,
 }
 
 impl Partition {
@@ -139,7 +139,7 @@ fn settle(
     sequencer: &mut Sequencer,
     ids: &[BatchId],
     epoch: LeaderEpoch,
-    outcome: Result<Applied, ProposeError>,
+    outcome: Result<AppliedEntry, ProposeError>,
     now: Duration,
 ) {
     match outcome {

@@ -10,7 +10,7 @@ use crate::partition::Partition;
 const NOW: i64 = i64::MIN;
 
 /// What a topic's settings keep.
-pub(super) struct Keep {
+pub(super) struct RetentionBounds {
     pub(super) moment: Moment,
     /// Records that are younger.
     pub(super) age_ms: Option<i64>,
@@ -40,7 +40,7 @@ impl Contents {
 
     /// Where the log is to start, if that is further on. Whole segments go from the front; the last
     /// one, which still grows, only when even its newest record is too old.
-    pub(super) fn next_start(&self, keep: &Keep) -> Option<Offset> {
+    pub(super) fn next_start(&self, keep: &RetentionBounds) -> Option<Offset> {
         let (growing, closed) = self.segments.split_last()?;
         let mut bytes: u64 = self.segments.iter().map(|one| one.size_bytes).sum();
         let mut start = self.log_start;
@@ -60,7 +60,7 @@ impl Contents {
     }
 
     /// When there may be something to do here next; `None` before something is applied.
-    pub(super) fn next_look_ms(&self, keep: &Keep) -> Option<i64> {
+    pub(super) fn next_look_ms(&self, keep: &RetentionBounds) -> Option<i64> {
         // Another replica leads and trims, or this one could not; or files are still to be dropped.
         let is_gone = |one: &SegmentInfo| {
             one.base_offset < one.next_offset && one.next_offset <= self.log_start
@@ -86,7 +86,7 @@ impl Contents {
     }
 }
 
-impl Keep {
+impl RetentionBounds {
     fn is_too_old(&self, segment: &SegmentInfo) -> bool {
         let expiry_ms = self.expiry_ms(segment);
         expiry_ms.is_some_and(|expiry_ms| expiry_ms < self.moment.now_ms)

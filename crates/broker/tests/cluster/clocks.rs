@@ -5,7 +5,7 @@ use std::time::Duration;
 use floe_broker::api::Claimant;
 use floe_broker::{Broker, PartitionStatus};
 use floe_model::{Acks, NodeId, Offset};
-use floe_rpc::{PartitionKey, Produce, ProducePart, Produced};
+use floe_rpc::{PartitionKey, Produce, ProducePart, ProduceReceipt};
 
 use crate::harness::{Cluster, batch_of, eventually, key_of, topic_name};
 use crate::members::{commit, stored};
@@ -21,7 +21,7 @@ fn replica(broker: &Broker, topic: &str) -> PartitionStatus {
     named.next().unwrap()
 }
 
-async fn produce(broker: &Broker, key: PartitionKey, timestamp_ms: i64) -> Option<Produced> {
+async fn produce(broker: &Broker, key: PartitionKey, timestamp_ms: i64) -> Option<ProduceReceipt> {
     let batches = vec![batch_of(timestamp_ms, &["value"], None).into()];
     let request = Produce {
         acks: Acks::Quorum,

@@ -4,7 +4,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use floe_broker::{Broker, NodeConfig, NotReady};
+use floe_broker::{Broker, NodeConfig, NotReadyReason};
 use floe_model::{ErrorCode, LogIndex, NodeId, Offset, RaftGroupId, ReplicaId};
 use floe_raft::RaftGroup;
 use floe_rpc::{Failure, PartitionKey, Severity};
@@ -114,7 +114,7 @@ async fn the_only_replica_of_a_partition_stays_closed_when_it_is_damaged() {
     })
     .await;
     eventually("nothing else keeps the node from being ready", || async {
-        broker.readiness() == [NotReady::DamagedReplicas { remaining: 1 }]
+        broker.readiness() == [NotReadyReason::DamagedReplicas { remaining: 1 }]
     })
     .await;
     let lost = finding(&broker, "records_lost").unwrap();

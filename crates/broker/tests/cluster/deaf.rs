@@ -39,7 +39,7 @@ impl Net for DeafNet {
             let Connection { stream, peer_addr } = self.net.connect(addr).await?;
             let is_deaf = Arc::clone(&self.is_deaf);
             Ok(Connection {
-                stream: Box::new(Deaf { stream, is_deaf }),
+                stream: Box::new(DeafStream { stream, is_deaf }),
                 peer_addr,
             })
         })
@@ -50,12 +50,12 @@ impl Net for DeafNet {
     }
 }
 
-struct Deaf {
+struct DeafStream {
     stream: Stream,
     is_deaf: Arc<AtomicBool>,
 }
 
-impl AsyncRead for Deaf {
+impl AsyncRead for DeafStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -68,7 +68,7 @@ impl AsyncRead for Deaf {
     }
 }
 
-impl AsyncWrite for Deaf {
+impl AsyncWrite for DeafStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

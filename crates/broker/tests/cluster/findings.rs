@@ -1,7 +1,7 @@
 //! What nodes find wrong: each fault is planted and must be named, with who has it.
 
 use bytes::Bytes;
-use floe_broker::{Broker, NodeConfig, NotReady};
+use floe_broker::{Broker, NodeConfig, NotReadyReason};
 use floe_model::{Level, NodeId, Offset};
 use floe_record::{BatchBuilder, Compression, Record};
 use floe_rpc::{CreateTopic, FindingReport, Severity};
@@ -111,7 +111,7 @@ async fn a_node_with_a_full_disk_is_ready_as_long_as_it_leads_nothing() {
     .await;
     let severity = finding(&broker, "disk_full").unwrap().severity;
     assert_eq!(severity, Severity::Warning);
-    assert!(!broker.readiness().contains(&NotReady::DiskFull));
+    assert!(!broker.readiness().contains(&NotReadyReason::DiskFull));
     cluster.heal();
     cluster.stop().await;
 }
@@ -126,7 +126,7 @@ async fn a_full_disk_under_a_leader_is_an_error() {
     cluster.fill_disk(NodeId(1));
     eventually("the node is not ready", || async {
         drop(produce(&broker, key, batch(&["a"], None)).await);
-        broker.readiness().contains(&NotReady::DiskFull)
+        broker.readiness().contains(&NotReadyReason::DiskFull)
     })
     .await;
     let severity = finding(&broker, "disk_full").unwrap().severity;

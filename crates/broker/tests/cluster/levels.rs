@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use floe_access::{AccessEdit, Asker, Phase, UserName};
 use floe_broker::api::{ConfigEdit, Intent};
-use floe_broker::{NodeConfig, NodeFailure, NotReady};
+use floe_broker::{NodeConfig, NodeFailure, NotReadyReason};
 use floe_model::{ErrorCode, Level, NodeId, Offset};
 use floe_rpc::{ClusterLevel, Failure, UpgradeCluster};
 
@@ -111,7 +111,7 @@ async fn a_dead_node_is_left_behind_only_when_it_is_named() {
     cluster.start_node(NodeId(3)).await;
     eventually("the old build to be turned away", || async {
         let reasons = cluster.broker(3).readiness();
-        let is_refused = |reason: &NotReady| matches!(reason, NotReady::Refused { .. });
+        let is_refused = |reason: &NotReadyReason| matches!(reason, NotReadyReason::Refused { .. });
         reasons.iter().any(is_refused)
     })
     .await;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use floe_broker::{Node, NodeConfig, NodeFailure, NotReady, StartError, start_node};
+use floe_broker::{Node, NodeConfig, NodeFailure, NotReadyReason, StartError, start_node};
 use floe_env::Env;
 use floe_model::NodeId;
 
@@ -208,7 +208,7 @@ async fn what_one_seed_says_is_no_reason_to_stop_but_to_be_told() {
     let broker = node.broker();
     eventually("readiness names the seed and what it says", || async {
         broker.readiness().iter().any(|reason| {
-            matches!(reason, NotReady::Refused { seed: NodeId(1), why } if why.contains("misspelt"))
+            matches!(reason, NotReadyReason::Refused { seed: NodeId(1), why } if why.contains("misspelt"))
         })
     })
     .await;
@@ -248,7 +248,8 @@ async fn one_of_two_seeds_stays_when_the_other_is_on_a_foreign_disk() {
     cluster.start_node(NodeId(1)).await;
     let broker = cluster.broker(1);
     eventually("the sound one controls", || async {
-        broker.controller() == Some(NodeId(1)) && !broker.readiness().contains(&NotReady::NotJoined)
+        broker.controller() == Some(NodeId(1))
+            && !broker.readiness().contains(&NotReadyReason::NotJoined)
     })
     .await;
     assert!(broker.is_alive());

@@ -14,7 +14,7 @@ use std::time::Duration;
 use floe_client::{ChaosFault, ChaosHits, ChaosState};
 use floe_env::{Clock, Env, Rng};
 use floe_jepsen::live::{Book, Pulse};
-use floe_jepsen::report::Skipped;
+use floe_jepsen::report::SkippedFault;
 use floe_jepsen::{Action, Stage};
 use futures::future::join_all;
 use tokio_util::sync::CancellationToken;
@@ -59,12 +59,12 @@ impl Nemesis {
         book: &Book,
         pulse: &Pulse,
         stop: &CancellationToken,
-    ) -> (Self, Vec<Skipped>) {
+    ) -> (Self, Vec<SkippedFault>) {
         let mut kinds = Vec::new();
         let mut skipped = Vec::new();
         for &kind in wanted {
             match impossible(kind, &nodes.all) {
-                Some(why) => skipped.push(Skipped {
+                Some(why) => skipped.push(SkippedFault {
                     fault: kind.name().to_owned(),
                     reason: why.to_owned(),
                 }),

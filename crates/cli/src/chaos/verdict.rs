@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use floe_client::ErrorKind;
 use floe_jepsen::live::Workload;
-use floe_jepsen::report::{Page, Skipped};
+use floe_jepsen::report::{Page, SkippedFault};
 use floe_jepsen::{AnomalyKind, Doubt, Report, Verdict, judge, read_history};
 use serde::Serialize;
 
@@ -27,7 +27,7 @@ const GROUP_PAUSE: Duration = Duration::from_millis(200);
 /// What a run leaves.
 pub(super) struct Evidence<'a> {
     pub(super) workload: &'a Workload,
-    pub(super) skipped: Vec<Skipped>,
+    pub(super) skipped: Vec<SkippedFault>,
     pub(super) seed: u64,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Document {
     acked: u64,
     lost: u64,
     faults: BTreeMap<FaultKind, u64>,
-    skipped: Vec<Skipped>,
+    skipped: Vec<SkippedFault>,
     report: String,
     history: String,
     anomalies: BTreeMap<AnomalyKind, u64>,
@@ -191,7 +191,7 @@ fn document(
     for (kind, count) in &faults {
         let is_named = skipped.iter().any(|line| line.fault == kind.name());
         if *count == 0 && !is_named {
-            skipped.push(Skipped {
+            skipped.push(SkippedFault {
                 fault: kind.name().to_owned(),
                 reason: "none landed in the time there was".to_owned(),
             });
@@ -242,7 +242,7 @@ pub(super) fn print(args: &ChaosArgs, document: &Document) -> Result<(), Command
                 ),
             ),
         ];
-        for Skipped { fault, reason } in &document.skipped {
+        for SkippedFault { fault, reason } in &document.skipped {
             lines.push(("skipped", format!("{fault}: {reason}")));
         }
         for trouble in &document.troubles {

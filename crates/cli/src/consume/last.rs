@@ -6,14 +6,14 @@ use floe_client::{Message, Offset, PartitionIndex};
 
 /// Records in the order of their time, as they will be printed. Those of one partition stay in its order,
 /// also where a producer's clock went back.
-pub(super) struct Last {
+pub(super) struct LastRecords {
     count: usize,
     lines: BTreeMap<(i64, PartitionIndex, Offset), Vec<u8>>,
     /// The latest time so far in each partition.
     latest_ms: BTreeMap<PartitionIndex, i64>,
 }
 
-impl Last {
+impl LastRecords {
     pub(super) fn new(count: usize) -> Self {
         Self {
             count,

@@ -5,7 +5,7 @@ use floe_console::documents::RecordRow;
 
 use super::ConsumeArgs;
 use super::format::{Format, View};
-use super::last::Last;
+use super::last::LastRecords;
 use crate::arguments::OutputForm;
 use crate::failure::CommandError;
 use crate::output::Stdout;
@@ -17,7 +17,7 @@ pub(super) struct Printer {
     null: Vec<u8>,
     line: Vec<u8>,
     /// Keeps what would be printed, where only the end of it is wanted.
-    last: Option<Last>,
+    last: Option<LastRecords>,
     out: Stdout,
 }
 
@@ -28,7 +28,7 @@ impl Printer {
             format: args.format.clone(),
             null: args.null.as_bytes().to_vec(),
             line: Vec::new(),
-            last: args.last.map(|count| Last::new(count as usize)),
+            last: args.last.map(|count| LastRecords::new(count as usize)),
             out: Stdout::stream(),
         }
     }
@@ -69,7 +69,7 @@ impl Printer {
 
     /// Prints what was kept until all was read.
     pub(super) fn finish(&mut self) -> Result<(), CommandError> {
-        let kept = self.last.iter_mut().flat_map(Last::take);
+        let kept = self.last.iter_mut().flat_map(LastRecords::take);
         kept.into_iter().try_for_each(|line| self.out.bytes(&line))
     }
 

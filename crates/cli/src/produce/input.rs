@@ -19,7 +19,7 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 /// What ends a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum RecordEnd {
     /// The end of a line of text: `\n`, or `\r\n` as Windows writes it. A byte order mark before the first
     /// line is not part of it.
     Line,
@@ -29,7 +29,7 @@ pub(super) enum Ending {
     Input,
 }
 
-impl Ending {
+impl RecordEnd {
     /// Reads it as people write it.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let bytes = unescape(text)?;
@@ -61,7 +61,7 @@ pub(super) fn only(line: Bytes) -> Lines {
 }
 
 /// Starts reading. The thread ends with stdin or when the receiver is gone.
-pub(super) fn read_stdin(env: &Env, ending: Ending) -> Lines {
+pub(super) fn read_stdin(env: &Env, ending: RecordEnd) -> Lines {
     let (sender, lines) = mpsc::channel(CHUNKS_MAX);
     let spawn = env.spawn.clone();
     drop(env.spawn.task(async move {
@@ -82,14 +82,14 @@ pub(super) fn read_stdin(env: &Env, ending: Ending) -> Lines {
 
 struct LineReader<R> {
     input: BufReader<R>,
-    ending: Ending,
+    ending: RecordEnd,
     lines_read: u64,
     /// Found behind lines that go first.
     fault: Option<CommandError>,
 }
 
 impl<R: Read> LineReader<R> {
-    fn new(input: R, ending: Ending) -> Self {
+    fn new(input: R, ending: RecordEnd) -> Self {
         Self {
             input: BufReader::with_capacity(CHUNK_BYTES_MAX, input),
             ending,
@@ -123,11 +123,11 @@ impl<R: Read> LineReader<R> {
         self.lines_read += 1;
         if line.ends_with(ending) {
             line.truncate(line.len() - ending.len());
-            if self.ending == Ending::Line && line.last() == Some(&b'\r') {
+            if self.ending == RecordEnd::Line && line.last() == Some(&b'\r') {
                 line.pop();
             }
         }
-        if self.ending == Ending::Line && self.lines_read == 1 {
+        if self.ending == RecordEnd::Line && self.lines_read == 1 {
             remove_mark(&mut line)?;
         }
         match line.len() <= BATCH_BYTES_MAX {
@@ -194,10 +194,10 @@ mod tests {
     use super::*;
 
     fn all_lines(input: &[u8]) -> Result<Vec<Bytes>, CommandError> {
-        records(input, Ending::Line)
+        records(input, RecordEnd::Line)
     }
 
-    fn records(input: &[u8], ending: Ending) -> Result<Vec<Bytes>, CommandError> {
+    fn records(input: &[u8], ending: RecordEnd) -> Result<Vec<Bytes>, CommandError> {
         let mut reader = LineReader::new(input, ending);
         let mut lines = Vec::new();
         while let Some(chunk) = reader.next_chunk() {
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn with_a_separator_every_other_byte_is_the_records() {
-        let separated = |input: &[u8], text: &str| records(input, Ending::parse(text).unwrap());
+        let separated = |input: &[u8], text: &str| records(input, RecordEnd::parse(text).unwrap());
         let lines = separated(b"\xef\xbb\xbfa\r\nb\r\n", "\\n").unwrap();
         assert_eq!(lines, [&b"\xef\xbb\xbfa\r"[..], b"b\r"]);
         let lines = separated(b"a-b--c---d-", "--").unwrap();
@@ -244,7 +244,7 @@ mod tests {
     fn a_line_above_the_limit_is_refused_after_the_lines_before_it() {
         let mut input = b"good\n".to_vec();
         input.resize(input.len() + BATCH_BYTES_MAX + 1, b'x');
-        let mut reader = LineReader::new(&input[..], Ending::Line);
+        let mut reader = LineReader::new(&input[..], RecordEnd::Line);
         assert_eq!(reader.next_chunk().unwrap().unwrap(), [&b"good"[..]]);
         let fault = reader.next_chunk().unwrap().unwrap_err().message().unwrap();
         assert!(fault.contains("line 2"), "{fault}");

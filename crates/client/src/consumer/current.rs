@@ -7,7 +7,7 @@ use floe_model::{LeaderEpoch, Offset, TopicName, limits};
 use floe_record::{BatchError, Limits, Record, StampedBatch, records};
 use floe_rpc::PartitionKey;
 
-use super::holding::{Holding, Ready};
+use super::holding::{HeldPartitions, ReadyBatch};
 use crate::error::Cause;
 use crate::{Error, Message};
 
@@ -15,7 +15,7 @@ use crate::{Error, Message};
 const DECOMPRESSED_BYTES_MAX: usize = 8 * limits::BATCH_BYTES_MAX;
 
 /// What is left of one batch.
-pub(super) struct Current {
+pub(super) struct CurrentBatch {
     key: PartitionKey,
     version: u64,
     topic: Arc<TopicName>,
@@ -36,8 +36,8 @@ pub(crate) fn records_of(batch: &StampedBatch) -> Result<Vec<(Offset, Record)>, 
     records(batch, &limits)
 }
 
-impl Current {
-    pub(super) fn decode(ready: Ready) -> Result<Self, Error> {
+impl CurrentBatch {
+    pub(super) fn decode(ready: ReadyBatch) -> Result<Self, Error> {
         let batch = &ready.batch;
         let records = records_of(batch).map_err(|source| {
             let error = Error::from(Cause::Corrupt {
@@ -57,7 +57,7 @@ impl Current {
     }
 
     /// The next message, which goes into the caller's hand; none when the batch is used up or void.
-    pub(super) fn next(&mut self, holding: &mut Holding) -> Option<Message> {
+    pub(super) fn next(&mut self, holding: &mut HeldPartitions) -> Option<Message> {
         let partition = holding.readable(self.key, self.version)?;
         let position = partition.position.unwrap_or(Offset::ZERO);
         // The first batch may begin below the wanted offset.

@@ -18,8 +18,8 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 
-use super::holding::Holding;
-use super::{Shared, Start};
+use super::holding::HeldPartitions;
+use super::{ConsumerCore, Start};
 use crate::Error;
 use crate::connection::Connections;
 use crate::routing::Call;
@@ -39,7 +39,7 @@ const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The fetcher's state.
 pub(super) struct Fetcher {
-    shared: Arc<Shared>,
+    shared: Arc<ConsumerCore>,
     connections: Connections,
     fetches: BTreeMap<u64, InFlight>,
     /// Fetches in flight by node.
@@ -73,7 +73,7 @@ enum Event {
 }
 
 impl Fetcher {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(shared: Arc<ConsumerCore>) -> Self {
         Self {
             connections: Connections::new(Arc::clone(&shared.client.core.dialler)),
             fetches: BTreeMap::new(),
@@ -174,7 +174,7 @@ impl Fetcher {
 
     fn start_fetch(
         &mut self,
-        holding: &mut Holding,
+        holding: &mut HeldPartitions,
         node: NodeId,
         mut keys: Vec<PartitionKey>,
         now: Duration,

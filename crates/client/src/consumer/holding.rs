@@ -15,14 +15,14 @@ use floe_model::{FencingToken, Generation, LeaderEpoch, Offset, TopicName, Topic
 use floe_record::StampedBatch;
 use floe_rpc::PartitionKey;
 
-use super::partition::{Begin, Partition};
+use super::partition::{Partition, StartPosition};
 use crate::Error;
 
 /// Errors kept until the consumer's caller asks for the next message.
 const ERRORS_MAX: usize = 64;
 
 /// A batch on its way to the caller.
-pub(super) struct Ready {
+pub(super) struct ReadyBatch {
     pub(super) key: PartitionKey,
     pub(super) version: u64,
     pub(super) topic: Arc<TopicName>,
@@ -47,7 +47,7 @@ pub(super) struct Progress {
 }
 
 /// All that a consumer holds.
-pub(super) struct Holding {
+pub(super) struct HeldPartitions {
     pub(super) partitions: BTreeMap<PartitionKey, Partition>,
     names: BTreeMap<TopicPartition, PartitionKey>,
     /// Partitions with batches ahead, in the order in which they get their turn.
@@ -69,7 +69,7 @@ pub(super) struct Holding {
     next_version: u64,
 }
 
-impl Holding {
+impl HeldPartitions {
     pub(super) fn new(member_id: String, lease_until: Duration) -> Self {
         Self {
             partitions: BTreeMap::new(),
@@ -107,7 +107,7 @@ impl Holding {
         key: PartitionKey,
         topic: Arc<TopicName>,
         token: Option<FencingToken>,
-        begin: Begin,
+        begin: StartPosition,
     ) -> TopicPartition {
         let version = self.number();
         let partition = Partition::new(topic, key.partition, token, version, begin);
@@ -169,7 +169,7 @@ impl Holding {
     }
 
     /// The next batch, of the partition whose turn it is.
-    pub(super) fn next_ready(&mut self) -> Option<Ready> {
+    pub(super) fn next_ready(&mut self) -> Option<ReadyBatch> {
         while let Some(key) = self.turns.pop_front() {
             let Some(partition) = self.partitions.get_mut(&key) else {
                 continue;
@@ -185,7 +185,7 @@ impl Holding {
             if !partition.ahead.is_empty() {
                 self.turns.push_back(key);
             }
-            return Some(Ready {
+            return Some(ReadyBatch {
                 key,
                 version: partition.version,
                 topic: Arc::clone(&partition.topic),

@@ -15,8 +15,8 @@ use floe_rpc::{
 };
 use futures::future::join_all;
 
-use super::partition::Begin;
-use super::{Group, RebalanceEvent, Shared};
+use super::partition::StartPosition;
+use super::{ConsumerCore, Group, RebalanceEvent};
 use crate::routing::Call;
 use crate::{Error, ErrorKind};
 
@@ -29,7 +29,7 @@ const REJOIN_PAUSE: Duration = Duration::from_millis(200);
 
 /// The membership's state.
 pub(super) struct Membership {
-    shared: Arc<Shared>,
+    shared: Arc<ConsumerCore>,
     interval: Duration,
     beat_due: Duration,
     commit_due: Duration,
@@ -44,7 +44,7 @@ pub(super) struct Membership {
 
 impl Membership {
     /// Joins the group.
-    pub(super) async fn join(shared: Arc<Shared>, timeout: Duration) -> Result<Self, Error> {
+    pub(super) async fn join(shared: Arc<ConsumerCore>, timeout: Duration) -> Result<Self, Error> {
         let now = shared.client.core.env.clock.now();
         let mut membership = Self {
             shared,
@@ -329,11 +329,11 @@ impl Membership {
         let mut holding = self.shared.holding.lock();
         for (topic, key, token) in wanted {
             let begin = match committed.get(&key) {
-                Some(offset) => Begin::At {
+                Some(offset) => StartPosition::At {
                     offset: *offset,
                     is_committed: true,
                 },
-                None => Begin::of(self.group().start_of(key)),
+                None => StartPosition::of(self.group().start_of(key)),
             };
             names.push(holding.add(key, Arc::new(topic), Some(token), begin));
         }

@@ -21,14 +21,14 @@ const PAUSE_LONGEST: Duration = Duration::from_millis(500);
 
 /// Where reading begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Begin {
+pub(super) enum StartPosition {
     /// At a known offset; committed already, or not.
     At { offset: Offset, is_committed: bool },
     /// Where a lookup says.
     LookUp(Start),
 }
 
-impl Begin {
+impl StartPosition {
     pub(super) fn of(start: Start) -> Self {
         match start {
             Start::Offset(offset) => Self::At {
@@ -85,7 +85,7 @@ impl Partition {
         index: PartitionIndex,
         token: Option<FencingToken>,
         version: u64,
-        begin: Begin,
+        begin: StartPosition,
     ) -> Self {
         let mut partition = Self {
             topic,
@@ -115,8 +115,8 @@ impl Partition {
             high_watermark: None,
         };
         match begin {
-            Begin::LookUp(start) => partition.look_up = Some(start),
-            Begin::At {
+            StartPosition::LookUp(start) => partition.look_up = Some(start),
+            StartPosition::At {
                 offset,
                 is_committed,
             } => {

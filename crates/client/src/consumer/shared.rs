@@ -11,20 +11,20 @@ use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
 
 use super::builder::FetchSettings;
-use super::holding::{Commit, Holding};
+use super::holding::{Commit, HeldPartitions};
 use super::{RebalanceEvent, Start};
 use crate::error::Cause;
 use crate::routing::{Call, Coordinator};
 use crate::{Client, Error};
 
 /// Shared state of one consumer.
-pub(super) struct Shared {
+pub(super) struct ConsumerCore {
     pub(super) client: Client,
     pub(super) fetch: FetchSettings,
     /// None for a reader.
     pub(super) group: Option<Group>,
     /// Held to look in for a moment.
-    pub(super) holding: Mutex<Holding>,
+    pub(super) holding: Mutex<HeldPartitions>,
     /// The fetcher has something new to look at.
     pub(super) fetch_wake: Notify,
     /// The membership has something new to look at.
@@ -61,7 +61,7 @@ impl Group {
     }
 }
 
-impl Shared {
+impl ConsumerCore {
     pub(super) fn new(client: Client, fetch: FetchSettings, group: Option<Group>) -> Self {
         // A reader answers to nobody; a member has no lease before it has joined.
         let lease_until = match group {
@@ -73,7 +73,7 @@ impl Shared {
             client,
             fetch,
             group,
-            holding: Mutex::new(Holding::new(member_id, lease_until)),
+            holding: Mutex::new(HeldPartitions::new(member_id, lease_until)),
             fetch_wake: Notify::new(),
             member_wake: Notify::new(),
             is_nudged: AtomicBool::new(false),

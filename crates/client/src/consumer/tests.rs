@@ -22,7 +22,7 @@ pub(super) const ORDERS: PartitionKey = PartitionKey {
 };
 
 /// A member of a group of which no node has heard.
-pub(super) fn member(auto_commit: Option<Duration>) -> Arc<Shared> {
+pub(super) fn member(auto_commit: Option<Duration>) -> Arc<ConsumerCore> {
     let env = Env::real().unwrap();
     let dialler = Arc::new(Dialler::new(env.clone(), None));
     let core = Core {
@@ -50,14 +50,14 @@ pub(super) fn member(auto_commit: Option<Duration>) -> Arc<Shared> {
         rebalance_timeout: Duration::from_secs(10),
         assignor: floe_rpc::Assignor::default(),
     };
-    let shared = Shared::new(client, FetchSettings::default(), Some(group));
+    let shared = ConsumerCore::new(client, FetchSettings::default(), Some(group));
     shared.holding.lock().renew_lease(Duration::MAX);
     Arc::new(shared)
 }
 
 /// The group lets the member have a partition of which this much is committed.
-pub(super) fn assign(shared: &Shared, token: u64, committed: i64) -> TopicPartition {
-    let begin = Begin::At {
+pub(super) fn assign(shared: &ConsumerCore, token: u64, committed: i64) -> TopicPartition {
+    let begin = StartPosition::At {
         offset: Offset(committed),
         is_committed: true,
     };
@@ -66,7 +66,7 @@ pub(super) fn assign(shared: &Shared, token: u64, committed: i64) -> TopicPartit
     holding.add(ORDERS, topic, Some(FencingToken(token)), begin)
 }
 
-fn consumer(shared: &Arc<Shared>) -> Consumer {
+fn consumer(shared: &Arc<ConsumerCore>) -> Consumer {
     Consumer {
         shared: Arc::clone(shared),
         current: None,

@@ -1,15 +1,15 @@
 //! Waiting until everything accepted so far has an outcome.
 
-use super::Shared;
+use super::ProducerCore;
 
 /// A caller that waits for what was accepted before; while one does, nothing lingers.
-pub(super) struct Flushing<'a> {
-    shared: &'a Shared,
+pub(super) struct FlushGuard<'a> {
+    shared: &'a ProducerCore,
     upto: u64,
 }
 
-impl<'a> Flushing<'a> {
-    pub(super) fn start(shared: &'a Shared) -> Self {
+impl<'a> FlushGuard<'a> {
+    pub(super) fn start(shared: &'a ProducerCore) -> Self {
         let mut buffers = shared.buffers.lock();
         buffers.flushes += 1;
         let upto = buffers.close_batches();
@@ -31,7 +31,7 @@ impl<'a> Flushing<'a> {
     }
 }
 
-impl Drop for Flushing<'_> {
+impl Drop for FlushGuard<'_> {
     fn drop(&mut self) {
         self.shared.buffers.lock().flushes -= 1;
     }

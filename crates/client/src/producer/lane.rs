@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_model::{Acks, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Sequence, limits};
 use floe_record::Compression;
-use floe_rpc::{Payload, Produced, ProducerIdentity};
+use floe_rpc::{Payload, ProduceReceipt, ProducerIdentity};
 
 use self::sequence::after;
 use super::buffers::OpenBatch;
@@ -68,7 +68,7 @@ pub(super) struct SettledBatch {
 
 /// What a failed attempt asks of the sender.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Wants {
+pub(super) struct RefreshNeeds {
     /// Look for the leader.
     pub(super) layout: bool,
     /// Get a new producer identity.
@@ -223,7 +223,7 @@ impl Lane {
     }
 
     /// Whether the answer has an offset for every batch sent, where offsets are told.
-    pub(super) fn is_answered_by(&self, produced: &Produced, acks: Acks) -> bool {
+    pub(super) fn is_answered_by(&self, produced: &ProduceReceipt, acks: Acks) -> bool {
         acks == Acks::None || produced.base_offsets.len() == self.sent_count
     }
 

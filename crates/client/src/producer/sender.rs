@@ -23,7 +23,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 
 use self::plan::Draft;
-use super::Shared;
+use super::ProducerCore;
 use super::lane::Lane;
 use crate::connection::Connections;
 use crate::error::Cause;
@@ -42,7 +42,7 @@ const ANSWER_SLACK: Duration = Duration::from_secs(1);
 
 /// The sender's state.
 pub(super) struct Sender {
-    shared: Arc<Shared>,
+    shared: Arc<ProducerCore>,
     connections: Connections,
     layout: Arc<Layout>,
     /// Nodes that lead some partition of the layout.
@@ -79,7 +79,7 @@ enum Event {
 
 impl Sender {
     pub(super) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<ProducerCore>,
         layout: Arc<Layout>,
         identity: Option<ProducerIdentity>,
     ) -> Self {

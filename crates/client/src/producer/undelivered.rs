@@ -11,7 +11,7 @@ use crate::{Error, Record};
 
 /// Records that could not be delivered and whose senders were not told.
 #[derive(Debug, thiserror::Error)]
-#[error("{} records were not delivered{}", .records.len() as u64 + .forgotten, First(.records))]
+#[error("{} records were not delivered{}", .records.len() as u64 + .forgotten, FirstRecordText(.records))]
 pub struct Undelivered {
     /// By time of failure; the records of one partition are in the order of their enqueue.
     pub records: Vec<UndeliveredRecord>,
@@ -29,9 +29,9 @@ pub struct UndeliveredRecord {
     pub error: Error,
 }
 
-struct First<'a>(&'a [UndeliveredRecord]);
+struct FirstRecordText<'a>(&'a [UndeliveredRecord]);
 
-impl std::fmt::Display for First<'_> {
+impl std::fmt::Display for FirstRecordText<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0.first() {
             Some(first) => write!(f, ": {}", first.error),

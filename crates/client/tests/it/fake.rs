@@ -88,7 +88,7 @@ pub(crate) struct State {
     pub(crate) older: BTreeSet<NodeId>,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct FakeCore {
     pub(crate) state: Mutex<State>,
     /// Something was appended, committed or released.
     pub(crate) changed: Notify,
@@ -101,7 +101,7 @@ struct Node {
 }
 
 pub(crate) struct Cluster {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<FakeCore>,
     pub(crate) env: Env,
     nodes: Vec<Node>,
     tasks: JoinSet<()>,
@@ -110,7 +110,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) async fn start(node_count: u32) -> Self {
         let env = Env::real().unwrap();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(FakeCore {
             state: Mutex::new(State {
                 addrs: BTreeMap::new(),
                 topics: BTreeMap::new(),
@@ -319,7 +319,7 @@ impl State {
 }
 
 async fn accept(
-    shared: Arc<Shared>,
+    shared: Arc<FakeCore>,
     id: NodeId,
     mut listener: Box<dyn Listener>,
     paused: watch::Receiver<bool>,
@@ -336,7 +336,7 @@ async fn accept(
 }
 
 async fn serve(
-    shared: Arc<Shared>,
+    shared: Arc<FakeCore>,
     id: NodeId,
     connection: Connection,
     paused: watch::Receiver<bool>,

@@ -57,7 +57,7 @@ pub(super) enum Phase {
 
 /// Until when an empty group gathers members.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Gathering {
+pub(super) struct GatheringWindow {
     /// The window ends.
     pub(super) until_ms: u64,
     /// No window ends later.
@@ -83,7 +83,7 @@ pub struct ClassicGroup {
     pub(super) phase: Phase,
     /// Preparing: when those who did not join are out. Completing: those who did not sync.
     pub(super) deadline_ms: u64,
-    pub(super) gathering: Option<Gathering>,
+    pub(super) gathering: Option<GatheringWindow>,
     pub(super) deferred: VecDeque<(Ticket, Question)>,
     /// A static member that waits for its replacement of its former self, and whether it may skip
     /// the assignment.

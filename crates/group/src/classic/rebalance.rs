@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use floe_model::{GroupKind, MemberId};
 
-use super::group::{ClassicGroup, Gathering, Phase, refuse};
+use super::group::{ClassicGroup, GatheringWindow, Phase, refuse};
 use super::member::Member;
 use super::vote;
 use crate::{Action, Proposal, Refusal};
@@ -23,7 +23,7 @@ impl ClassicGroup {
         let timeout_ms = self.rebalance_timeout_ms();
         let delay_ms = u64::from(self.limits.initial_rebalance_delay_ms);
         if self.phase == Phase::Empty && delay_ms > 0 {
-            self.gathering = Some(Gathering {
+            self.gathering = Some(GatheringWindow {
                 until_ms: now_ms.saturating_add(delay_ms),
                 end_ms: now_ms.saturating_add(timeout_ms.max(delay_ms)),
                 is_grown: false,

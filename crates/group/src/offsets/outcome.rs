@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use crate::versioned::{self, DecodeError};
 
 /// The result of one applied command; a refused command changed nothing.
-pub type Outcome = Result<Applied, Refusal>;
+pub type Outcome = Result<OffsetsEffect, Refusal>;
 
 /// What an accepted command did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Applied {
+pub enum OffsetsEffect {
     /// Nothing to report beyond success.
     Done,
 }

@@ -10,7 +10,9 @@ use floe_model::limits::OFFSET_METADATA_BYTES_MAX;
 use floe_model::{Generation, GroupName, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 
-use super::{Applied, Command, CommittedOffset, Committer, Fence, OffsetCommit, Outcome, Refusal};
+use super::{
+    Command, CommittedOffset, Committer, Fence, OffsetCommit, OffsetsEffect, Outcome, Refusal,
+};
 use crate::versioned::{self, DecodeError};
 
 /// Largest snapshot, bytes.
@@ -71,7 +73,7 @@ pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome 
                         .retain(|partition, _| !gone(partition));
                 }
             }
-            Ok(Applied::Done)
+            Ok(OffsetsEffect::Done)
         }
         Command::DeleteUnread {
             group,
@@ -222,7 +224,7 @@ impl OffsetsState {
             };
             committed.insert(commit.partition, stored);
         }
-        Ok(Applied::Done)
+        Ok(OffsetsEffect::Done)
     }
 
     /// A repeated fence is no change: a new coordinator fences what its predecessor may have.
@@ -258,7 +260,7 @@ impl OffsetsState {
         }
         group.generation = given;
         group.fence = Some(Arc::new(fence));
-        Ok(Applied::Done)
+        Ok(OffsetsEffect::Done)
     }
 
     /// Forgets offsets of a group without members.
@@ -272,7 +274,7 @@ impl OffsetsState {
         fence.admits(&Committer::Standalone)?;
         let committed = &mut Arc::make_mut(known).committed;
         committed.retain(|partition, stored| !is_gone(partition, stored));
-        Ok(Applied::Done)
+        Ok(OffsetsEffect::Done)
     }
 
     /// Members take up other topics only in a later generation.
@@ -290,7 +292,7 @@ impl OffsetsState {
         }
         let committed = &mut Arc::make_mut(known).committed;
         committed.retain(|partition, _| !partitions.contains(partition));
-        Ok(Applied::Done)
+        Ok(OffsetsEffect::Done)
     }
 
     /// Metadata deletes a group under a new generation, so that a fence of the generation before,
@@ -312,6 +314,6 @@ impl OffsetsState {
         };
         self.groups.insert(group.clone(), Arc::new(deleted));
         self.newest.remove(group);
-        Ok(Applied::Done)
+        Ok(OffsetsEffect::Done)
     }
 }

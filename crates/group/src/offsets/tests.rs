@@ -92,4 +92,4 @@ fn consumer(name: &str, member_epoch: i32) -> Committer {
     }
 }
 
-const PASSED: Outcome = Ok(Applied::Done);
+const PASSED: Outcome = Ok(OffsetsEffect::Done);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_env::{CrashPlan, SimVfs, Vfs};
-use floe_journal::offline::Offline;
+use floe_journal::offline::OfflineStore;
 use floe_journal::repair::RepairError;
 use floe_journal::{Damage, GroupKind, Journal, OpenError};
 use floe_model::{NodeId, RaftGroupId};
@@ -46,7 +46,7 @@ fn missing_segment(vfs: &SimVfs) -> Option<u64> {
         };
     });
     vfs.crash(CrashPlan::Process);
-    let offline = Offline::open(Arc::new(vfs.clone()), Path::new("/data")).unwrap();
+    let offline = OfflineStore::open(Arc::new(vfs.clone()), Path::new("/data")).unwrap();
     let damage = missing.map(|seg_seq| Damage::JournalGap { seg_seq });
     assert_eq!(offline.journal_damage(), damage);
     missing

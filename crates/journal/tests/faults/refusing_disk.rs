@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use floe_env::{DirEntry, DirLock, Env, OpenMode, Vfs, VfsFile};
 
-type Before = dyn Fn(&Path) -> io::Result<()> + Send + Sync;
+type PathHook = dyn Fn(&Path) -> io::Result<()> + Send + Sync;
 
 /// Asks before each such call, with the path that it is to open or to name.
 struct RefusingDisk {
     disk: Arc<dyn Vfs>,
-    before: Box<Before>,
+    before: Box<PathHook>,
 }
 
 /// `env` with a disk that asks `before`.

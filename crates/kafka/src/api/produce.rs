@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use floe_access::QuotaKey;
 use floe_broker::api::{
-    Failure, FailureDetail, PartitionKey, Produce, ProducePart, ProducePartReply, Produced,
+    Failure, FailureDetail, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt,
 };
 use floe_kafka_codec::messages::{
     ProducePartition, ProducePartitionResponse, ProduceRecordError, ProduceRequest,
@@ -228,7 +228,7 @@ async fn confirm_denied(cx: &RequestContext, topics: &[BegunTopic]) -> Option<Al
 fn answer(
     cx: &RequestContext,
     key: PartitionKey,
-    outcome: Result<Produced, Failure>,
+    outcome: Result<ProduceReceipt, Failure>,
     hints: &mut LeaderHints<'_>,
 ) -> ProducePartitionResponse {
     match outcome {
@@ -244,7 +244,11 @@ fn answer(
     }
 }
 
-fn placed(cx: &RequestContext, key: PartitionKey, produced: &Produced) -> ProducePartitionResponse {
+fn placed(
+    cx: &RequestContext,
+    key: PartitionKey,
+    produced: &ProduceReceipt,
+) -> ProducePartitionResponse {
     let base_offset = produced.base_offsets.first().map_or(-1, |offset| offset.0);
     let ends = cx.broker().log_ends(key);
     ProducePartitionResponse {

@@ -10,7 +10,7 @@ use floe_model::{Incarnation, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 
 use super::nodes::reserve_replicas;
 use super::{Change, Reach};
-use crate::{Applied, MembershipReport, Refusal, State};
+use crate::{MembershipReport, MetadataEffect, Refusal, State};
 
 /// Notes which replicas of a node are damaged.
 pub(super) fn report(
@@ -40,7 +40,7 @@ pub(super) fn report(
         })
         .collect();
     if fresh.is_empty() {
-        return Ok((Applied::Done, Reach::Nothing));
+        return Ok((MetadataEffect::Done, Reach::Nothing));
     }
     let mut changed = state.clone();
     for (raft_group, replica) in fresh {
@@ -48,7 +48,7 @@ pub(super) fn report(
         replace_removed(&mut changed, raft_group, None)?;
     }
     *state = changed;
-    Ok((Applied::Done, Reach::Layout))
+    Ok((MetadataEffect::Done, Reach::Layout))
 }
 
 /// Whether the replica is the one that its group has on the node. The metadata group is left out: a

@@ -14,7 +14,7 @@ use floe_model::{
 
 use super::{Change, Reach};
 use crate::group_record::RetiredGroup;
-use crate::{Applied, GroupRecord, Rebalance, Refusal, State};
+use crate::{GroupRecord, MetadataEffect, Rebalance, Refusal, State};
 
 /// Most producer ids in one block.
 const PRODUCER_IDS_MAX: u32 = 1_000_000;
@@ -35,10 +35,10 @@ pub(super) fn coordinator_epoch(
             current,
             given: epoch,
         }),
-        std::cmp::Ordering::Equal => Ok((Applied::Done, Reach::Nothing)),
+        std::cmp::Ordering::Equal => Ok((MetadataEffect::Done, Reach::Nothing)),
         std::cmp::Ordering::Greater => {
             Arc::make_mut(partition).coordinator_epoch = epoch;
-            Ok((Applied::Done, Reach::Facts))
+            Ok((MetadataEffect::Done, Reach::Facts))
         }
     }
 }
@@ -56,7 +56,7 @@ pub(super) fn allocate_producer_ids(state: &mut State, count: u32) -> Change {
         .checked_add(i64::from(count))
         .ok_or(Refusal::Exhausted)?;
     state.next_producer = ProducerId(end);
-    Ok((Applied::ProducerIds { first, count }, Reach::Facts))
+    Ok((MetadataEffect::ProducerIds { first, count }, Reach::Facts))
 }
 
 pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Change {
@@ -105,7 +105,10 @@ pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Cha
     };
     state.retired_groups.remove(&rebalance.group);
     state.groups.insert(rebalance.group, Arc::new(record));
-    Ok((Applied::Rebalanced { generation, tokens }, Reach::Facts))
+    Ok((
+        MetadataEffect::Rebalanced { generation, tokens },
+        Reach::Facts,
+    ))
 }
 
 fn following(generation: Generation) -> Result<Generation, Refusal> {
@@ -183,10 +186,10 @@ pub(super) fn store_assignment(
         });
     }
     if record.assignments == assignments {
-        return Ok((Applied::Done, Reach::Nothing));
+        return Ok((MetadataEffect::Done, Reach::Nothing));
     }
     Arc::make_mut(record).assignments = assignments;
-    Ok((Applied::Done, Reach::Facts))
+    Ok((MetadataEffect::Done, Reach::Facts))
 }
 
 /// Who takes whose place.
@@ -232,7 +235,7 @@ pub(super) fn replace_member(
     if let Some(assignment) = known.assignments.remove(&former) {
         known.assignments.insert(heir, assignment);
     }
-    Ok((Applied::Done, Reach::Facts))
+    Ok((MetadataEffect::Done, Reach::Facts))
 }
 
 /// Deletes a group without members, also one that only ever had outsiders and so no record. The
@@ -265,7 +268,7 @@ pub(super) fn delete(
             next_token,
         },
     );
-    Ok((Applied::Done, Reach::Facts))
+    Ok((MetadataEffect::Done, Reach::Facts))
 }
 
 fn check_coordinator(state: &State, group: &GroupName, given: LeaderEpoch) -> Result<(), Refusal> {

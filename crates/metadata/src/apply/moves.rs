@@ -14,7 +14,7 @@ use super::nodes::reserve_replicas;
 use super::topics::check_nodes;
 use super::{Change, Reach, damage, reports};
 use crate::{
-    Applied, ConfigError, MembershipReport, RaftGroupOwner, Refusal, Replica, ReplicaMove,
+    ConfigError, MembershipReport, MetadataEffect, RaftGroupOwner, Refusal, Replica, ReplicaMove,
     ReplicaSet, State, TopicConfig,
 };
 
@@ -83,7 +83,7 @@ pub(super) fn relocate(state: &mut State, raft_group: RaftGroupId, nodes: &[Node
         return Err(Refusal::UnknownRaftGroup { raft_group });
     };
     if set.replicas.iter().map(|one| &one.node_id).eq(nodes) {
-        return Ok((Applied::Done, Reach::Nothing));
+        return Ok((MetadataEffect::Done, Reach::Nothing));
     }
     let mut changed = state.clone();
     let replicas = seat(&mut changed, set, nodes)?;
@@ -100,7 +100,7 @@ pub(super) fn relocate(state: &mut State, raft_group: RaftGroupId, nodes: &[Node
     // One that was damaged, leaving and removed may be wanted again.
     damage::replace_removed(&mut changed, raft_group, None)?;
     *state = changed;
-    Ok((Applied::Done, Reach::Layout))
+    Ok((MetadataEffect::Done, Reach::Layout))
 }
 
 /// Where the replicas were before a move that can be cancelled.
@@ -188,5 +188,5 @@ pub(super) fn end(
         set.moving = None;
     }
     damage::forget_unwanted(state);
-    Ok((Applied::Done, Reach::Layout))
+    Ok((MetadataEffect::Done, Reach::Layout))
 }

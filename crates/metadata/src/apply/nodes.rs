@@ -9,8 +9,8 @@ use floe_model::{ClusterId, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaI
 use super::topics::place;
 use super::{Change, Reach, damage};
 use crate::{
-    Applied, DeadReplica, Formation, NodeRecord, NodeRegistration, OffsetsPartition, Refusal,
-    Replica, State,
+    DeadReplica, Formation, MetadataEffect, NodeRecord, NodeRegistration, OffsetsPartition,
+    Refusal, Replica, State,
 };
 
 /// Most metadata voters; with fewer seeds, the largest odd number that they can fill.
@@ -62,7 +62,7 @@ pub(super) fn form(
             coordinator_epoch,
         }));
     }
-    Ok((Applied::Done, Reach::Layout))
+    Ok((MetadataEffect::Done, Reach::Layout))
 }
 
 pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) -> Change {
@@ -100,7 +100,7 @@ pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) ->
         Some(former) => replace_disk(state, former, node, at_ms)?,
     };
     Ok((
-        Applied::NodeRegistered {
+        MetadataEffect::NodeRegistered {
             metadata_replica,
             new_disk: true,
         },
@@ -116,7 +116,7 @@ fn is_node_id(node_id: NodeId) -> bool {
 fn restart(state: &mut State, known: &NodeRecord, node: NodeRegistration) -> Change {
     let (node_id, given) = (node.node_id, node.incarnation);
     let metadata_replica = known.metadata_replica;
-    let applied = Applied::NodeRegistered {
+    let applied = MetadataEffect::NodeRegistered {
         metadata_replica,
         new_disk: false,
     };

@@ -7,16 +7,16 @@ use floe_model::{Level, NodeId, NodeUuid};
 
 use super::nodes::retire_disk;
 use super::{Change, Reach, wishes};
-use crate::{Applied, MoveRate, NodeWish, Refusal, State};
+use crate::{MetadataEffect, MoveRate, NodeWish, Refusal, State};
 
 /// Levels only rise.
-pub(super) fn raise_level(state: &mut State, level: Level, at_ms: i64) -> (Applied, Reach) {
+pub(super) fn raise_level(state: &mut State, level: Level, at_ms: i64) -> (MetadataEffect, Reach) {
     if level <= state.level() {
-        return (Applied::Done, Reach::Nothing);
+        return (MetadataEffect::Done, Reach::Nothing);
     }
     let operations = Arc::make_mut(&mut state.operations);
     (operations.level, operations.raised_at_ms) = (level, at_ms);
-    (Applied::Done, Reach::Facts)
+    (MetadataEffect::Done, Reach::Facts)
 }
 
 /// Puts the voters before the other replicas of the metadata group, whose leader brings its
@@ -33,11 +33,11 @@ pub(super) fn set_voters(state: &mut State, nodes: &[NodeId]) -> Change {
     replicas.sort_by_key(|one| place(one.node_id).unwrap_or(nodes.len()));
     let voters = Some(nodes.len() as u32);
     if replicas == state.metadata_set.replicas && voters == state.operations.voters {
-        return Ok((Applied::Done, Reach::Nothing));
+        return Ok((MetadataEffect::Done, Reach::Nothing));
     }
     state.metadata_set.replicas = replicas;
     Arc::make_mut(&mut state.operations).voters = voters;
-    Ok((Applied::Done, Reach::Layout))
+    Ok((MetadataEffect::Done, Reach::Layout))
 }
 
 pub(super) fn set_wish(state: &mut State, node_id: NodeId, wish: NodeWish) -> Change {
@@ -45,7 +45,7 @@ pub(super) fn set_wish(state: &mut State, node_id: NodeId, wish: NodeWish) -> Ch
         return Err(Refusal::UnknownNode { node_id });
     }
     if state.wish(node_id) == wish {
-        return Ok((Applied::Done, Reach::Nothing));
+        return Ok((MetadataEffect::Done, Reach::Nothing));
     }
     let wishes = &mut Arc::make_mut(&mut state.operations).wishes;
     let reach = match wish {
@@ -58,7 +58,7 @@ pub(super) fn set_wish(state: &mut State, node_id: NodeId, wish: NodeWish) -> Ch
             Reach::Facts
         }
     };
-    Ok((Applied::Done, reach))
+    Ok((MetadataEffect::Done, reach))
 }
 
 /// Forgets a node on which nothing rests any more.
@@ -66,7 +66,7 @@ pub(super) fn remove_node(state: &mut State, node_id: NodeId, node_uuid: NodeUui
     let known = state.node(node_id).map(|node| node.registration.node_uuid);
     if known != Some(node_uuid) {
         return match state.is_retired(&node_uuid) {
-            true => Ok((Applied::Done, Reach::Nothing)),
+            true => Ok((MetadataEffect::Done, Reach::Nothing)),
             false => Err(Refusal::UnknownNode { node_id }),
         };
     }
@@ -93,15 +93,15 @@ pub(super) fn remove_node(state: &mut State, node_id: NodeId, node_uuid: NodeUui
     let operations = Arc::make_mut(&mut state.operations);
     operations.wishes.remove(&node_id);
     operations.move_rates.remove(&Some(node_id));
-    Ok((Applied::Done, Reach::Layout))
+    Ok((MetadataEffect::Done, Reach::Layout))
 }
 
-pub(super) fn set_balancing(state: &mut State, is_on: bool) -> (Applied, Reach) {
+pub(super) fn set_balancing(state: &mut State, is_on: bool) -> (MetadataEffect, Reach) {
     if state.operations.is_balancing == is_on {
-        return (Applied::Done, Reach::Nothing);
+        return (MetadataEffect::Done, Reach::Nothing);
     }
     Arc::make_mut(&mut state.operations).is_balancing = is_on;
-    (Applied::Done, Reach::Facts)
+    (MetadataEffect::Done, Reach::Facts)
 }
 
 pub(super) fn set_move_rate(
@@ -122,5 +122,5 @@ pub(super) fn set_move_rate(
     } else {
         Reach::Facts
     };
-    Ok((Applied::Done, reach))
+    Ok((MetadataEffect::Done, reach))
 }

@@ -3,13 +3,13 @@
 use floe_model::{NodeId, NodeUuid, RaftGroupId};
 
 use super::{Change, Reach, damage};
-use crate::{Applied, LeaderReport, MembershipReport, Refusal, State};
+use crate::{LeaderReport, MembershipReport, MetadataEffect, Refusal, State};
 
 /// Takes over every newer report. Reports of deleted groups are late, not wrong.
 pub(super) fn leaders(
     state: &mut State,
     leaders: &[(RaftGroupId, LeaderReport)],
-) -> (Applied, Reach) {
+) -> (MetadataEffect, Reach) {
     let mut reach = Reach::Nothing;
     for &(raft_group, report) in leaders {
         let known = state.replica_set(raft_group);
@@ -23,7 +23,7 @@ pub(super) fn leaders(
             reach = Reach::Facts;
         }
     }
-    (Applied::Done, reach)
+    (MetadataEffect::Done, reach)
 }
 
 pub(super) fn membership(
@@ -38,7 +38,7 @@ pub(super) fn membership(
         return Err(Refusal::StaleReport { raft_group });
     }
     if set.membership.as_ref() == Some(&membership) {
-        return Ok((Applied::Done, Reach::Nothing));
+        return Ok((MetadataEffect::Done, Reach::Nothing));
     }
     damage::replace_removed(state, raft_group, Some(&membership))?;
     state
@@ -47,7 +47,7 @@ pub(super) fn membership(
     if let Some(set) = state.replica_set_mut(raft_group) {
         set.membership = Some(membership);
     }
-    Ok((Applied::Done, Reach::Layout))
+    Ok((MetadataEffect::Done, Reach::Layout))
 }
 
 pub(super) fn confirm_deleted(
@@ -75,5 +75,5 @@ pub(super) fn confirm_deleted(
         }
         !tombstone.unconfirmed.is_empty()
     });
-    Ok((Applied::Done, reach))
+    Ok((MetadataEffect::Done, reach))
 }

@@ -23,7 +23,7 @@ use floe_model::{
 
 use super::{apply, apply_request};
 use crate::{
-    Applied, Command, LeaderReport, MembershipReport, NewTopic, NodeRegistration, Outcome,
+    Command, LeaderReport, MembershipReport, MetadataEffect, NewTopic, NodeRegistration, Outcome,
     RaftGroupOwner, Rebalance, Refusal, State, offsets_partition_of,
 };
 
@@ -135,7 +135,7 @@ fn coordinate(state: &mut State, epoch: i32) -> Outcome {
 
 fn tokens(outcome: Outcome) -> Vec<u64> {
     match outcome.unwrap() {
-        Applied::Rebalanced { tokens, .. } => tokens.values().map(|token| token.0).collect(),
+        MetadataEffect::Rebalanced { tokens, .. } => tokens.values().map(|token| token.0).collect(),
         other => panic!("not a rebalance: {other:?}"),
     }
 }

@@ -10,7 +10,7 @@ use super::nodes::reserve_replicas;
 use super::{Change, Reach, damage};
 use crate::placement::{self, Candidate};
 use crate::{
-    Applied, AssignmentFault, ConfigEdit, NewTopic, NodeRecord, NodeRegistration, NodeWish,
+    AssignmentFault, ConfigEdit, MetadataEffect, NewTopic, NodeRecord, NodeRegistration, NodeWish,
     Partition, Refusal, Replica, ReplicaSet, State, Tombstone, Topic, TopicConfig,
 };
 
@@ -30,7 +30,7 @@ pub(super) fn create(
         if new.if_not_exists || is_ours {
             let topic_id = existing.topic_id;
             return Ok((
-                Applied::TopicCreated {
+                MetadataEffect::TopicCreated {
                     topic_id,
                     created: false,
                 },
@@ -73,7 +73,7 @@ pub(super) fn create(
     state.index(&topic);
     state.topics.insert(topic_id, Arc::new(topic));
     Ok((
-        Applied::TopicCreated {
+        MetadataEffect::TopicCreated {
             topic_id,
             created: true,
         },
@@ -103,7 +103,7 @@ pub(super) fn alter(
     let replicas = topic.replicas_min();
     topic.config = topic.config.altered(configs, replicas, state.level())?;
     match partitions {
-        None if topic.config == known.config => return Ok((Applied::Done, Reach::Nothing)),
+        None if topic.config == known.config => return Ok((MetadataEffect::Done, Reach::Nothing)),
         None => {}
         Some(count) => {
             extend(state, &mut topic, count, nodes)?;
@@ -111,7 +111,7 @@ pub(super) fn alter(
         }
     }
     state.topics.insert(topic_id, Arc::new(topic));
-    Ok((Applied::Done, Reach::Layout))
+    Ok((MetadataEffect::Done, Reach::Layout))
 }
 
 /// Edits settings; with `replace`, those not named return to their defaults.
@@ -132,12 +132,12 @@ pub(super) fn edit_config(
     };
     let config = former.edited(edits, known.replicas_min(), state.level())?;
     if config == known.config {
-        return Ok((Applied::Done, Reach::Nothing));
+        return Ok((MetadataEffect::Done, Reach::Nothing));
     }
     let mut topic = Topic::clone(known);
     topic.config = config;
     state.topics.insert(topic_id, Arc::new(topic));
-    Ok((Applied::Done, Reach::Layout))
+    Ok((MetadataEffect::Done, Reach::Layout))
 }
 
 pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change {
@@ -170,7 +170,7 @@ pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change
         };
         state.tombstones.insert(topic_id, tombstone);
     }
-    Ok((Applied::TopicDeleted { raft_groups }, Reach::Layout))
+    Ok((MetadataEffect::TopicDeleted { raft_groups }, Reach::Layout))
 }
 
 /// The nodes that may hold bytes of a group on the disk that they have now.

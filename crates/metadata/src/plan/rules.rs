@@ -6,7 +6,7 @@ use std::time::Duration;
 use floe_model::NodeId;
 
 use super::picture::{FULL, Group, NEARLY_FULL, Node, Picture, ROOMY, parts};
-use super::{Cause, Move, Obstacle, Stuck};
+use super::{Cause, Move, Obstacle, StuckReplica};
 
 /// Replicas of a coordinator of groups, as soon as there are as many nodes.
 pub(super) const COORDINATOR_REPLICAS: usize = 3;
@@ -255,13 +255,13 @@ impl Picture {
     }
 
     /// What still is on nodes that are to leave, and why.
-    pub(super) fn stuck(&self) -> Vec<Stuck> {
+    pub(super) fn stuck(&self) -> Vec<StuckReplica> {
         let mut stuck = Vec::new();
         for group in &self.groups {
             let leaving = group.under_way.iter().flat_map(|one| &one.leaving);
             for &node_id in group.nodes.iter().chain(leaving) {
                 if self.nodes.get(&node_id).is_some_and(|node| !node.stays) {
-                    stuck.push(Stuck {
+                    stuck.push(StuckReplica {
                         raft_group: group.raft_group,
                         node_id,
                         obstacle: self.obstacle(group, node_id),

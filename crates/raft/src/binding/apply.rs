@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_journal::{Durable, GroupKind, GroupLog, StoreError};
+use floe_journal::{GroupKind, GroupLog, StoreError, SyncReceipt};
 use floe_model::{LogId, LogIndex, Offset};
 use floe_record::{Entry, EntryBody};
 use futures::{Stream, StreamExt as _};
@@ -25,7 +25,7 @@ use super::layout::{self, GroupState};
 use super::type_config::{
     LogEntry, RaftLogId, StoredMembership, Types, from_raft, invalid_data, to_raft,
 };
-use crate::{Applied, CorruptState, StateMachine};
+use crate::{AppliedEntry, CorruptState, StateMachine};
 
 /// Bytes of entries read at once when the state is replayed.
 const REPLAY_BYTES: usize = 4 << 20;
@@ -200,7 +200,7 @@ impl RaftStateMachine<Types> for Applier {
             let entry = LogEntry::into_entry(entry)?;
             let outcome = self.apply_one(&entry)?;
             if let Some(responder) = responder {
-                responder.send(Some(Applied {
+                responder.send(Some(AppliedEntry {
                     log_id: entry.log_id(),
                     base_offset: entry.base_offset,
                     offset_count: entry.offset_count(),
@@ -303,7 +303,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
 
 impl SnapshotBuilder {
     /// Saves a state, however long the disk stays full: an error would end the group.
-    async fn save(&self, id: LogId, bytes: &Bytes) -> Result<Durable, StoreError> {
+    async fn save(&self, id: LogId, bytes: &Bytes) -> Result<SyncReceipt, StoreError> {
         loop {
             match self.log.save_state(id, bytes.clone()).await {
                 Err(StoreError::Full) => tokio::time::sleep(FULL_RETRY).await,

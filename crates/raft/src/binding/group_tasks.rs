@@ -32,7 +32,7 @@ const ROUNDS_MAX: usize = 32;
 
 thread_local! {
     /// The group whose task is being polled.
-    static CURRENT: RefCell<Option<Arc<Shared>>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<Arc<TaskScheduler>>> = const { RefCell::new(None) };
 }
 
 /// Why a task has no result.
@@ -88,7 +88,7 @@ fn spawn_alone(task: BoxFuture<'static, ()>) {
     drop(TokioRuntime::spawn(task));
 }
 
-struct Shared {
+struct TaskScheduler {
     /// Equal seeds give equal elections.
     rng: Rng,
     /// Tasks that may have something to do.
@@ -101,7 +101,7 @@ struct Shared {
     is_opening: AtomicBool,
 }
 
-impl Shared {
+impl TaskScheduler {
     fn wake(&self, bits: u64) {
         let before = self.ready.fetch_or(bits, Ordering::SeqCst);
         if before == 0 && !self.is_polled.load(Ordering::SeqCst) {
@@ -112,7 +112,7 @@ impl Shared {
 
 /// Wakes one task.
 struct TaskWaker {
-    shared: Arc<Shared>,
+    shared: Arc<TaskScheduler>,
     bit: u64,
 }
 
@@ -133,15 +133,15 @@ struct Slot {
 
 /// All tasks of a group. Ends with the last of them.
 pub(crate) struct GroupTasks {
-    shared: Arc<Shared>,
+    shared: Arc<TaskScheduler>,
     slots: Vec<Slot>,
 }
 
 /// Names the group that this thread works for until it is dropped.
-struct CurrentGroup(Option<Arc<Shared>>);
+struct CurrentGroup(Option<Arc<TaskScheduler>>);
 
 impl CurrentGroup {
-    fn new(shared: &Arc<Shared>) -> Self {
+    fn new(shared: &Arc<TaskScheduler>) -> Self {
         Self(CURRENT.replace(Some(Arc::clone(shared))))
     }
 }
@@ -154,8 +154,8 @@ impl Drop for CurrentGroup {
 
 impl GroupTasks {
     /// The tasks of a new group, and `opening`, whose tasks they will be.
-    pub(crate) fn new<F: Future>(rng: Rng, opening: F) -> (Self, Opening<F>) {
-        let shared = Arc::new(Shared {
+    pub(crate) fn new<F: Future>(rng: Rng, opening: F) -> (Self, OpeningFuture<F>) {
+        let shared = Arc::new(TaskScheduler {
             rng,
             ready: AtomicU64::new(0),
             is_polled: AtomicBool::new(false),
@@ -167,7 +167,7 @@ impl GroupTasks {
             shared: Arc::clone(&shared),
             slots: Vec::new(),
         };
-        let opening = Opening {
+        let opening = OpeningFuture {
             opening: Box::pin(opening),
             group: OpeningGroup(shared),
         };
@@ -265,12 +265,12 @@ impl Future for GroupTasks {
 }
 
 /// Opens a group; what it spawns belongs to the group.
-pub(crate) struct Opening<F> {
+pub(crate) struct OpeningFuture<F> {
     opening: Pin<Box<F>>,
     group: OpeningGroup,
 }
 
-struct OpeningGroup(Arc<Shared>);
+struct OpeningGroup(Arc<TaskScheduler>);
 
 impl Drop for OpeningGroup {
     fn drop(&mut self) {
@@ -279,7 +279,7 @@ impl Drop for OpeningGroup {
     }
 }
 
-impl<F: Future> Future for Opening<F> {
+impl<F: Future> Future for OpeningFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {

@@ -27,7 +27,7 @@ use super::type_config::{
     Home, LogEntry, RaftLogId, RaftMembership, RaftVote, Types, from_raft, invalid_data, to_raft,
 };
 use crate::copy_pace::PIECE_BYTES;
-use crate::{LocallyDurable, Voter};
+use crate::{LocallyDurableEntry, Voter};
 
 /// Bytes of entries that one read brings into memory.
 const READ_BYTES_MAX: usize = 4 << 20;
@@ -144,13 +144,13 @@ impl LogStore {
 type OnDurable = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// Who waits for an append to be durable.
-struct Waiting {
+struct AppendWaiters {
     callback: IOFlushed<Types>,
     /// Proposers of its entries that asked to be told.
-    local: Vec<(oneshot::Sender<LocallyDurable>, LocallyDurable)>,
+    local: Vec<(oneshot::Sender<LocallyDurableEntry>, LocallyDurableEntry)>,
 }
 
-impl Waiting {
+impl AppendWaiters {
     fn complete(self, result: Result<(), StoreError>) {
         if result.is_ok() {
             for (waiting, durable) in self.local {
@@ -330,7 +330,7 @@ impl RaftLogStorage<Types> for LogStore {
         let entries = entries.into_iter().map(|mut entry| {
             let waiting = entry.take_local();
             let entry = entry.into_entry()?;
-            let durable = LocallyDurable {
+            let durable = LocallyDurableEntry {
                 log_id: entry.log_id(),
                 base_offset: next_offset,
                 offset_count: entry.offset_count(),
@@ -340,7 +340,7 @@ impl RaftLogStorage<Types> for LogStore {
             Ok(entry)
         });
         let entries: Vec<_> = entries.collect::<io::Result<_>>()?;
-        let waiting = Waiting { callback, local };
+        let waiting = AppendWaiters { callback, local };
         if entries.is_empty() {
             waiting.complete(Ok(()));
             return Ok(());

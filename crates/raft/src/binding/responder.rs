@@ -12,13 +12,13 @@ use openraft::raft::responder::Responder;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 use super::type_config::Types;
-use crate::Applied;
+use crate::AppliedEntry;
 
 /// Openraft's answer before it is put in our words.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     /// Committed and applied.
-    Applied(Applied),
+    Applied(AppliedEntry),
     /// Never appended: this replica did not lead in the expected term.
     NotLeader,
     /// Appended, then replaced or covered by another leader's log.

@@ -19,13 +19,13 @@ use super::sim_log::{GROUP, append, create, entry, id, open, reopened, sim_env};
 use super::type_config::{LogEntry, from_raft, to_raft};
 use crate::{CorruptState, StateMachine, UnreadableEntry};
 
-struct Nothing;
+struct EmptyMachine;
 
-impl ApplyWatch for Nothing {
+impl ApplyWatch for EmptyMachine {
     fn applied(&self, _: LogId) {}
 }
 
-impl StateMachine for Nothing {
+impl StateMachine for EmptyMachine {
     fn apply(&mut self, _: &Entry) -> Result<Bytes, UnreadableEntry> {
         Ok(Bytes::new())
     }
@@ -63,8 +63,8 @@ async fn applied_is_never_ahead_of_the_durable_log_after_a_crash() {
     let journal = open(&env).await;
     let log = create(&journal).await;
     append(&log, 0..10).await;
-    let machine = Box::new(Nothing);
-    let mut applier = Applier::restore(log.clone(), machine, Arc::new(Nothing))
+    let machine = Box::new(EmptyMachine);
+    let mut applier = Applier::restore(log.clone(), machine, Arc::new(EmptyMachine))
         .await
         .unwrap();
     // Submitted and applied, and the machine stops before any of it is synced.
@@ -79,8 +79,8 @@ async fn applied_is_never_ahead_of_the_durable_log_after_a_crash() {
     let journal = open(&sim_env(&vfs)).await;
     let log = journal.group(GROUP).unwrap();
     let last = log.last_log_id();
-    let machine = Box::new(Nothing);
-    let mut applier = Applier::restore(log, machine, Arc::new(Nothing))
+    let machine = Box::new(EmptyMachine);
+    let mut applier = Applier::restore(log, machine, Arc::new(EmptyMachine))
         .await
         .unwrap();
     let (applied, _) = applier.applied_state().await.unwrap();

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::layout;
 use super::responder::ProposalResponder;
 use super::runtime::GroupRuntime;
-use crate::{Applied, LocallyDurable};
+use crate::{AppliedEntry, LocallyDurableEntry};
 
 /// The parameters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +25,7 @@ pub(crate) struct Types;
 
 impl openraft::RaftTypeConfig for Types {
     type D = Command;
-    type R = Option<Applied>;
+    type R = Option<AppliedEntry>;
     type NodeId = u64;
     type Node = Home;
     type Term = u64;
@@ -63,7 +63,7 @@ pub(crate) struct Command {
     pub(crate) appended_at_ms: i64,
     pub(crate) body: CommandBody,
     /// Told once this node's journal has it durable. Only on the proposing leader's way there.
-    pub(crate) local: Option<oneshot::Sender<LocallyDurable>>,
+    pub(crate) local: Option<oneshot::Sender<LocallyDurableEntry>>,
 }
 
 #[derive(Clone, Debug)]
@@ -138,7 +138,7 @@ impl RaftEntry for LogEntry {
 
 impl LogEntry {
     /// Takes the one who waits for this entry to be on this node's disk.
-    pub(crate) fn take_local(&mut self) -> Option<oneshot::Sender<LocallyDurable>> {
+    pub(crate) fn take_local(&mut self) -> Option<oneshot::Sender<LocallyDurableEntry>> {
         match &mut self.payload {
             EntryPayload::Normal(command) => command.local.take(),
             EntryPayload::Blank | EntryPayload::Membership(_) => None,

@@ -11,7 +11,8 @@ use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 
 use super::group_view::{GroupFacts, GroupView};
 use super::{
-    ASK_AGAIN, Due, Effects, FOUNDING_STAGGER, Liveness, SPREAD, STAGGER, move_poke, move_queued,
+    ASK_AGAIN, DueAction, Effects, FOUNDING_STAGGER, Liveness, SPREAD, STAGGER, move_poke,
+    move_queued,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,7 +156,7 @@ impl Liveness {
     }
 
     /// Up to `max` things that are due. Groups still in doubt stay queued for a retry.
-    pub(crate) fn due(&mut self, now: Duration, max: usize) -> Vec<Due> {
+    pub(crate) fn due(&mut self, now: Duration, max: usize) -> Vec<DueAction> {
         let mut due = Vec::new();
         while due.len() < max
             && let Some(&(at, group)) = self.queue.first()
@@ -181,14 +182,14 @@ impl Liveness {
                 let next = now + self.rng.jitter(half, half);
                 view.poke = None;
                 move_poke(&mut self.pokes, group, view, Some(next));
-                due.push(Due::Heartbeat(group));
+                due.push(DueAction::Heartbeat(group));
             }
         }
         due
     }
 
     /// Looks at a group taken from the queue.
-    fn look(&mut self, group: RaftGroupId, now: Duration) -> Option<Due> {
+    fn look(&mut self, group: RaftGroupId, now: Duration) -> Option<DueAction> {
         let view = self.groups.get_mut(&group)?;
         view.queued = None;
         let view = self.groups.get(&group)?;
@@ -198,14 +199,15 @@ impl Liveness {
                 .jitter(self.config.election_retry, self.config.election_retry);
         let (again, due) = match self.leadership_doubt(group, view, now) {
             Doubt::None => return None,
-            Doubt::Outdated(former) => (retry, Some(Due::Notify(group, former))),
+            Doubt::Outdated(former) => (retry, Some(DueAction::Notify(group, former))),
             // The fence puts it back once there is something to confirm.
             Doubt::Leaderless if view.facts.leads && !self.may_lead(group, view) => return None,
-            Doubt::Leaderless if view.facts.leads => (retry, Some(Due::Confirm(group))),
+            Doubt::Leaderless if view.facts.leads => (retry, Some(DueAction::Confirm(group))),
             Doubt::Until(at) => (at + self.rng.jitter(self.turn(group, view), SPREAD), None),
-            Doubt::Leaderless if view.facts.may_stand => {
-                (retry, self.may_vote(group).then_some(Due::Stand(group)))
-            }
+            Doubt::Leaderless if view.facts.may_stand => (
+                retry,
+                self.may_vote(group).then_some(DueAction::Stand(group)),
+            ),
             // A new fact of the group (it became a voter) puts it back.
             Doubt::Leaderless => return None,
         };

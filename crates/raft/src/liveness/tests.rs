@@ -120,8 +120,8 @@ fn a_suspected_nodes_groups_are_leaderless_and_due_at_this_nodes_turn() {
     }
     live_until(&mut liveness, Some(OTHER), 0, 450);
     assert!(liveness.suspects(OTHER));
-    let group_of = |due: Due| match due {
-        Due::Stand(group) => group,
+    let group_of = |due: DueAction| match due {
+        DueAction::Stand(group) => group,
         other => panic!("{other:?}"),
     };
     let at_once: BTreeSet<_> = liveness
@@ -165,7 +165,7 @@ fn a_leader_without_a_claim_has_a_grace_and_then_is_replaced() {
     assert_eq!(liveness.due(ms(299), 10), []);
     assert_eq!(
         liveness.due(ms(300) + 2 * STAGGER + SPREAD, 10),
-        [Due::Stand(GROUP)]
+        [DueAction::Stand(GROUP)]
     );
 }
 
@@ -233,7 +233,7 @@ fn a_leader_that_reaches_no_majority_is_fenced_and_claims_nothing() {
     let effects = liveness.reached(OTHER, ms(650), ms(650));
     assert!(effects.fences.is_empty());
     assert_eq!(liveness.leading(), 0);
-    assert_eq!(liveness.due(ms(650), 1), [Due::Confirm(GROUP)]);
+    assert_eq!(liveness.due(ms(650), 1), [DueAction::Confirm(GROUP)]);
     assert!(!liveness.confirmed(GROUP, LeaderEpoch(0)));
     assert!(liveness.confirmed(GROUP, LeaderEpoch(1)));
     assert_eq!(liveness.leading(), 1);
@@ -257,7 +257,7 @@ fn a_stuck_leader_withdraws_until_it_moves_and_is_confirmed() {
     assert_eq!(liveness.set_stuck(GROUP, true, ms(10)).fences, [GROUP]);
     assert_eq!(liveness.leading(), 0);
     liveness.set_stuck(GROUP, false, ms(20));
-    assert_eq!(liveness.due(ms(20), 1), [Due::Confirm(GROUP)]);
+    assert_eq!(liveness.due(ms(20), 1), [DueAction::Confirm(GROUP)]);
     assert!(liveness.confirmed(GROUP, LeaderEpoch(1)));
 }
 
@@ -289,7 +289,7 @@ fn a_claim_by_another_node_than_the_known_leader_keeps_the_group_in_the_queue() 
         .step_by(50)
         .flat_map(|at| liveness.due(ms(at), 10))
         .collect();
-    assert!(due.contains(&Due::Stand(GROUP)));
+    assert!(due.contains(&DueAction::Stand(GROUP)));
 }
 
 #[test]
@@ -359,7 +359,7 @@ fn a_new_group_is_first_stood_for_by_its_preferred_leader() {
         let mut liveness = liveness();
         liveness.open(group, None);
         liveness.update(group, new_group([ME, OTHER, THIRD]), ms(0));
-        assert_eq!(liveness.due(ms(0), 10), [Due::Stand(group)]);
+        assert_eq!(liveness.due(ms(0), 10), [DueAction::Stand(group)]);
     }
 }
 
@@ -376,7 +376,7 @@ fn a_new_group_is_stood_for_by_the_next_when_the_preferred_leader_does_not() {
     liveness.update(GROUP, unread, ms(0));
     liveness.update(GROUP, new_group([OTHER, ME, THIRD]), ms(1));
     assert_eq!(liveness.due(ms(2900), 10), []);
-    assert_eq!(liveness.due(ms(3001), 10), [Due::Stand(GROUP)]);
+    assert_eq!(liveness.due(ms(3001), 10), [DueAction::Stand(GROUP)]);
 }
 
 #[test]
@@ -546,7 +546,7 @@ fn a_restarted_peers_groups_get_one_paced_heartbeat() {
     liveness.heard(OTHER, Incarnation(2), ms(1000));
     let due = liveness.due(ms(1010), 100);
     assert_eq!(due.len(), 10);
-    assert!(due.iter().all(|due| matches!(due, Due::Heartbeat(_))));
+    assert!(due.iter().all(|due| matches!(due, DueAction::Heartbeat(_))));
     assert_eq!(liveness.due(ms(5000), 100), []);
 }
 
@@ -557,7 +557,7 @@ fn an_idle_leader_renews_its_lease_long_before_a_day() {
     liveness.update(GROUP, facts(Some(ME), 1), ms(0));
     let due = liveness.next_due().unwrap();
     assert!(due <= Duration::from_secs(6 * 3600));
-    assert_eq!(liveness.due(due, 1), [Due::Heartbeat(GROUP)]);
+    assert_eq!(liveness.due(due, 1), [DueAction::Heartbeat(GROUP)]);
     assert!(liveness.next_due().unwrap() > due);
 }
 
@@ -570,7 +570,7 @@ fn a_leader_that_a_voter_does_not_follow_sends_a_heartbeat() {
     let same = Some(LeaderEpoch(1));
     let effects = liveness.is_not_known_to_lead(GROUP, same, ms(100));
     assert_eq!(effects, Effects::default());
-    assert_eq!(liveness.due(ms(100), 10), [Due::Heartbeat(GROUP)]);
+    assert_eq!(liveness.due(ms(100), 10), [DueAction::Heartbeat(GROUP)]);
     liveness.update(GROUP, facts(Some(OTHER), 2), ms(150));
     liveness.is_not_known_to_lead(GROUP, same, ms(200));
     assert_eq!(liveness.due(ms(200), 10), []);
@@ -588,7 +588,7 @@ fn a_former_leader_that_claims_a_group_still_is_notified() {
     let grace = liveness.config.claim_grace;
     assert_eq!(liveness.due(ms(9) + grace, 10), []);
     let told = liveness.due(ms(10) + grace, 10);
-    assert_eq!(told, [Due::Notify(GROUP, OTHER)]);
+    assert_eq!(told, [DueAction::Notify(GROUP, OTHER)]);
     let again = liveness.next_due().unwrap();
     let withdrawn = Beat {
         withdrawn: vec![GROUP],
@@ -611,7 +611,7 @@ fn a_leader_whose_voter_has_entries_of_a_later_epoch_is_fenced_until_it_follows(
     for _ in 0..3 {
         let due = liveness.next_due().unwrap();
         assert!(due < ms(3000), "{due:?}");
-        assert_eq!(liveness.due(due, 10), [Due::Heartbeat(GROUP)]);
+        assert_eq!(liveness.due(due, 10), [DueAction::Heartbeat(GROUP)]);
     }
     liveness.update(GROUP, facts(Some(OTHER), 2), ms(3000));
     liveness.beat(OTHER, &beat(1, 0, &[(GROUP, 2)]), ms(3000));

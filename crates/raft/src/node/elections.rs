@@ -17,7 +17,7 @@ use openraft::ReadPolicy;
 use tokio::time::{Timeout, timeout};
 
 use super::core::NodeCore;
-use crate::liveness::Due;
+use crate::liveness::DueAction;
 use crate::{RoleState, Voter};
 
 /// Groups taken up together: one question to each node is for all of them.
@@ -49,13 +49,13 @@ pub(crate) async fn elect_leaders(core: Arc<NodeCore>) {
             let mut leaderless = Vec::new();
             for due in due {
                 let errand = match due {
-                    Due::Stand(group) => {
+                    DueAction::Stand(group) => {
                         leaderless.push(group);
                         continue;
                     }
-                    Due::Heartbeat(group) => heartbeat(core, group).boxed(),
-                    Due::Confirm(group) => confirm(core, group).boxed(),
-                    Due::Notify(group, former) => notify(core, group, former).boxed(),
+                    DueAction::Heartbeat(group) => heartbeat(core, group).boxed(),
+                    DueAction::Confirm(group) => confirm(core, group).boxed(),
+                    DueAction::Notify(group, former) => notify(core, group, former).boxed(),
                 };
                 work.push(timeout(WORK_TIMEOUT, errand));
             }

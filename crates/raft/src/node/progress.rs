@@ -36,7 +36,7 @@ impl NodeCore {
 
 /// Where a group stood at some time.
 #[derive(Clone, Copy)]
-struct Stand {
+struct ProgressMark {
     applied: u64,
     since: Duration,
     stuck: bool,
@@ -62,7 +62,7 @@ pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
     }
 }
 
-fn look(core: &NodeCore, group: RaftGroupId, stands: &mut BTreeMap<RaftGroupId, Stand>) {
+fn look(core: &NodeCore, group: RaftGroupId, stands: &mut BTreeMap<RaftGroupId, ProgressMark>) {
     let now = core.now();
     let replica = core.replica(group);
     let Some(replica) = replica.filter(|replica| !replica.is_stopped()) else {
@@ -71,7 +71,7 @@ fn look(core: &NodeCore, group: RaftGroupId, stands: &mut BTreeMap<RaftGroupId, 
         return;
     };
     let applied = replica.signals.applied_count();
-    let stand = stands.entry(group).or_insert(Stand {
+    let stand = stands.entry(group).or_insert(ProgressMark {
         applied,
         since: now,
         stuck: false,

@@ -15,8 +15,8 @@ use floe_env::{Env, ReservedPort};
 use floe_journal::{GroupKind, Journal, JournalConfig};
 use floe_model::{ErrorCode, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 use floe_raft::{
-    Applied, ClusterHandler, GroupSpec, PeerAddr, Proposal, ProposeError, RaftConfig, RaftGroup,
-    RaftNode, Voter,
+    AppliedEntry, ClusterHandler, GroupSpec, PeerAddr, Proposal, ProposeError, RaftConfig,
+    RaftGroup, RaftNode, Voter,
 };
 use floe_rpc::{ClusterReply, ClusterRequest, Failure, PeerIdentity};
 use futures::future::BoxFuture;
@@ -263,7 +263,7 @@ impl TestCluster {
     }
 
     /// Proposes until it is committed; a proposal whose outcome is unknown is not repeated.
-    pub(crate) async fn propose(&self, group: RaftGroupId, command: &str) -> Applied {
+    pub(crate) async fn propose(&self, group: RaftGroupId, command: &str) -> AppliedEntry {
         let begun = Instant::now();
         loop {
             assert!(begun.elapsed() < DEADLINE, "not committed: {command}");

@@ -134,7 +134,7 @@ pub enum FailureDetail {
     #[error("waited {waited_ms} ms for {what}")]
     Waited {
         /// For what.
-        what: Awaited,
+        what: WaitTarget,
         /// How long.
         waited_ms: u32,
     },
@@ -165,7 +165,7 @@ pub enum FailureDetail {
 
 /// What a request waited for when its time was up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Awaited {
+pub enum WaitTarget {
     /// The controller.
     Controller,
     /// Leaders of all partitions of a topic.
@@ -182,7 +182,7 @@ fn only_growing(min: u32) -> String {
     }
 }
 
-impl fmt::Display for Awaited {
+impl fmt::Display for WaitTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Controller => "the controller",

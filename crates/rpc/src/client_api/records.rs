@@ -63,12 +63,12 @@ pub struct ProducePartReply {
     /// Where to.
     pub key: PartitionKey,
     /// What happened. A failure holds for the first batch that failed and all behind it.
-    pub outcome: Result<Produced, Failure>,
+    pub outcome: Result<ProduceReceipt, Failure>,
 }
 
 /// Appended batches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Produced {
+pub struct ProduceReceipt {
     /// Base offset of each batch. A duplicate has its original one.
     pub base_offsets: Vec<Offset>,
     /// The leader's epoch.

@@ -78,7 +78,7 @@ fn a_frame_that_trickles_in_is_read_once_it_is_whole() {
         arrived.put_u8(*byte);
         let read = reader.decode(&mut arrived).unwrap();
         assert_eq!(read.is_some(), place + 1 == bytes.len());
-        if let Some(Incoming::Request { admitted, .. }) = read {
+        if let Some(IncomingMessage::Request { admitted, .. }) = read {
             assert_eq!(admitted.id, 9);
             assert_eq!(admitted.ttl, Duration::from_secs(1));
             assert_eq!(admitted.size_bytes, bytes.len() - 4);
@@ -94,7 +94,7 @@ fn an_absurd_time_to_live_is_clamped() {
         request(1, ages, ClientApiRequest::NodeStats {}),
     );
     let mut reader = RequestReader::<ClientApiRequest>::new(LIMIT);
-    let Some(Incoming::Request { admitted, .. }) = reader.decode(&mut bytes).unwrap() else {
+    let Some(IncomingMessage::Request { admitted, .. }) = reader.decode(&mut bytes).unwrap() else {
         panic!("a request was written");
     };
     assert_eq!(admitted.ttl, TTL_MAX);

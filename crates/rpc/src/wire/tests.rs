@@ -80,7 +80,7 @@ fn a_bounded_frame_gives_its_small_pieces_away_as_copies() {
     append(&value, &mut frame, BYTES_MAX).unwrap();
     let frame = frame.freeze();
     let (small, large): (Payload, Payload) =
-        decode_frame(&frame, BYTES_MAX, Pinning::Bounded).unwrap();
+        decode_frame(&frame, BYTES_MAX, PinPolicy::Bounded).unwrap();
     assert!(!frame.as_ptr_range().contains(&small.as_ptr()));
     assert!(frame.as_ptr_range().contains(&large.as_ptr()));
     assert_eq!(small[..], [1; 20]);
@@ -102,7 +102,7 @@ fn the_body_of_an_entry_answers_for_the_frame_it_keeps() {
     let mut bytes = BytesMut::new();
     append(&entry, &mut bytes, BYTES_MAX).unwrap();
     let frame = bytes.freeze();
-    let WireEntry(read) = decode_frame(&frame, BYTES_MAX, Pinning::Bounded).unwrap();
+    let WireEntry(read) = decode_frame(&frame, BYTES_MAX, PinPolicy::Bounded).unwrap();
     assert_eq!(WireEntry(read.clone()), entry);
     let [large, small] = read.batches() else {
         panic!("{read:?}")
@@ -155,19 +155,23 @@ fn decode_all(bytes: &Bytes) {
         drop(decode_frame::<(u64, u32, ClientApiRequest)>(
             bytes,
             limit,
-            Pinning::Bounded,
+            PinPolicy::Bounded,
         ));
         drop(decode_frame::<(u64, u32, PeerApiRequest)>(
             bytes,
             limit,
-            Pinning::Bounded,
+            PinPolicy::Bounded,
         ));
         drop(decode_frame::<ClientApiResponse>(
             bytes,
             limit,
-            Pinning::Free,
+            PinPolicy::Free,
         ));
-        drop(decode_frame::<PeerApiResponse>(bytes, limit, Pinning::Free));
+        drop(decode_frame::<PeerApiResponse>(
+            bytes,
+            limit,
+            PinPolicy::Free,
+        ));
     }
 }
 

@@ -153,8 +153,8 @@ async fn a_call_that_expires_on_a_live_connection_leaves_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_abandoned_call_is_cancelled_at_the_server() {
-    struct Gone(Arc<AtomicU32>);
-    impl Drop for Gone {
+    struct DropCounter(Arc<AtomicU32>);
+    impl Drop for DropCounter {
         fn drop(&mut self) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
@@ -169,7 +169,7 @@ async fn an_abandoned_call_is_cancelled_at_the_server() {
         let (starting, going) = (Arc::clone(&starting), Arc::clone(&going));
         async move {
             if matches!(request, ClientApiRequest::InitProducer {}) {
-                let _gone = Gone(going);
+                let _gone = DropCounter(going);
                 starting.fetch_add(1, Ordering::Relaxed);
                 pending::<()>().await;
             }

@@ -10,7 +10,7 @@ use floe_env::{Connection, Env, Listener, Net, Port, Tls};
 use floe_model::{Acks, LeaderEpoch, Offset, PartitionIndex, TopicId};
 use floe_rpc::{
     ClientApiRequest, ClientApiResponse, ClientPort, Context, Fetch, FetchPartReply, PartitionKey,
-    Payload, Produce, ProducePart, ProducePartReply, Produced, ServerError, ServerLimits,
+    Payload, Produce, ProducePart, ProducePartReply, ProduceReceipt, ServerError, ServerLimits,
     WireBatch, connect_client, serve_client,
 };
 use futures::future::BoxFuture;
@@ -64,7 +64,7 @@ async fn answer(_: Context, request: ClientApiRequest) -> Result<ClientApiRespon
                 let sizes = part.batches.iter().map(|batch| Offset(batch.len() as i64));
                 ProducePartReply {
                     key: part.key,
-                    outcome: Ok(Produced {
+                    outcome: Ok(ProduceReceipt {
                         base_offsets: sizes.collect(),
                         leader_epoch: LeaderEpoch(1),
                         append_time_ms: None,

@@ -85,7 +85,7 @@ pub enum Undo {
 }
 
 /// Whether a fault had something to hit.
-pub enum Landing {
+pub enum FaultOutcome {
     /// It had.
     Landed {
         /// What it hit.
@@ -100,7 +100,7 @@ pub enum Landing {
     },
 }
 
-impl Landing {
+impl FaultOutcome {
     fn on(target: String, undo: Undo) -> Self {
         Self::Landed { target, undo }
     }
@@ -108,7 +108,7 @@ impl Landing {
 
 impl Machines {
     /// Inflicts a fault.
-    pub fn land(&self, sim: &mut Sim<'_>, fault: Fault) -> Landing {
+    pub fn land(&self, sim: &mut Sim<'_>, fault: Fault) -> FaultOutcome {
         use Fault as F;
         match fault {
             F::Kill { victim } => self.crash(sim, &[self.resolve(victim)], None),
@@ -155,16 +155,16 @@ impl Machines {
             }
             F::Storm => {
                 self.signals.set_storm(true);
-                Landing::on("all".to_owned(), Undo::EndStorm)
+                FaultOutcome::on("all".to_owned(), Undo::EndStorm)
             }
             F::Migration => {
                 self.signals.set_migration(true);
-                Landing::on("all".to_owned(), Undo::EndMigration)
+                FaultOutcome::on("all".to_owned(), Undo::EndMigration)
             }
             F::Skew { node, skew_ms } => {
                 self.seat(node).set_skew_ms(skew_ms);
                 let target = format!("{} by {skew_ms} ms", node_name(node));
-                Landing::on(target, Undo::SetClock { node })
+                FaultOutcome::on(target, Undo::SetClock { node })
             }
         }
     }

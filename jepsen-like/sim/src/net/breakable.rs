@@ -11,11 +11,11 @@ use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use turmoil::net::TcpStream;
 
-use super::{Dialling, Route};
+use super::{DialAttempt, Route};
 
 /// Works like the stream inside until it is reset; then every call fails. While the process is
 /// held no call returns.
-pub struct Breakable {
+pub struct BreakableStream {
     stream: TcpStream,
     reset: CancellationToken,
     /// Wakes a reader that waits when the reset comes.
@@ -26,17 +26,17 @@ pub struct Breakable {
     late: Option<Pin<Box<Sleep>>>,
     gate: Gate,
     /// Counts as connected for as long as it lives.
-    _dialled: Option<Dialling>,
+    _dialled: Option<DialAttempt>,
 }
 
-impl Breakable {
+impl BreakableStream {
     /// `reset` is cancelled when the stream breaks.
     pub fn new(
         stream: TcpStream,
         reset: CancellationToken,
         route: Route,
         gate: Gate,
-        dialled: Option<Dialling>,
+        dialled: Option<DialAttempt>,
     ) -> Self {
         let waiting = Box::pin(reset.clone().cancelled_owned());
         Self {
@@ -72,7 +72,7 @@ impl Breakable {
     }
 }
 
-impl AsyncRead for Breakable {
+impl AsyncRead for BreakableStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -86,7 +86,7 @@ impl AsyncRead for Breakable {
     }
 }
 
-impl AsyncWrite for Breakable {
+impl AsyncWrite for BreakableStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

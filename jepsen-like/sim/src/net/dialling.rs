@@ -22,7 +22,7 @@ struct Direction {
 
 impl Dials {
     /// An attempt begins; it or its connection lasts as long as what is returned.
-    pub(super) fn begin(&self, from: &str, to: &str) -> Dialling {
+    pub(super) fn begin(&self, from: &str, to: &str) -> DialAttempt {
         let direction = (from.to_owned(), to.to_owned());
         let mut directions = self.directions.lock();
         let dials = directions.entry(direction.clone()).or_default();
@@ -30,7 +30,7 @@ impl Dials {
         dials.open += 1;
         drop(directions);
         let dials = self.clone();
-        Dialling { dials, direction }
+        DialAttempt { dials, direction }
     }
 
     /// How often `from` has tried to reach `to`, and whether it is trying or connected now.
@@ -44,12 +44,12 @@ impl Dials {
 
 /// An attempt to connect, then the connection.
 #[derive(Debug)]
-pub struct Dialling {
+pub struct DialAttempt {
     dials: Dials,
     direction: (String, String),
 }
 
-impl Drop for Dialling {
+impl Drop for DialAttempt {
     fn drop(&mut self) {
         let mut directions = self.dials.directions.lock();
         if let Some(dials) = directions.get_mut(&self.direction) {

@@ -13,10 +13,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(4);
 /// Since when each node has left another alone.
 #[derive(Default)]
 pub struct Patience {
-    idle: BTreeMap<(u32, u32), Idle>,
+    idle: BTreeMap<(u32, u32), IdleSpell>,
 }
 
-struct Idle {
+struct IdleSpell {
     since: Duration,
     /// Attempts that had been made by then.
     attempts: u64,
@@ -32,12 +32,12 @@ impl Patience {
                     self.idle.remove(&pair);
                     continue;
                 }
-                let idle = self.idle.entry(pair).or_insert(Idle {
+                let idle = self.idle.entry(pair).or_insert(IdleSpell {
                     since: now,
                     attempts,
                 });
                 if idle.attempts != attempts {
-                    *idle = Idle {
+                    *idle = IdleSpell {
                         since: now,
                         attempts,
                     };

@@ -8,7 +8,7 @@ use std::time::Duration;
 use floe_client::{Client, ErrorKind, Producer};
 use floe_env::{Env, Rng};
 use floe_jepsen::live::{drain_once, values_of};
-use floe_jepsen::{Action, Sent, Stage, TopicChange};
+use floe_jepsen::{Action, SentValue, Stage, TopicChange};
 
 use super::contents::Contents;
 use super::produce::{build, choose, write};
@@ -162,7 +162,7 @@ async fn write_late(workload: &Workload, producer: &Producer, rng: &Rng) {
         let action = || {
             let key = topic.key(partition);
             let offset = None;
-            Action::Send(vec![Sent { key, value, offset }])
+            Action::Send(vec![SentValue { key, value, offset }])
         };
         let open = workload.book.begin(process, action());
         let record = Contents::of(value).record().partition(partition);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use floe_client::{Acks, ErrorCode, Offset, PartitionKey};
 use floe_env::Env;
 use floe_jepsen::live::values_of;
-use floe_jepsen::{Action, Sent, Stage, Value};
+use floe_jepsen::{Action, SentValue, Stage, Value};
 use floe_model::{ProducerEpoch, Sequence};
 use floe_record::{BatchBuilder, Compression, Record};
 use floe_rpc::{Produce, ProducePart, ProducerIdentity};
@@ -185,7 +185,7 @@ impl Prober<'_> {
         let action = |offset| {
             let key = self.workload.topic.key(batch.partition);
             let value = batch.value;
-            Action::Send(vec![Sent { key, value, offset }])
+            Action::Send(vec![SentValue { key, value, offset }])
         };
         let book = self.workload.book.clone();
         let (begun, placed) = (action(None), action(Some(Offset::ZERO)));

@@ -47,7 +47,7 @@ fn information_does_not_flow_in_a_circle() {
     );
     end(line).is(&[]);
     // Sends that are no transaction happen one by one.
-    let sends = |first: Sent, second: Sent| Action::Send(vec![first, second]);
+    let sends = |first: SentValue, second: SentValue| Action::Send(vec![first, second]);
     let apart = Story::new()
         .act(
             1,

@@ -9,8 +9,8 @@ use floe_env::{Env, SimClock};
 use super::*;
 use crate::live::{FOLLOWERS, Follower};
 use crate::{
-    AnomalyKind, Doubt, Header, Key, Plan, Polled, Report, SCHEMA, Sent, Stage, Verdict, check,
-    read_history,
+    AnomalyKind, Doubt, Header, Key, Plan, PolledValues, Report, SCHEMA, SentValue, Stage, Verdict,
+    check, read_history,
 };
 
 const PARTITION: PartitionIndex = PartitionIndex(0);
@@ -55,7 +55,7 @@ impl Run {
         for place in 0.. {
             let (value, offset) = (u64::try_from(place).unwrap(), Offset(place));
             let sent = |offset| {
-                Action::Send(vec![Sent {
+                Action::Send(vec![SentValue {
                     key: Self::key(),
                     value,
                     offset,
@@ -77,7 +77,7 @@ impl Run {
         let ends = || Action::Drain([(Self::key(), end)].into());
         let draining = self.book.begin(self.book.new_process(), ends());
         let polled = (0..end.0).map(|place| (Offset(place), u64::try_from(place).unwrap()));
-        let polled: Polled = [(Self::key(), polled.collect())].into();
+        let polled: PolledValues = [(Self::key(), polled.collect())].into();
         self.book
             .note(self.book.new_process(), Action::Poll(polled));
         self.book.end(draining, Stage::Ok, ends(), None);

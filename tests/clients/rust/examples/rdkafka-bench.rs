@@ -25,11 +25,11 @@ struct Tally {
     failed: AtomicU64,
 }
 
-struct Counting(Arc<Tally>);
+struct CountingContext(Arc<Tally>);
 
-impl ClientContext for Counting {}
+impl ClientContext for CountingContext {}
 
-impl ProducerContext for Counting {
+impl ProducerContext for CountingContext {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, _: ()) {
@@ -47,7 +47,7 @@ fn main() {
     let number = |place: usize| arguments[place].parse::<usize>().expect("a number");
     let (topic, partitions, records, size_bytes) = (&arguments[1], number(2), number(3), number(4));
     let tally = Arc::new(Tally::default());
-    let producer: BaseProducer<Counting> = ClientConfig::new()
+    let producer: BaseProducer<CountingContext> = ClientConfig::new()
         .set("bootstrap.servers", &arguments[0])
         .set("enable.idempotence", "true")
         .set("batch.size", &arguments[5])
@@ -55,7 +55,7 @@ fn main() {
         .set("queue.buffering.max.kbytes", (number(6) >> 10).to_string())
         .set("queue.buffering.max.messages", "1000000")
         .set("linger.ms", &arguments[7])
-        .create_with_context(Counting(Arc::clone(&tally)))
+        .create_with_context(CountingContext(Arc::clone(&tally)))
         .expect("a producer");
     let block = random_block(size_bytes + BLOCK_BYTES);
     let began = Instant::now();

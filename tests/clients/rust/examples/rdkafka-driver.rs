@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use foreign_clients::{
-    Record, Requests, Unable, Value, encode, event, json, lacks, now_s, number, serve, text,
+    Record, RequestFailure, Requests, Value, encode, event, json, lacks, now_s, number, serve, text,
 };
 use rdkafka::admin::{
     AdminClient, AdminOptions, AlterConfig, NewPartitions, NewTopic, ResourceSpecifier,
@@ -27,13 +27,13 @@ struct Driver {
     runtime: Runtime,
 }
 
-fn failed(code: RDKafkaErrorCode) -> Unable {
-    Unable::Error(Some(code as i64), code.to_string())
+fn failed(code: RDKafkaErrorCode) -> RequestFailure {
+    RequestFailure::Error(Some(code as i64), code.to_string())
 }
 
-fn refused(error: KafkaError) -> Unable {
+fn refused(error: KafkaError) -> RequestFailure {
     let code = error.rdkafka_error_code().map(|code| code as i64);
-    Unable::Error(code, error.to_string())
+    RequestFailure::Error(code, error.to_string())
 }
 
 fn main() {
@@ -49,7 +49,7 @@ fn main() {
 }
 
 impl Driver {
-    fn answer(&self, request: &Value, requests: &Requests) -> Result<Value, Unable> {
+    fn answer(&self, request: &Value, requests: &Requests) -> Result<Value, RequestFailure> {
         match text(&request["op"]).as_str() {
             "about" => Ok(
                 json!({ "version": format!("0.39.0 (librdkafka {})", rdkafka::util::get_rdkafka_version().1) }),
@@ -71,7 +71,7 @@ impl Driver {
 
     // --- producing
 
-    fn produce(&self, request: &Value) -> Result<Value, Unable> {
+    fn produce(&self, request: &Value) -> Result<Value, RequestFailure> {
         let mut config = self.config();
         config
             .set(
@@ -112,7 +112,7 @@ impl Driver {
         Ok(json!({ "offsets": offsets }))
     }
 
-    async fn stream(&self, request: &Value) -> Result<Value, Unable> {
+    async fn stream(&self, request: &Value) -> Result<Value, RequestFailure> {
         let mut config = self.config();
         config
             .set("enable.idempotence", "true")
@@ -150,7 +150,11 @@ impl Driver {
 
     // --- consuming
 
-    fn consumer(&self, group: &str, more: &[(&str, String)]) -> Result<BaseConsumer, Unable> {
+    fn consumer(
+        &self,
+        group: &str,
+        more: &[(&str, String)],
+    ) -> Result<BaseConsumer, RequestFailure> {
         let mut config = self.config();
         config
             .set("group.id", group)
@@ -163,7 +167,7 @@ impl Driver {
         config.create().map_err(refused)
     }
 
-    fn consume(&self, request: &Value) -> Result<Value, Unable> {
+    fn consume(&self, request: &Value) -> Result<Value, RequestFailure> {
         let limit = request["max_bytes"]
             .as_i64()
             .map(|limit| ("fetch.message.max.bytes", limit.to_string()));
@@ -199,7 +203,7 @@ impl Driver {
         Ok(json!({ "records": rows }))
     }
 
-    fn group(&self, request: &Value, requests: &Requests) -> Result<Value, Unable> {
+    fn group(&self, request: &Value, requests: &Requests) -> Result<Value, RequestFailure> {
         let session_ms = number(&request["session_ms"]);
         // In the consumer protocol the broker says how often to heartbeat.
         let settings = match request["protocol"].as_str() {
@@ -225,7 +229,7 @@ impl Driver {
         Ok(json!({}))
     }
 
-    fn group_read(&self, request: &Value) -> Result<Value, Unable> {
+    fn group_read(&self, request: &Value) -> Result<Value, RequestFailure> {
         let protocol = request["protocol"].as_str().unwrap_or("classic");
         let consumer = self.consumer(
             &text(&request["group"]),
@@ -254,7 +258,7 @@ impl Driver {
 
     // --- administration
 
-    async fn administer(&self, request: &Value) -> Result<Value, Unable> {
+    async fn administer(&self, request: &Value) -> Result<Value, RequestFailure> {
         let admin: AdminClient<DefaultClientContext> = self.config().create().map_err(refused)?;
         let options = AdminOptions::new()
             .request_timeout(Some(LIMIT))
@@ -369,7 +373,7 @@ impl Driver {
 
 fn each(
     results: Result<Vec<Result<String, (String, RDKafkaErrorCode)>>, KafkaError>,
-) -> Result<(), Unable> {
+) -> Result<(), RequestFailure> {
     for result in results.map_err(refused)? {
         result.map_err(|(_, code)| failed(code))?;
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use foreign_clients::{
-    Record, Requests, Unable, Value, encode, event, json, lacks, now_s, number, serve, text,
+    Record, RequestFailure, Requests, Value, encode, event, json, lacks, now_s, number, serve, text,
 };
 use rskafka::BackoffConfig;
 use rskafka::client::error::{Error, ProtocolError};
@@ -22,7 +22,7 @@ struct Driver {
     client: Client,
 }
 
-fn refused(error: Error) -> Unable {
+fn refused(error: Error) -> RequestFailure {
     let code = match &error {
         Error::ServerError {
             protocol_error: ProtocolError::MessageTooLarge,
@@ -35,7 +35,7 @@ fn refused(error: Error) -> Unable {
         _ => None,
     };
     let message: String = error.to_string().chars().take(400).collect();
-    Unable::Error(code, message)
+    RequestFailure::Error(code, message)
 }
 
 fn main() {
@@ -62,7 +62,7 @@ fn answer(
     driver: &Arc<Driver>,
     request: &Value,
     _: &Requests,
-) -> Result<Value, Unable> {
+) -> Result<Value, RequestFailure> {
     match text(&request["op"]).as_str() {
         "about" => Ok(json!({ "version": "0.6.0", "unreadable": {
             "duplicate header": "keeps one value for each header name",
@@ -98,7 +98,11 @@ async fn until_certain(
 }
 
 impl Driver {
-    async fn partition(&self, request: &Value, partition: i32) -> Result<PartitionClient, Unable> {
+    async fn partition(
+        &self,
+        request: &Value,
+        partition: i32,
+    ) -> Result<PartitionClient, RequestFailure> {
         let topic = text(&request["topic"]);
         self.client
             .partition_client(topic, partition, UnknownTopicHandling::Retry)
@@ -106,7 +110,7 @@ impl Driver {
             .map_err(refused)
     }
 
-    async fn produce(&self, request: &Value) -> Result<Value, Unable> {
+    async fn produce(&self, request: &Value) -> Result<Value, RequestFailure> {
         let codec = match request["compression"].as_str() {
             Some("gzip") => Compression::Gzip,
             Some("snappy") => Compression::Snappy,
@@ -143,7 +147,7 @@ impl Driver {
     }
 
     /// Without idempotence: each record may be written again when its acknowledgement was lost.
-    async fn stream(&self, request: &Value) -> Result<Value, Unable> {
+    async fn stream(&self, request: &Value) -> Result<Value, RequestFailure> {
         let mut partitions = Vec::new();
         for index in 0..number(&request["partitions"]) {
             partitions.push(self.partition(request, index as i32).await?);
@@ -160,7 +164,7 @@ impl Driver {
             match until_certain(partition, record).await {
                 Ok(()) => event(&json!({ "acked": place, "at": now_s() })),
                 Err(error) => {
-                    let Unable::Error(code, message) = refused(error) else {
+                    let RequestFailure::Error(code, message) = refused(error) else {
                         continue;
                     };
                     event(&json!({ "failed": place, "code": code, "message": message }));
@@ -171,7 +175,7 @@ impl Driver {
         Ok(json!({}))
     }
 
-    async fn consume(&self, request: &Value) -> Result<Value, Unable> {
+    async fn consume(&self, request: &Value) -> Result<Value, RequestFailure> {
         let partition = self
             .partition(request, number(&request["partition"]) as i32)
             .await?;
@@ -217,7 +221,7 @@ impl Driver {
         Ok(json!({ "records": rows }))
     }
 
-    async fn administer(&self, request: &Value) -> Result<Value, Unable> {
+    async fn administer(&self, request: &Value) -> Result<Value, RequestFailure> {
         let topic = text(&request["topic"]);
         match text(&request["op"]).as_str() {
             "create_topic" => {

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 pub use serde_json::{Value, json};
 
 /// Why a request was not done.
-pub enum Unable {
+pub enum RequestFailure {
     /// The client has no such feature.
     Lacks(String),
     /// The client reported an error, with Kafka's code if it gave one.
@@ -60,8 +60,8 @@ pub fn number(value: &Value) -> i64 {
     value.as_i64().unwrap_or_default()
 }
 
-pub fn lacks<T>(reason: impl Into<String>) -> Result<T, Unable> {
-    Err(Unable::Lacks(reason.into()))
+pub fn lacks<T>(reason: impl Into<String>) -> Result<T, RequestFailure> {
+    Err(RequestFailure::Lacks(reason.into()))
 }
 
 pub fn event(fields: &Value) {
@@ -90,7 +90,7 @@ impl Requests {
 }
 
 /// Answers requests until stdin ends.
-pub fn serve(mut answer: impl FnMut(&Value, &Requests) -> Result<Value, Unable>) {
+pub fn serve(mut answer: impl FnMut(&Value, &Requests) -> Result<Value, RequestFailure>) {
     let (lines, received) = sync_channel(16);
     std::thread::spawn(move || {
         for line in std::io::stdin().lock().lines() {
@@ -104,8 +104,8 @@ pub fn serve(mut answer: impl FnMut(&Value, &Requests) -> Result<Value, Unable>)
     while let Ok(request) = requests.0.recv() {
         let answer = match answer(&request, &requests) {
             Ok(done) => json!({ "done": done }),
-            Err(Unable::Lacks(reason)) => json!({ "lacks": reason }),
-            Err(Unable::Error(code, message)) => {
+            Err(RequestFailure::Lacks(reason)) => json!({ "lacks": reason }),
+            Err(RequestFailure::Error(code, message)) => {
                 json!({ "error": { "code": code, "message": message } })
             }
         };

@@ -32,16 +32,16 @@ fn moment(now_ms: i64) -> Moment {
 }
 
 /// Keeps what is younger than 10 ms at `now_ms`.
-fn age(now_ms: i64) -> Keep {
-    Keep {
+fn age(now_ms: i64) -> RetentionBounds {
+    RetentionBounds {
         moment: moment(now_ms),
         age_ms: Some(10),
         bytes: None,
     }
 }
 
-fn size(bytes: u64) -> Keep {
-    Keep {
+fn size(bytes: u64) -> RetentionBounds {
+    RetentionBounds {
         moment: moment(1_000),
         age_ms: None,
         bytes: Some(bytes),

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use floe_model::{Offset, TopicPartition};
 use floe_rpc::{AssignedPartition, PartitionKey};
 
-use super::{Holding, Progress};
+use super::{HeldPartitions, Progress};
 use crate::Error;
 use crate::consumer::partition::Partition;
 use crate::error::Cause;
 
-impl Holding {
+impl HeldPartitions {
     /// Takes everything away, noting what was not committed of it.
     pub(in crate::consumer) fn lose(&mut self, keys: &[PartitionKey]) -> Vec<TopicPartition> {
         let mut names = Vec::new();

@@ -5,12 +5,12 @@ use super::*;
 
 #[test]
 fn a_later_commit_never_says_less_than_one_by_hand_and_has_the_last_word() {
-    let mut holding = Holding::new("a".to_owned(), Duration::ZERO);
+    let mut holding = HeldPartitions::new("a".to_owned(), Duration::ZERO);
     let key = PartitionKey {
         topic_id: TopicId([1; 16]),
         partition: PartitionIndex(0),
     };
-    let begin = Begin::At {
+    let begin = StartPosition::At {
         offset: Offset(10),
         is_committed: true,
     };

@@ -10,7 +10,7 @@ use floe_env::Rng;
 use floe_model::ErrorCode;
 use floe_rpc::FailureDetail;
 
-use super::{Lane, SealedBatch, SettledBatch, Wants};
+use super::{Lane, RefreshNeeds, SealedBatch, SettledBatch};
 use crate::Error;
 use crate::error::Cause;
 
@@ -33,7 +33,7 @@ impl Lane {
         error: Error,
         now: Duration,
         rng: &Rng,
-    ) -> (Vec<SettledBatch>, Wants) {
+    ) -> (Vec<SettledBatch>, RefreshNeeds) {
         let pause = self.backoff.next(rng);
         self.not_before = now + pause;
         let verdict = self.judge(&error);
@@ -44,7 +44,7 @@ impl Lane {
                 let layout = error.code() != Some(ErrorCode::Busy);
                 (
                     Vec::new(),
-                    Wants {
+                    RefreshNeeds {
                         layout,
                         identity: false,
                     },
@@ -56,7 +56,7 @@ impl Lane {
                 self.retire();
                 (
                     Vec::new(),
-                    Wants {
+                    RefreshNeeds {
                         layout: false,
                         identity: true,
                     },
@@ -130,27 +130,27 @@ impl Lane {
         error: Error,
         is_disorder: bool,
         now: Duration,
-    ) -> (Vec<SettledBatch>, Wants) {
+    ) -> (Vec<SettledBatch>, RefreshNeeds) {
         self.not_before = now;
         if self.sent_count > 1 {
             self.one_at_a_time = true;
-            return (Vec::new(), Wants::default());
+            return (Vec::new(), RefreshNeeds::default());
         }
         self.disorder = 0;
         if self.identity.is_some() && self.has_doubt() {
             let entangled = Error::from(Cause::Entangled { refusal: error });
-            let wants = Wants {
+            let wants = RefreshNeeds {
                 layout: false,
                 identity: true,
             };
             return (self.give_up(|_| false, |_| entangled.clone()), wants);
         }
         let Some(sealed) = self.unacked.pop_front() else {
-            return (Vec::new(), Wants::default());
+            return (Vec::new(), RefreshNeeds::default());
         };
         self.sent_count = 0;
         self.next_sequence = sealed.base_sequence;
-        let wants = Wants {
+        let wants = RefreshNeeds {
             layout: false,
             identity: self.identity.is_some() && is_disorder,
         };

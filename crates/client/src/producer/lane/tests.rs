@@ -46,12 +46,12 @@ fn send(lane: &mut Lane, request: u64) -> Vec<(i64, i32, i32)> {
     sent.into_iter().map(header).collect()
 }
 
-fn fail(lane: &mut Lane, code: ErrorCode) -> (Vec<SettledBatch>, Wants) {
+fn fail(lane: &mut Lane, code: ErrorCode) -> (Vec<SettledBatch>, RefreshNeeds) {
     lane.failed(Error::code_error(code), NOW, &floe_env::Rng::from_seed(1))
 }
 
 /// A node refuses the batch at `place` for one of its records.
-fn refuse(lane: &mut Lane, place: usize) -> (Vec<SettledBatch>, Wants) {
+fn refuse(lane: &mut Lane, place: usize) -> (Vec<SettledBatch>, RefreshNeeds) {
     let detail = FailureDetail::Records {
         batch: u32::try_from(place).expect("a place"),
         places: RecordPlaces::new([0]),
@@ -109,7 +109,7 @@ fn a_first_refusal_costs_one_batch_and_the_next_takes_its_place() {
     assert_eq!(send(&mut lane, 1), [(7, 0, 2)]);
     lane.seal(gathered(4));
     let (settled, wants) = fail(&mut lane, ErrorCode::BatchTooLarge);
-    assert_eq!((settled.len(), wants), (1, Wants::default()));
+    assert_eq!((settled.len(), wants), (1, RefreshNeeds::default()));
     assert!(
         !settled[0]
             .outcome
@@ -151,7 +151,10 @@ fn a_refused_batch_among_others_fails_alone_when_the_node_names_it() {
     assert_eq!(lane.acknowledged(&[Offset(0)]).len(), 1);
     assert_eq!(send(&mut lane, 3), [(7, 2, 3)]);
     let (settled, wants) = refuse(&mut lane, 0);
-    assert_eq!((ends(settled), wants), (vec![(3, false)], Wants::default()));
+    assert_eq!(
+        (ends(settled), wants),
+        (vec![(3, false)], RefreshNeeds::default())
+    );
     assert_eq!(send(&mut lane, 4), [(7, 2, 4)]);
 }
 

@@ -10,7 +10,7 @@ use floe_rpc::{PartitionKey, ProducePartReply};
 use super::Sender;
 use crate::Error;
 use crate::error::Cause;
-use crate::producer::lane::Wants;
+use crate::producer::lane::RefreshNeeds;
 
 impl Sender {
     pub(super) fn answered(
@@ -81,7 +81,7 @@ impl Sender {
         core.retries.fetch_add(1, Ordering::Relaxed);
         tracing::debug!(%error, %partition, "batches were not acknowledged");
         let (settled, wants) = lane.failed(error, now, &core.env.rng);
-        let Wants { layout, identity } = wants;
+        let RefreshNeeds { layout, identity } = wants;
         self.wants_layout |= layout;
         self.wants_identity |= identity;
         self.settle(settled);

@@ -107,7 +107,7 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
     let compression = floe_record::Compression::None;
     let rng = Rng::from_seed(1);
     let buffer_bytes = 100 * leaders.len();
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(ProducerCore {
         client: Client {
             core: Arc::new(core),
         },

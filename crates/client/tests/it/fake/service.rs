@@ -15,15 +15,15 @@ use floe_rpc::{
     Context, CreateTopic, Failure, Fetch, FetchOffsets, FetchPartReply, GroupHeartbeat,
     GroupHeartbeatReply, JoinGroup, JoinGroupReply, LeaderHint, LeaveGroup, ListOffsets,
     ListedOffset, MovePlan, NodeState, OffsetAt, OrderMoves, PositionsPage, PositionsRequest,
-    Produce, ProducePart, ProducePartReply, Produced, ProducerIdentity, RecordTime, RecordTimes,
-    SetReplication, Topics, TopicsRequest, Trim, UpgradeCluster, WireBatch,
+    Produce, ProducePart, ProducePartReply, ProduceReceipt, ProducerIdentity, RecordTime,
+    RecordTimes, SetReplication, Topics, TopicsRequest, Trim, UpgradeCluster, WireBatch,
 };
 
-use super::{CLUSTER, Fault, SeenRequest, Shared, State, Topic};
+use super::{CLUSTER, FakeCore, Fault, SeenRequest, State, Topic};
 
 #[derive(Clone)]
 pub(super) struct Service {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<FakeCore>,
     pub(super) id: NodeId,
 }
 
@@ -114,7 +114,7 @@ impl Service {
         state.cuts.insert(self.id, fresh).unwrap().cancel();
     }
 
-    fn append(&self, part: &ProducePart, fault: Option<Fault>) -> Result<Produced, Failure> {
+    fn append(&self, part: &ProducePart, fault: Option<Fault>) -> Result<ProduceReceipt, Failure> {
         let mut state = self.shared.state.lock();
         if let Some(failure) = state.not_led_by(part.key, self.id) {
             return Err(failure);
@@ -134,7 +134,7 @@ impl Service {
         if let Some(Fault::AppendThenTimeout) = fault {
             return Err(ErrorCode::Timeout.into());
         }
-        Ok(Produced {
+        Ok(ProduceReceipt {
             base_offsets,
             leader_epoch,
             append_time_ms: None,
@@ -184,7 +184,7 @@ impl Service {
     }
 }
 
-type Found = (
+type LogExcerpt = (
     Offset,
     Offset,
     floe_client::LeaderEpoch,
@@ -193,11 +193,11 @@ type Found = (
 
 /// A read of a partition that is not there.
 trait OrUnknown {
-    fn or_unknown(self) -> Found;
+    fn or_unknown(self) -> LogExcerpt;
 }
 
-impl OrUnknown for Option<Found> {
-    fn or_unknown(self) -> Found {
+impl OrUnknown for Option<LogExcerpt> {
+    fn or_unknown(self) -> LogExcerpt {
         let unknown = Err(ErrorCode::UnknownTopicOrPartition);
         self.unwrap_or((
             Offset(-1),

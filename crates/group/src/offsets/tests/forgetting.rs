@@ -168,18 +168,18 @@ fn a_group_goes_once_it_has_neither_members_nor_offsets() {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Happening {
+enum GroupEvent {
     /// So many members are there from now on.
     Members(usize),
     Commit(u32),
     Expire(i64),
 }
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn happening() -> impl Strategy<Value = GroupEvent> {
     prop_oneof![
-        (0_usize..3).prop_map(Happening::Members),
-        (0_u32..3).prop_map(Happening::Commit),
-        (0_i64..60).prop_map(Happening::Expire),
+        (0_usize..3).prop_map(GroupEvent::Members),
+        (0_u32..3).prop_map(GroupEvent::Commit),
+        (0_i64..60).prop_map(GroupEvent::Expire),
     ]
 }
 
@@ -196,7 +196,7 @@ proptest! {
         apply(&mut state, fence(generation, GroupKind::Classic, &[], &[])).unwrap();
         for (now_ms, happening) in (0..).zip(happenings) {
             match happening {
-                Happening::Members(next) => {
+                GroupEvent::Members(next) => {
                     if count > 0 {
                         last_use_ms.values_mut().for_each(|used_ms| *used_ms = now_ms);
                     }
@@ -205,7 +205,7 @@ proptest! {
                     let fence = fence(generation, GroupKind::Classic, &members, &[]);
                     super::super::apply(&mut state, now_ms, fence).unwrap();
                 }
-                Happening::Commit(index) => {
+                GroupEvent::Commit(index) => {
                     let committer = match count {
                         0 => Committer::Standalone,
                         _ => classic("a", generation),
@@ -219,7 +219,7 @@ proptest! {
                     super::super::apply(&mut state, now_ms, command).unwrap();
                     last_use_ms.insert(id(index), now_ms);
                 }
-                Happening::Expire(before_ms) => {
+                GroupEvent::Expire(before_ms) => {
                     let is_old = |used_ms: &i64| count == 0 && *used_ms < before_ms;
                     prop_assert_eq!(aged(&state, before_ms), last_use_ms.values().any(is_old));
                     let outcome = super::super::apply(&mut state, now_ms, expire(before_ms));

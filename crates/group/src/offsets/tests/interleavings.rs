@@ -47,7 +47,7 @@ impl World {
         };
         assert_eq!(
             apply(&mut self.state, Command::Fence(fence)),
-            Ok(Applied::Done)
+            Ok(OffsetsEffect::Done)
         );
         for (member_id, &member_epoch) in &self.members {
             let member_id = member_id.clone();
@@ -158,7 +158,7 @@ proptest! {
                     let generation = Generation(world.generation);
                     let command = Command::DeleteGroup { group: group(), generation };
                     log.push(command.clone());
-                    prop_assert_eq!(apply(&mut world.state, command), Ok(Applied::Done));
+                    prop_assert_eq!(apply(&mut world.state, command), Ok(OffsetsEffect::Done));
                     world.kind = None;
                     world.tokens.clear();
                     if let Some(repeated) = repeated {

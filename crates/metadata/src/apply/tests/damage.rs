@@ -15,7 +15,7 @@ fn reported(state: &State, id: u32, replicas: &[(RaftGroupId, ReplicaId)]) -> Co
 fn damage(state: &mut State, id: u32, group: RaftGroupId) -> ReplicaId {
     let replica = replica_on(state, group, id);
     let command = reported(state, id, &[(group, replica)]);
-    assert_eq!(apply(state, command), Ok(Applied::Done));
+    assert_eq!(apply(state, command), Ok(MetadataEffect::Done));
     replica
 }
 
@@ -39,7 +39,7 @@ fn members_without(state: &mut State, group: RaftGroupId, index: u64, without: &
         raft_group: group,
         membership,
     };
-    assert_eq!(apply(state, report), Ok(Applied::Done));
+    assert_eq!(apply(state, report), Ok(MetadataEffect::Done));
 }
 
 fn with_a_topic() -> (State, RaftGroupId) {
@@ -78,7 +78,7 @@ fn a_damaged_replica_is_replaced_once_its_group_goes_on_without_it() {
     // Told again, late: it is another one now.
     let version = state.layout_version();
     let late = reported(&state, 2, &[(group, damaged)]);
-    assert_eq!(apply(&mut state, late), Ok(Applied::Done));
+    assert_eq!(apply(&mut state, late), Ok(MetadataEffect::Done));
     assert_eq!(
         (state.layout_version(), replica_on(&state, group, 2)),
         (version, successor)
@@ -111,10 +111,10 @@ fn only_the_process_that_runs_there_says_that_its_own_replica_is_damaged() {
         replicas: vec![(group, others), (RaftGroupId(4242), mine)],
     };
     let unchanged = state.clone();
-    assert_eq!(apply(&mut state, own), Ok(Applied::Done));
+    assert_eq!(apply(&mut state, own), Ok(MetadataEffect::Done));
     // The metadata group cannot be mended this way.
     let metadata = reported(&state, 2, &[(RaftGroupId::METADATA, ReplicaId(2))]);
-    assert_eq!(apply(&mut state, metadata), Ok(Applied::Done));
+    assert_eq!(apply(&mut state, metadata), Ok(MetadataEffect::Done));
     assert_eq!(state, unchanged);
     let mut restarted = node(2, 2);
     restarted.incarnation = Incarnation(2);

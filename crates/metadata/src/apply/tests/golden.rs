@@ -281,9 +281,9 @@ fn golden_bytes_of_commands() {
 #[test]
 fn golden_bytes_of_outcomes() {
     let outcomes: [(Outcome, &str); 4] = [
-        (Ok(Applied::Done), "010000"),
+        (Ok(MetadataEffect::Done), "010000"),
         (
-            Ok(Applied::TopicCreated {
+            Ok(MetadataEffect::TopicCreated {
                 topic_id: topic_id(1),
                 created: true,
             }),

@@ -8,14 +8,14 @@ fn producer_ids_are_handed_out_once() {
     let mut allocate = |count| apply(&mut state, Command::AllocateProducerIds { count });
     assert_eq!(
         allocate(1000),
-        Ok(Applied::ProducerIds {
+        Ok(MetadataEffect::ProducerIds {
             first: ProducerId(0),
             count: 1000
         })
     );
     assert_eq!(
         allocate(5),
-        Ok(Applied::ProducerIds {
+        Ok(MetadataEffect::ProducerIds {
             first: ProducerId(1000),
             count: 5
         })

@@ -62,7 +62,7 @@ fn end(state: &mut State, index: u64, voters: &[ReplicaId]) -> Outcome {
 
 fn end_as_wanted(state: &mut State, index: u64) {
     let voters: Vec<_> = set(state).replicas.iter().map(|r| r.replica_id).collect();
-    assert_eq!(end(state, index, &voters), Ok(Applied::Done));
+    assert_eq!(end(state, index, &voters), Ok(MetadataEffect::Done));
 }
 
 #[test]

@@ -69,7 +69,7 @@ fn a_restart_moves_addresses_and_an_older_process_is_refused() {
     let mut moved = node(2, 2);
     moved.incarnation = Incarnation(5);
     moved.client_addr = "elsewhere:1".to_owned();
-    let known = Applied::NodeRegistered {
+    let known = MetadataEffect::NodeRegistered {
         metadata_replica: ReplicaId(2),
         new_disk: false,
     };
@@ -103,7 +103,7 @@ fn a_wiped_disk_kills_its_replicas_and_names_their_successors() {
     create(&mut state, 1, 2).unwrap();
     let before = state.clone();
     let outcome = register(&mut state, node(2, 22)).unwrap();
-    let Applied::NodeRegistered {
+    let MetadataEffect::NodeRegistered {
         metadata_replica,
         new_disk: true,
     } = outcome

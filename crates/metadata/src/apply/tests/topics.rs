@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn a_topic_is_placed_evenly_with_fresh_ids() {
     let mut state = formed(3);
-    let created = Applied::TopicCreated {
+    let created = MetadataEffect::TopicCreated {
         topic_id: topic_id(1),
         created: true,
     };
@@ -62,7 +62,7 @@ fn impossible_topics_are_refused() {
         topic_id: topic_id(7),
         ..new_topic(1, 5)
     };
-    let existed = Applied::TopicCreated {
+    let existed = MetadataEffect::TopicCreated {
         topic_id: topic_id(1),
         created: false,
     };
@@ -156,7 +156,7 @@ fn a_deleted_topic_stays_a_tombstone_until_every_disk_confirmed_or_is_gone() {
         at_ms: 9,
     };
     let raft_groups = vec![RaftGroupId(1000), RaftGroupId(1001)];
-    let deleted = Applied::TopicDeleted {
+    let deleted = MetadataEffect::TopicDeleted {
         raft_groups: raft_groups.clone(),
     };
     assert_eq!(apply(&mut state, delete.clone()), Ok(deleted));
@@ -253,7 +253,7 @@ fn a_late_attempt_to_make_a_topic_does_not_bring_it_back() {
     };
     let topic_id = topic_id(1);
     let created = true;
-    let made = Ok(Applied::TopicCreated { topic_id, created });
+    let made = Ok(MetadataEffect::TopicCreated { topic_id, created });
     assert_eq!(create(&mut state, 1, new_topic(1, 1)), made);
     assert_eq!(
         create(&mut state, 1, new_topic(1, 1)),
@@ -292,7 +292,7 @@ fn a_late_attempt_to_change_a_topic_does_not_undo_what_was_changed_since() {
     alter(&mut state, 2, "2000").unwrap();
     // Also for a node that begins with a snapshot.
     state = State::from_snapshot(&state.snapshot()).unwrap();
-    assert_eq!(alter(&mut state, 1, "1000"), Ok(Applied::Done));
+    assert_eq!(alter(&mut state, 1, "1000"), Ok(MetadataEffect::Done));
     let retention_ms = |state: &State| state.topic(&topic_id(1)).unwrap().config.retention_ms();
     assert_eq!(retention_ms(&state), Some(2000));
     // What cannot be remembered for ever is bounded.

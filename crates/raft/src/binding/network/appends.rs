@@ -43,14 +43,14 @@ pub(super) struct Append {
 }
 
 /// An append whose entries are being read.
-struct Reading {
+struct AppendRead {
     append: Append,
     last: LogId,
     is_paced: bool,
     entries: BoxFuture<'static, Result<Vec<Entry>, ReadError>>,
 }
 
-impl Reading {
+impl AppendRead {
     /// Reads the next piece of the entries up to and including `last`, and waits for its turn.
     fn new(client: &ReplicaClient, append: Append, last: LogId, is_paced: bool) -> Self {
         let next = append.prev.map_or(LogIndex(0), |prev| prev.index.next());
@@ -79,7 +79,7 @@ pub(super) struct Appends<S: Stream> {
     open: bool,
     /// A commit that waits for company, and until when.
     commit: Option<(Append, Pin<Box<Sleep>>)>,
-    reading: Option<Reading>,
+    reading: Option<AppendRead>,
     growth: LogGrowth,
 }
 
@@ -191,7 +191,7 @@ where
         link: &PeerLink,
         entries: Result<Vec<Entry>, ReadError>,
     ) -> Result<(), ReadError> {
-        let Some(Reading {
+        let Some(AppendRead {
             append,
             last,
             is_paced,
@@ -226,7 +226,7 @@ where
     fn read_next(&mut self, client: &ReplicaClient, append: Append, last: LogId) {
         let log = client.store.log();
         let is_paced = log.kind() == GroupKind::Data && !self.growth.covers_piece(log.size_bytes());
-        self.reading = Some(Reading::new(client, append, last, is_paced));
+        self.reading = Some(AppendRead::new(client, append, last, is_paced));
     }
 
     /// Whether nothing follows the request just taken.
@@ -245,7 +245,7 @@ fn size_bytes(entries: &[Entry]) -> u64 {
     entries.iter().map(Entry::encoded_len).sum::<usize>() as u64
 }
 
-async fn entries_of(reading: &mut Option<Reading>) -> Result<Vec<Entry>, ReadError> {
+async fn entries_of(reading: &mut Option<AppendRead>) -> Result<Vec<Entry>, ReadError> {
     match reading {
         Some(reading) => (&mut reading.entries).await,
         None => std::future::pending().await,

@@ -34,10 +34,14 @@ fn identity(node: u32) -> PeerIdentity {
 }
 
 /// What node 2 got of its peer.
-type Got = mpsc::Receiver<AppendEntries>;
+type ReceivedAppends = mpsc::Receiver<AppendEntries>;
 
 /// Node 2, whose log ends with entry 9 of the first term. It answers every append with `outcome`.
-async fn voter(env: &Env, stop: CancellationToken, outcome: AppendOutcome) -> (String, Got) {
+async fn voter(
+    env: &Env,
+    stop: CancellationToken,
+    outcome: AppendOutcome,
+) -> (String, ReceivedAppends) {
     let mut listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().to_string();
     let spawn = env.spawn.clone();
@@ -89,7 +93,7 @@ fn reply(
 /// The leader of the first term on node 1, and what it sent to node 2.
 struct Pair {
     client: ReplicaClient,
-    got: Got,
+    got: ReceivedAppends,
     _journal: Journal,
     _stopped: DropGuard,
 }

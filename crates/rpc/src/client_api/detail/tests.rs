@@ -63,7 +63,7 @@ fn details() -> Vec<FailureDetail> {
             limit_bytes: 10,
         },
         FailureDetail::Waited {
-            what: Awaited::Majority,
+            what: WaitTarget::Majority,
             waited_ms: 100,
         },
         FailureDetail::Reason(text("r")),

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use turmoil::Sim;
 
-use super::{Landing, Machines, Undo, sim_runs};
+use super::{FaultOutcome, Machines, Undo, sim_runs};
 use crate::cluster::node_name;
 use crate::plan::Fault;
 
 impl Machines {
     /// Breaks the disk of a node that runs.
-    pub(super) fn land_on_disk(&self, sim: &mut Sim<'_>, fault: Fault) -> Landing {
+    pub(super) fn land_on_disk(&self, sim: &mut Sim<'_>, fault: Fault) -> FaultOutcome {
         let (Fault::DiskFails { victim }
         | Fault::DiskFull { victim }
         | Fault::DiskStops { victim, .. }
@@ -18,12 +18,12 @@ impl Machines {
         | Fault::SyncFailsOnce { victim, .. }) = fault
         else {
             let target = "no disk".to_owned();
-            return Landing::Missed { target };
+            return FaultOutcome::Missed { target };
         };
         let node = self.resolve(victim);
         let target = node_name(node);
         if !sim_runs(sim, node) {
-            return Landing::Missed { target };
+            return FaultOutcome::Missed { target };
         }
         let seat = self.seat(node);
         let undo = match fault {
@@ -50,6 +50,6 @@ impl Machines {
                 Undo::RepairDisk { node }
             }
         };
-        Landing::on(target, undo)
+        FaultOutcome::on(target, undo)
     }
 }

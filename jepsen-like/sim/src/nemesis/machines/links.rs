@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use turmoil::Sim;
 
-use super::{Landing, Machines, Undo, sim_runs};
+use super::{FaultOutcome, Machines, Undo, sim_runs};
 use crate::cluster::{client_name, node_name};
 use crate::net::Weather;
 
@@ -13,20 +13,20 @@ type Direction = (String, String);
 
 impl Machines {
     /// No messages between two nodes.
-    pub(super) fn cut_pair(&self, sim: &Sim<'_>, a: u32, b: u32) -> Landing {
+    pub(super) fn cut_pair(&self, sim: &Sim<'_>, a: u32, b: u32) -> FaultOutcome {
         let (a, b) = (node_name(a), node_name(b));
         let target = format!("{a}|{b}");
         self.cut(sim, target, vec![(a.clone(), b.clone()), (b, a)])
     }
 
     /// No messages in one direction.
-    pub(super) fn cut_direction(&self, sim: &Sim<'_>, from: u32, to: u32) -> Landing {
+    pub(super) fn cut_direction(&self, sim: &Sim<'_>, from: u32, to: u32) -> FaultOutcome {
         let (from, to) = (node_name(from), node_name(to));
         self.cut(sim, format!("{from}>{to}"), vec![(from, to)])
     }
 
     /// A client host does not reach a node.
-    pub(super) fn cut_client(&self, sim: &Sim<'_>, client: u32, node: u32) -> Landing {
+    pub(super) fn cut_client(&self, sim: &Sim<'_>, client: u32, node: u32) -> FaultOutcome {
         let (client, node) = (client_name(client), node_name(node));
         let target = format!("{client}|{node}");
         let cuts = vec![(client.clone(), node.clone()), (node, client)];
@@ -35,7 +35,7 @@ impl Machines {
 
     /// A node does not hear the other nodes (`deaf`), or is not heard (`mute`); clients still
     /// reach it.
-    pub(super) fn isolate(&self, sim: &Sim<'_>, node: u32, deaf: bool, mute: bool) -> Landing {
+    pub(super) fn isolate(&self, sim: &Sim<'_>, node: u32, deaf: bool, mute: bool) -> FaultOutcome {
         let node = node_name(node);
         let mut cuts = Vec::new();
         for other in self.others(&node) {
@@ -61,9 +61,9 @@ impl Machines {
     }
 
     /// Messages to and from a node take long.
-    pub(super) fn slow_down(&self, sim: &Sim<'_>, node: u32, latency: Duration) -> Landing {
+    pub(super) fn slow_down(&self, sim: &Sim<'_>, node: u32, latency: Duration) -> FaultOutcome {
         self.set_latency(sim, node, latency);
-        Landing::on(node_name(node), Undo::SpeedUp { node })
+        FaultOutcome::on(node_name(node), Undo::SpeedUp { node })
     }
 
     /// How long messages to and from a node take at most.
@@ -76,20 +76,20 @@ impl Machines {
     }
 
     /// Messages to and from a node get lost or are late.
-    pub(super) fn spoil_weather(&self, node: u32, weather: Weather) -> Landing {
+    pub(super) fn spoil_weather(&self, node: u32, weather: Weather) -> FaultOutcome {
         let target = node_name(node);
         self.links.set_weather(&target, Some(weather));
-        Landing::on(target, Undo::ClearUp { node })
+        FaultOutcome::on(target, Undo::ClearUp { node })
     }
 
     /// Messages to and from a node are held back.
-    pub(super) fn hold(&self, sim: &Sim<'_>, node: u32) -> Landing {
+    pub(super) fn hold(&self, sim: &Sim<'_>, node: u32) -> FaultOutcome {
         let target = node_name(node);
         self.links.note_held(&target, true);
         for other in self.uncut_from(&target) {
             sim.hold(target.as_str(), other.as_str());
         }
-        Landing::on(target, Undo::Release { node })
+        FaultOutcome::on(target, Undo::Release { node })
     }
 
     /// What was held back arrives.
@@ -102,22 +102,22 @@ impl Machines {
     }
 
     /// All connections of a node break at once.
-    pub(super) fn reset(&self, sim: &mut Sim<'_>, node: u32) -> Landing {
+    pub(super) fn reset(&self, sim: &mut Sim<'_>, node: u32) -> FaultOutcome {
         let target = node_name(node);
         if !sim_runs(sim, node) {
-            return Landing::Missed { target };
+            return FaultOutcome::Missed { target };
         }
         self.links.reset(&target);
-        Landing::on(target, Undo::Nothing)
+        FaultOutcome::on(target, Undo::Nothing)
     }
 
     /// A node cannot accept connections.
-    pub(super) fn refuse(&self, node: u32) -> Landing {
+    pub(super) fn refuse(&self, node: u32) -> FaultOutcome {
         let target = node_name(node);
         self.links.set_full(&target, true);
         // Only new connections meet it.
         self.links.reset(&target);
-        Landing::on(target, Undo::Accept { node })
+        FaultOutcome::on(target, Undo::Accept { node })
     }
 
     /// Takes cuts back.
@@ -135,9 +135,9 @@ impl Machines {
         }
     }
 
-    fn cut(&self, sim: &Sim<'_>, target: String, cuts: Vec<Direction>) -> Landing {
+    fn cut(&self, sim: &Sim<'_>, target: String, cuts: Vec<Direction>) -> FaultOutcome {
         self.cut_all(sim, &cuts);
-        Landing::on(target, Undo::Mend(cuts))
+        FaultOutcome::on(target, Undo::Mend(cuts))
     }
 
     fn cut_all(&self, sim: &Sim<'_>, cuts: &[Direction]) {

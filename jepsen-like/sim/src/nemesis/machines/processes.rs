@@ -3,18 +3,23 @@
 use floe_env::CrashPlan;
 use turmoil::Sim;
 
-use super::{Landing, Machines, Undo, sim_runs};
+use super::{FaultOutcome, Machines, Undo, sim_runs};
 use crate::cluster::node_name;
 
 impl Machines {
     /// Kills processes; with `power`, whole machines, which say nothing to their peers.
-    pub(super) fn crash(&self, sim: &mut Sim<'_>, victims: &[u32], power: Option<bool>) -> Landing {
+    pub(super) fn crash(
+        &self,
+        sim: &mut Sim<'_>,
+        victims: &[u32],
+        power: Option<bool>,
+    ) -> FaultOutcome {
         let names: Vec<String> = victims.iter().map(|node| node_name(*node)).collect();
         let target = names.join(",");
         let runs = |node: &u32| self.starts(*node) && sim_runs(sim, *node);
         let running: Vec<u32> = victims.iter().copied().filter(runs).collect();
         if running.is_empty() {
-            return Landing::Missed { target };
+            return FaultOutcome::Missed { target };
         }
         let mut mend = Vec::new();
         for node in running {
@@ -27,28 +32,28 @@ impl Machines {
             }
         }
         let nodes = victims.to_vec();
-        Landing::on(target, Undo::Start { nodes, mend })
+        FaultOutcome::on(target, Undo::Start { nodes, mend })
     }
 
     /// Asks a process to stop.
-    pub(super) fn stop(&self, sim: &mut Sim<'_>, node: u32) -> Landing {
+    pub(super) fn stop(&self, sim: &mut Sim<'_>, node: u32) -> FaultOutcome {
         let target = node_name(node);
         if !sim_runs(sim, node) {
-            return Landing::Missed { target };
+            return FaultOutcome::Missed { target };
         }
         self.seat(node).ask_to_stop();
         let (nodes, mend) = (vec![node], Vec::new());
-        Landing::on(target, Undo::Start { nodes, mend })
+        FaultOutcome::on(target, Undo::Start { nodes, mend })
     }
 
     /// Holds a process still.
-    pub(super) fn pause(&self, sim: &mut Sim<'_>, node: u32) -> Landing {
+    pub(super) fn pause(&self, sim: &mut Sim<'_>, node: u32) -> FaultOutcome {
         let target = node_name(node);
         if !sim_runs(sim, node) {
-            return Landing::Missed { target };
+            return FaultOutcome::Missed { target };
         }
         self.seat(node).pause();
-        Landing::on(target, Undo::Resume { node })
+        FaultOutcome::on(target, Undo::Resume { node })
     }
 
     /// Cuts the power of a machine whose bits will have rotted when it is back.
@@ -58,9 +63,9 @@ impl Machines {
         node: u32,
         journal: bool,
         bits: u32,
-    ) -> Landing {
+    ) -> FaultOutcome {
         match self.crash(sim, &[node], Some(false)) {
-            Landing::Landed {
+            FaultOutcome::Landed {
                 target,
                 undo: Undo::Start { mend, .. },
             } => {
@@ -70,19 +75,19 @@ impl Machines {
                     bits,
                     mend,
                 };
-                Landing::on(target, undo)
+                FaultOutcome::on(target, undo)
             }
             landing => landing,
         }
     }
 
     /// Cuts the power of a machine whose disk will be a new one when it is back.
-    pub(super) fn switch_off_to_wipe(&self, sim: &mut Sim<'_>, node: u32) -> Landing {
+    pub(super) fn switch_off_to_wipe(&self, sim: &mut Sim<'_>, node: u32) -> FaultOutcome {
         match self.crash(sim, &[node], Some(false)) {
-            Landing::Landed {
+            FaultOutcome::Landed {
                 target,
                 undo: Undo::Start { mend, .. },
-            } => Landing::on(target, Undo::StartWiped { node, mend }),
+            } => FaultOutcome::on(target, Undo::StartWiped { node, mend }),
             landing => landing,
         }
     }

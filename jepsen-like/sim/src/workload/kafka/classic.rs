@@ -13,7 +13,7 @@ use floe_kafka_codec::{
     ConsumerProtocolTopic, KafkaError,
 };
 
-use super::member::{GROUP, Member, Over, SESSION};
+use super::member::{GROUP, Member, MembershipEnd, SESSION};
 use super::tally::Tally;
 use super::wire::TIMEOUT;
 
@@ -27,7 +27,11 @@ const ASSIGNOR: &str = "in-turn";
 const JOIN_LIMIT: Duration = Duration::from_secs(8);
 
 /// One membership, from joining to leaving.
-pub async fn live(member: &mut Member<'_>, rng: &Rng, tally: &mut Tally) -> Result<(), Over> {
+pub async fn live(
+    member: &mut Member<'_>,
+    rng: &Rng,
+    tally: &mut Tally,
+) -> Result<(), MembershipEnd> {
     join(member, rng).await?;
     let turns = 20 + rng.below(150);
     for _ in 0..turns {
@@ -43,7 +47,7 @@ pub async fn live(member: &mut Member<'_>, rng: &Rng, tally: &mut Tally) -> Resu
             KafkaError::NOT_COORDINATOR | KafkaError::COORDINATOR_NOT_AVAILABLE => {
                 member.lose_coordinator().await;
             }
-            _ => return Err(Over),
+            _ => return Err(MembershipEnd),
         }
         member.work(rng, tally).await?;
     }
@@ -54,7 +58,7 @@ pub async fn live(member: &mut Member<'_>, rng: &Rng, tally: &mut Tally) -> Resu
 }
 
 /// Enters the next generation and hears what is its own in it.
-async fn join(member: &mut Member<'_>, rng: &Rng) -> Result<(), Over> {
+async fn join(member: &mut Member<'_>, rng: &Rng) -> Result<(), MembershipEnd> {
     while !member.workload.is_over() {
         let Some(coordinator) = member.coordinator().await else {
             member.lose_coordinator().await;
@@ -65,7 +69,7 @@ async fn join(member: &mut Member<'_>, rng: &Rng) -> Result<(), Over> {
             .wire
             .call(coordinator, JOIN_VERSION, &request, JOIN_LIMIT);
         let Ok(joined) = joined.await else {
-            return Err(Over);
+            return Err(MembershipEnd);
         };
         match joined.error_code {
             KafkaError::NONE => {}
@@ -73,7 +77,7 @@ async fn join(member: &mut Member<'_>, rng: &Rng) -> Result<(), Over> {
                 member.id = joined.member_id;
                 continue;
             }
-            KafkaError::UNKNOWN_MEMBER_ID => return Err(Over),
+            KafkaError::UNKNOWN_MEMBER_ID => return Err(MembershipEnd),
             _ => {
                 member.lose_coordinator().await;
                 continue;
@@ -85,12 +89,15 @@ async fn join(member: &mut Member<'_>, rng: &Rng) -> Result<(), Over> {
             .wire
             .call(coordinator, SYNC_VERSION, &request, JOIN_LIMIT);
         let Ok(synced) = synced.await else {
-            return Err(Over);
+            return Err(MembershipEnd);
         };
         match synced.error_code {
             KafkaError::NONE => {
                 let given = ConsumerProtocolAssignment::decode(&synced.assignment);
-                let given = given.map_err(|_| Over)?.assigned_partitions.into_iter();
+                let given = given
+                    .map_err(|_| MembershipEnd)?
+                    .assigned_partitions
+                    .into_iter();
                 let given = given.flat_map(|topic| topic.partitions);
                 let held = given.filter_map(|index| u32::try_from(index).ok());
                 let generation = joined.generation_id;
@@ -99,11 +106,11 @@ async fn join(member: &mut Member<'_>, rng: &Rng) -> Result<(), Over> {
                 member.forget_positions();
                 return Ok(());
             }
-            KafkaError::UNKNOWN_MEMBER_ID => return Err(Over),
+            KafkaError::UNKNOWN_MEMBER_ID => return Err(MembershipEnd),
             _ => member.lose_coordinator().await,
         }
     }
-    Err(Over)
+    Err(MembershipEnd)
 }
 
 fn join_request(member: &Member<'_>) -> JoinGroupRequest {

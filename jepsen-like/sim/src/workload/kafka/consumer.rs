@@ -9,7 +9,7 @@ use floe_kafka_codec::messages::{
 };
 use floe_model::TopicId;
 
-use super::member::{GROUP, Member, Over, SESSION};
+use super::member::{GROUP, Member, MembershipEnd, SESSION};
 use super::tally::Tally;
 use super::wire::TIMEOUT;
 
@@ -25,7 +25,11 @@ struct Talk {
 }
 
 /// One membership, from joining to leaving.
-pub async fn live(member: &mut Member<'_>, rng: &Rng, tally: &mut Tally) -> Result<(), Over> {
+pub async fn live(
+    member: &mut Member<'_>,
+    rng: &Rng,
+    tally: &mut Tally,
+) -> Result<(), MembershipEnd> {
     member.id = format!("member-{}", member.process);
     let mut talk = Talk {
         topic_id: TopicId::default(),
@@ -53,7 +57,7 @@ async fn heartbeat(
     talk: &mut Talk,
     rng: &Rng,
     tally: &mut Tally,
-) -> Result<(), Over> {
+) -> Result<(), MembershipEnd> {
     let Some(coordinator) = member.coordinator().await else {
         member.lose_coordinator().await;
         return Ok(());
@@ -77,7 +81,7 @@ async fn heartbeat(
             member.lose_coordinator().await;
             Ok(())
         }
-        _ => Err(Over),
+        _ => Err(MembershipEnd),
     }
 }
 
@@ -88,7 +92,7 @@ async fn follow(
     answer: &ConsumerGroupHeartbeatResponse,
     rng: &Rng,
     tally: &mut Tally,
-) -> Result<(), Over> {
+) -> Result<(), MembershipEnd> {
     let held = match &answer.assignment {
         None if answer.member_epoch == member.generation => return Ok(()),
         None => member.held.clone(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_jepsen::{Key, Polled, Value};
+use floe_jepsen::{Key, PolledValues, Value};
 use floe_kafka_codec::messages::{
     FetchPartition, FetchPartitionResponse, FetchRequest, FetchTopic,
 };
@@ -33,7 +33,7 @@ pub async fn fetch(
     workload: &Workload,
     wire: &mut Wire<'_>,
     positions: &mut BTreeMap<u32, Offset>,
-) -> Polled {
+) -> PolledValues {
     let topic = &workload.topic;
     let mut of_leaders: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
     for &partition in positions.keys() {
@@ -41,7 +41,7 @@ pub async fn fetch(
             of_leaders.entry(leader).or_default().push(partition);
         }
     }
-    let mut polled = Polled::new();
+    let mut polled = PolledValues::new();
     for (leader, partitions) in of_leaders {
         let request = request(topic, &partitions, positions);
         let Ok(response) = wire.call(leader, VERSION, &request, TIMEOUT).await else {

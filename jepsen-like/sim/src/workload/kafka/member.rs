@@ -12,7 +12,7 @@ use std::io;
 use std::time::Duration;
 
 use floe_env::{Env, Rng};
-use floe_jepsen::{Action, Join, Key, Polled, Protocol, Stage};
+use floe_jepsen::{Action, Join, Key, PolledValues, Protocol, Stage};
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -36,7 +36,7 @@ const COMMIT_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 9;
 
 /// The membership is over, or nobody knows what became of it.
-pub struct Over;
+pub struct MembershipEnd;
 
 /// What a commit says.
 struct Claim {
@@ -139,11 +139,11 @@ impl Member<'_> {
     }
 
     /// One turn of reading and, sometimes, committing.
-    pub async fn work(&mut self, rng: &Rng, tally: &mut Tally) -> Result<(), Over> {
+    pub async fn work(&mut self, rng: &Rng, tally: &mut Tally) -> Result<(), MembershipEnd> {
         self.locate().await;
         if !self.positions.is_empty() {
             let book = &self.workload.book;
-            let open = book.begin(self.process, Action::Poll(Polled::new()));
+            let open = book.begin(self.process, Action::Poll(PolledValues::new()));
             let polled = fetch(self.workload, &mut self.wire, &mut self.positions).await;
             book.end(open, Stage::Ok, Action::Poll(polled), None);
         }
@@ -204,7 +204,7 @@ impl Member<'_> {
     }
 
     /// Commits where it stands.
-    pub async fn commit(&mut self, tally: &mut Tally) -> Result<(), Over> {
+    pub async fn commit(&mut self, tally: &mut Tally) -> Result<(), MembershipEnd> {
         if self.positions.is_empty() {
             return Ok(());
         }
@@ -230,7 +230,7 @@ impl Member<'_> {
                 self.lose_coordinator().await;
                 Ok(())
             }
-            Ok(Some(_)) | Err(_) => Err(Over),
+            Ok(Some(_)) | Err(_) => Err(MembershipEnd),
         }
     }
 

@@ -7,8 +7,8 @@
 
 use bytes::Bytes;
 use floe_env::{Env, Rng};
-use floe_jepsen::live::{Open, values_of};
-use floe_jepsen::{Action, Identity, Produce, Sent, Stage, Value};
+use floe_jepsen::live::{OpenOperation, values_of};
+use floe_jepsen::{Action, Identity, Produce, SentValue, Stage, Value};
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     InitProducerIdRequest, ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceTopic,
@@ -155,7 +155,7 @@ impl Producer<'_> {
         let topic = &self.workload.topic;
         let partition = u32::try_from(rng.below(u64::from(topic.partitions))).unwrap_or(0);
         let values: Vec<Value> = self.values.by_ref().take(3).collect();
-        let sent = values.iter().map(|&value| Sent {
+        let sent = values.iter().map(|&value| SentValue {
             key: topic.key(partition),
             value,
             offset: None,
@@ -189,7 +189,7 @@ impl Producer<'_> {
             batch.content.offset = None;
             book.begin(batch.process, Action::Produce(batch.content.clone()))
         };
-        let open: Vec<Open> = row.iter_mut().map(begin).collect();
+        let open: Vec<OpenOperation> = row.iter_mut().map(begin).collect();
         let error = self.place(row).await;
         for (open, batch) in open.into_iter().zip(row.iter()) {
             let content = batch.content.clone();

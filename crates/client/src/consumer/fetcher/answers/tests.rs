@@ -6,7 +6,7 @@ use floe_model::{LeaderEpoch, NodeId, TopicId};
 use floe_rpc::{NodeInfo, PartitionInfo, TopicInfo, WireBatch};
 
 use super::*;
-use crate::consumer::Shared;
+use crate::consumer::ConsumerCore;
 use crate::consumer::tests::{ORDERS, assign, batches, member};
 
 fn answer(metadata_version: u64, topic_id: TopicId) -> Topics {
@@ -68,7 +68,7 @@ async fn an_answer_to_a_question_from_before_a_pause_skips_nothing() {
     let shared = member(None);
     assign(&shared, 1, 50);
     let mut fetcher = Fetcher::new(Arc::clone(&shared));
-    let look = |shared: &Shared| {
+    let look = |shared: &ConsumerCore| {
         let holding = shared.holding.lock();
         let partition = &holding.partitions[&ORDERS];
         (

@@ -215,7 +215,7 @@ impl World {
                 offsets: vec![commit],
             };
             let outcome = offsets::apply(&mut self.backend.log, 0, command);
-            let passed = outcome == Ok(offsets::Applied::Done);
+            let passed = outcome == Ok(offsets::OffsetsEffect::Done);
             assert!(
                 !passed || token >= self.heard[&partition],
                 "a stale commit passed"
