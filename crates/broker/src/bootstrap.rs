@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use floe_metadata::{Command, NodeRegistration, Refusal};
 use floe_model::{Incarnation, NodeId, RaftGroupId};
-use floe_raft::OpenGroupError;
+use floe_raft::OpenRaftGroupError;
 
 use crate::NodeFailure;
 use crate::core::{Core, METADATA_TIMEOUT};
@@ -57,7 +57,7 @@ async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailu
             core.controller.set_group(group);
             Ok(())
         }
-        Err(OpenGroupError::ShuttingDown) => Ok(()),
+        Err(OpenRaftGroupError::ShuttingDown) => Ok(()),
         Err(error) => Err(NodeFailure::Metadata(Arc::new(error))),
     }
 }

@@ -179,7 +179,7 @@ pub enum NodeFailure {
     MetadataStopped,
     /// The replica of the metadata group on this disk cannot be opened.
     #[error("metadata: {0}")]
-    Metadata(Arc<floe_raft::OpenGroupError>),
+    Metadata(Arc<floe_raft::OpenRaftGroupError>),
 }
 
 /// Why a node did not stop cleanly. It is stopped all the same.

@@ -8,9 +8,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_journal::{GroupKind, StoreError};
+use floe_journal::{LogKind, StoreError};
 use floe_model::{ClusterId, ErrorCode, NodeId, RaftGroupId, ReplicaId};
-use floe_raft::{CallError, GroupSpec, Voter};
+use floe_raft::{CallError, RaftGroupSpec, Voter};
 use floe_rpc::{ClusterReply, ClusterRequest, Founder, FoundingRecord, Payload, SeedState};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
@@ -29,7 +29,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(2);
 const READY: Duration = Duration::from_secs(1);
 
 /// Finds out which replica of the metadata group this node is.
-pub(crate) async fn form_or_join(core: &Core) -> Result<GroupSpec, NodeFailure> {
+pub(crate) async fn form_or_join(core: &Core) -> Result<RaftGroupSpec, NodeFailure> {
     loop {
         if let Some(spec) = round(core).await? {
             return Ok(spec);
@@ -38,7 +38,7 @@ pub(crate) async fn form_or_join(core: &Core) -> Result<GroupSpec, NodeFailure> 
     }
 }
 
-async fn round(core: &Core) -> Result<Option<GroupSpec>, NodeFailure> {
+async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
     if core.other_seeds().is_empty() && !is_local(&core.registration.peer_addr) {
         wait_for_caller(core).await;
     }
@@ -162,7 +162,7 @@ async fn probe(core: &Core, others: &[NodeId]) -> Vec<(NodeId, SeedState)> {
     answers
 }
 
-async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<GroupSpec, NodeFailure> {
+async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<RaftGroupSpec, NodeFailure> {
     let mut disks = vec![(core.config.node_id, core.identity.node_uuid)];
     disks.extend(
         answers
@@ -219,7 +219,7 @@ async fn others_ready(core: &Core, founding: &FoundingRecord) {
     }
 }
 
-async fn join(core: &Core, founding: FoundingRecord) -> Result<Option<GroupSpec>, NodeFailure> {
+async fn join(core: &Core, founding: FoundingRecord) -> Result<Option<RaftGroupSpec>, NodeFailure> {
     adopt(core, founding.cluster_id).await?;
     let me = |founder: &&Founder| {
         founder.node_id == core.config.node_id && founder.node_uuid == core.identity.node_uuid
@@ -293,16 +293,16 @@ async fn adopt(core: &Core, cluster_id: ClusterId) -> Result<(), NodeFailure> {
     }
 }
 
-fn spec(core: &Core, replica_id: ReplicaId, founding: &FoundingRecord) -> GroupSpec {
+fn spec(core: &Core, replica_id: ReplicaId, founding: &FoundingRecord) -> RaftGroupSpec {
     let voter = |founder: &Founder| Voter {
         replica_id: founder.replica_id,
         node_id: founder.node_id,
         node_uuid: founder.node_uuid,
     };
     *core.founding.lock() = Some(founding.clone());
-    GroupSpec {
+    RaftGroupSpec {
         group: RaftGroupId::METADATA,
-        kind: GroupKind::State,
+        kind: LogKind::State,
         timers: true,
         replica_id,
         founders: founding.founders.iter().map(voter).collect(),

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use floe_metadata::{Command, State};
 use floe_model::{NodeId, RaftGroupId, ReplicaId, TopicId};
-use floe_raft::{OpenGroupError, PeerAddr};
+use floe_raft::{OpenRaftGroupError, PeerAddr};
 use futures::stream::{self, StreamExt as _};
 
 use self::opening::{Place, open, roll_of};
@@ -137,8 +137,8 @@ impl Follower {
                     // Leaders on nodes that joined meanwhile wait to be known.
                     follow_peers(core);
                 }
-                Err(OpenGroupError::ShuttingDown) => return false,
-                Err(OpenGroupError::Damaged { group, damage }) => {
+                Err(OpenRaftGroupError::ShuttingDown) => return false,
+                Err(OpenRaftGroupError::Damaged { group, damage }) => {
                     let replica = place.replica;
                     tracing::error!(%group, %replica, %damage, "damaged: to be replaced from its peers");
                     damaged.push((group, replica));

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_env::Env;
-use floe_journal::GroupLog;
+use floe_journal::RaftGroupLog;
 use floe_metadata::{State, TopicConfig};
 use floe_model::{
     ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RaftGroupId, Sequence,
@@ -127,7 +127,7 @@ impl Partition {
         &self.raft
     }
 
-    pub(crate) fn log(&self) -> &GroupLog {
+    pub(crate) fn log(&self) -> &RaftGroupLog {
         self.raft.log()
     }
 

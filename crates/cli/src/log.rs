@@ -7,9 +7,9 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use floe_journal::offline::{EntryLocation, OfflineGroup, OfflineStore};
+use floe_journal::offline::{EntryLocation, OfflineRaftGroup, OfflineStore};
 use floe_journal::repair::RepairError;
-use floe_journal::{GroupKind, OpenError};
+use floe_journal::{LogKind, OpenError};
 use floe_model::RaftGroupId;
 use floe_record::{Entry, EntryKind};
 use serde::Serialize;
@@ -89,11 +89,11 @@ struct VerifyDocument {
     /// What the journal as a whole lacks.
     journal_damage: Option<String>,
     damaged: usize,
-    groups: Vec<GroupRow>,
+    groups: Vec<RaftGroupRow>,
 }
 
 #[derive(Serialize)]
-struct GroupRow {
+struct RaftGroupRow {
     group: u64,
     kind: &'static str,
     entries: u64,
@@ -338,7 +338,7 @@ fn verify(args: &DirArgs) -> Result<(), CommandError> {
     for id in ids {
         let read = offline.read_group(id, &mut |_, _| ControlFlow::Continue(()));
         let read = read.map_err(|error| explain(&error, &args.dir))?;
-        groups.extend(read.map(GroupRow::new));
+        groups.extend(read.map(RaftGroupRow::new));
         bar.inc(1);
     }
     bar.finish_and_clear();
@@ -354,7 +354,7 @@ fn verify(args: &DirArgs) -> Result<(), CommandError> {
     match args.output.output {
         OutputForm::Json => out.json(&document)?,
         OutputForm::Table => {
-            let rows = document.groups.iter().map(GroupRow::cells);
+            let rows = document.groups.iter().map(RaftGroupRow::cells);
             out.table(
                 &["GROUP", "KIND", "ENTRIES", "RECORDS", "BYTES", "DAMAGE"],
                 rows,
@@ -386,14 +386,14 @@ fn verify(args: &DirArgs) -> Result<(), CommandError> {
     }
 }
 
-impl GroupRow {
-    fn new(group: OfflineGroup) -> Self {
+impl RaftGroupRow {
+    fn new(group: OfflineRaftGroup) -> Self {
         let (file, damage) = group.damage.unzip();
         Self {
             group: group.id.0,
             kind: match group.kind {
-                GroupKind::Data => "data",
-                GroupKind::State => "state",
+                LogKind::Data => "data",
+                LogKind::State => "state",
             },
             entries: group.entries,
             records: group.records,

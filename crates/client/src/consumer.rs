@@ -33,7 +33,7 @@ use self::current::CurrentBatch;
 use self::fetcher::Fetcher;
 use self::membership::Membership;
 use self::partition::StartPosition;
-use self::shared::{ConsumerCore, Group};
+use self::shared::{ConsumerCore, MembershipSettings};
 use crate::error::Cause;
 use crate::routing::{Coordinator, group_name, topic_name};
 use crate::{Error, Message};
@@ -96,7 +96,7 @@ impl Consumer {
             }
             topics.sort();
             topics.dedup();
-            let group = Group {
+            let group = MembershipSettings {
                 coordinator: Coordinator::new(group),
                 topics,
                 instance_id: builder.instance_id,

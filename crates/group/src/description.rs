@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use floe_model::{Generation, GroupKind, MemberId, TopicIdPartition, TopicName};
+use floe_model::{Generation, MemberId, MembershipKind, TopicIdPartition, TopicName};
 
 use crate::{Assignor, Client};
 
@@ -25,7 +25,7 @@ pub enum GroupState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     /// How it coordinates.
-    pub kind: GroupKind,
+    pub kind: MembershipKind,
     /// Where it stands.
     pub state: GroupState,
     /// The generation.

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use floe_model::{
-    FencingToken, Generation, GroupKind, GroupName, MemberId, MemberRecord, PartitionOwner,
+    FencingToken, Generation, GroupName, MemberId, MemberRecord, MembershipKind, PartitionOwner,
     TopicIdPartition,
 };
 
@@ -42,7 +42,7 @@ pub enum Proposal {
         /// The generation it replaces.
         expected: Generation,
         /// How the group coordinates.
-        kind: GroupKind,
+        kind: MembershipKind,
         /// Name of the way to assign; empty without members.
         protocol: String,
         /// The members of the new generation.
@@ -161,7 +161,7 @@ pub struct Replication {
 impl Replication {
     /// Of a group without members. `generation` is where its counter stands: 0 if it never was, or
     /// the last one of a deleted group.
-    pub(crate) fn new(group: GroupName, kind: GroupKind, generation: Generation) -> Self {
+    pub(crate) fn new(group: GroupName, kind: MembershipKind, generation: Generation) -> Self {
         let fence = Fence {
             group,
             generation,
@@ -327,7 +327,7 @@ impl Replication {
 
     /// How the group coordinates.
     #[must_use]
-    pub fn kind(&self) -> GroupKind {
+    pub fn kind(&self) -> MembershipKind {
         self.fence.kind
     }
 

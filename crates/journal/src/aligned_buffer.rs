@@ -6,7 +6,7 @@
 
 use crate::segment_header::JOURNAL_BLOCK_BYTES;
 
-/// Kept between groups; a larger group gives its surplus back afterwards.
+/// Kept between bundles; a larger bundle gives its surplus back afterwards.
 const KEPT_BYTES: usize = 4 << 20;
 
 /// The write buffer of the journal.

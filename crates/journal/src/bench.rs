@@ -20,7 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::node::Node;
 use crate::{
-    AppendError, GroupKind, GroupLog, Journal, JournalConfig, JournalMetrics, OpenError, StoreError,
+    AppendError, Journal, JournalConfig, JournalMetrics, LogKind, OpenError, RaftGroupLog,
+    StoreError,
 };
 
 /// Clock ticks of /proc/self/stat: fixed at 100 per second on every Linux.
@@ -148,7 +149,7 @@ pub fn run_bench(config: BenchConfig, env: &Env) -> BoxFuture<'_, Result<BenchRe
             let id = RaftGroupId(RaftGroupId::PARTITIONS_FIRST.0 + place);
             groups.push(
                 journal
-                    .create_group(id, GroupKind::Data, Bytes::new())
+                    .create_group(id, LogKind::Data, Bytes::new())
                     .await?,
             );
         }
@@ -243,7 +244,7 @@ fn report(
 async fn generate(
     config: &BenchConfig,
     env: &Env,
-    groups: &[GroupLog],
+    groups: &[RaftGroupLog],
     batch: &StampedBatch,
     tally: &Arc<Tally>,
 ) -> Result<u64, BenchError> {

@@ -15,7 +15,7 @@
 use bytes::{Buf, BufMut as _, Bytes};
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId, Term};
 
-use crate::GroupKind;
+use crate::LogKind;
 use crate::log_position::LogPosition;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"FCKP");
@@ -32,7 +32,7 @@ pub(crate) struct CheckpointImage {
     pub(crate) generation: u64,
     /// The first journal segment that recovery must scan.
     pub(crate) scan_from_seq: u64,
-    pub(crate) groups: Vec<GroupImage>,
+    pub(crate) groups: Vec<RaftGroupImage>,
     pub(crate) deleted: Vec<RaftGroupId>,
     /// Groups whose creation the journal lost.
     pub(crate) lost: Vec<RaftGroupId>,
@@ -40,9 +40,9 @@ pub(crate) struct CheckpointImage {
 
 /// One group in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct GroupImage {
+pub(crate) struct RaftGroupImage {
     pub(crate) id: RaftGroupId,
-    pub(crate) kind: GroupKind,
+    pub(crate) kind: LogKind,
     pub(crate) meta: Bytes,
     pub(crate) vote: Option<Bytes>,
     pub(crate) start: LogPosition,
@@ -126,7 +126,7 @@ impl CheckpointImage {
         let lost_count = fields.try_get_u32_le().ok()?;
         fields.try_get_u32_le().ok()?;
         for _ in 0..group_count {
-            image.groups.push(GroupImage::read(fields)?);
+            image.groups.push(RaftGroupImage::read(fields)?);
         }
         for _ in 0..deleted_count {
             image
@@ -140,7 +140,7 @@ impl CheckpointImage {
     }
 }
 
-impl GroupImage {
+impl RaftGroupImage {
     fn put(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.id.0);
         out.put_u8(self.kind as u8);
@@ -177,7 +177,7 @@ impl GroupImage {
 
     fn read(fields: &mut &[u8]) -> Option<Self> {
         let id = RaftGroupId(fields.try_get_u64_le().ok()?);
-        let kind = GroupKind::from_code(fields.try_get_u8().ok()?)?;
+        let kind = LogKind::from_code(fields.try_get_u8().ok()?)?;
         let flags = fields.try_get_u8().ok()?;
         let has = |flag: u8| flags & flag != 0;
         fields.try_get_u16_le().ok()?;
@@ -273,9 +273,9 @@ mod tests {
             next_offset: Offset(4),
             appended_at_ms: 5,
         };
-        let group = GroupImage {
+        let group = RaftGroupImage {
             id: RaftGroupId(1000),
-            kind: GroupKind::Data,
+            kind: LogKind::Data,
             meta: Bytes::from_static(b"meta"),
             vote: Some(Bytes::from_static(b"vote")),
             start: LogPosition::ORIGIN,

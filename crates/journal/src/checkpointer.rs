@@ -15,7 +15,7 @@ use floe_env::OpenMode;
 use floe_model::RaftGroupId;
 
 use crate::checkpoint_image::{CheckpointImage, GrowingImage};
-use crate::group_core::GroupCore;
+use crate::group_core::RaftGroupCore;
 use crate::io_failure::IoFailure;
 use crate::log_state::LogState;
 use crate::metrics::Counters;
@@ -27,8 +27,8 @@ use crate::segment_write::Piece;
 const SYNC_BYTES: u64 = 1 << 20;
 
 /// Files of one group that were written since their last sync.
-struct DirtyGroup {
-    group: Arc<GroupCore>,
+struct UnsyncedFiles {
+    group: Arc<RaftGroupCore>,
     files: BTreeSet<String>,
     unsynced_bytes: u64,
     new_names: bool,
@@ -36,7 +36,7 @@ struct DirtyGroup {
 
 /// The checkpoint of a store.
 pub(crate) struct Checkpointer {
-    dirty: BTreeMap<RaftGroupId, DirtyGroup>,
+    dirty: BTreeMap<RaftGroupId, UnsyncedFiles>,
     /// A group with much to sync.
     large: Option<RaftGroupId>,
     /// Groups that the running checkpoint has still to sync.
@@ -60,12 +60,12 @@ impl Checkpointer {
     }
 
     /// Notes what a write left unsynced.
-    pub(crate) fn note(&mut self, group: &Arc<GroupCore>, piece: Piece) {
+    pub(crate) fn note(&mut self, group: &Arc<RaftGroupCore>, piece: Piece) {
         if piece.files.is_empty() {
             return;
         }
         self.new_group_dirs |= piece.new_dir;
-        let dirty = self.dirty.entry(group.id).or_insert_with(|| DirtyGroup {
+        let dirty = self.dirty.entry(group.id).or_insert_with(|| UnsyncedFiles {
             group: group.clone(),
             files: BTreeSet::new(),
             unsynced_bytes: 0,
@@ -186,11 +186,11 @@ impl Checkpointer {
         let sealed = node.space.sealed();
         let (live, deleted, lost) = {
             let groups = node.groups.lock();
-            let live: Vec<Arc<GroupCore>> = groups.live.values().cloned().collect();
+            let live: Vec<Arc<RaftGroupCore>> = groups.live.values().cloned().collect();
             let deleted = groups.deleted.iter().copied().collect();
             (live, deleted, groups.lost.keys().copied().collect())
         };
-        let by_id: BTreeMap<RaftGroupId, &Arc<GroupCore>> =
+        let by_id: BTreeMap<RaftGroupId, &Arc<RaftGroupCore>> =
             live.iter().map(|group| (group.id, group)).collect();
         let mut free_up_to = None;
         for (seg_seq, entries) in sealed {
@@ -274,7 +274,7 @@ pub(crate) fn image_path(dir: &Path, generation: u64) -> PathBuf {
 
 /// Syncs the files of a group; `false` when its log changed in a way that leaves open what that
 /// means.
-fn sync_group(node: &Node, dirty: &DirtyGroup) -> Result<bool, IoFailure> {
+fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
     let group = &dirty.group;
     let (written, growing, resets) = {
         let state = group.lock();

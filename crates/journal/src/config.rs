@@ -81,14 +81,14 @@ pub struct NodeIdentity {
 /// What a group keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-pub enum GroupKind {
+pub enum LogKind {
     /// The log is the data: kept until trimmed, with a small state file at each segment's start.
     Data = 0,
     /// The state is the data: saved in full, the log purged behind it.
     State = 1,
 }
 
-impl GroupKind {
+impl LogKind {
     /// The kind of `code` in a frame or image.
     #[must_use]
     pub fn from_code(code: u8) -> Option<Self> {

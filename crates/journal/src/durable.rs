@@ -2,7 +2,7 @@
 //!
 //! Invariant: a [`SyncReceipt`] exists only after the sync it stands for returned success. Its
 //! constructor is visible in this crate only and called in two places: by the journal writer in
-//! the step after a commit group was written, and after a state file was synced and renamed.
+//! the step after a bundle was written, and after a state file was synced and renamed.
 
 use tokio::sync::oneshot;
 

@@ -137,7 +137,7 @@ pub enum Damage {
     /// An earlier start found the group damaged; what exactly is in its log.
     #[error("found damaged before")]
     Recorded,
-    /// A commit group of the journal is unreadable, so any frame of the group may be lost.
+    /// A bundle of the journal is unreadable, so any frame of the group may be lost.
     #[error("journal damaged in segment {seg_seq} at byte {position}")]
     Journal {
         /// The journal segment.

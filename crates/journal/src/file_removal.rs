@@ -10,8 +10,8 @@ use std::sync::Arc;
 use floe_env::Vfs;
 use floe_model::{LogIndex, RaftGroupId};
 
-use crate::GroupKind;
-use crate::group_core::GroupCore;
+use crate::LogKind;
+use crate::group_core::RaftGroupCore;
 use crate::group_start::newest_state;
 use crate::log_position::next_index;
 use crate::node::{Node, groups_dir};
@@ -23,7 +23,7 @@ use crate::replay::Replay;
 const FILES_PER_STEP: usize = 16;
 
 /// Removes files of `group` that lie before its durable log start; `true` when more are left.
-pub(crate) fn clean(node: &Node, group: &Arc<GroupCore>) -> io::Result<bool> {
+pub(crate) fn clean(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<bool> {
     let dir = node.group_dir(group.id);
     let (first_kept, first_state) = {
         let state = group.lock();
@@ -42,8 +42,8 @@ pub(crate) fn clean(node: &Node, group: &Arc<GroupCore>) -> io::Result<bool> {
         let floor = state.applied_floor();
         let newest = newest_state(&state);
         let first_state = match group.kind {
-            GroupKind::Data => start,
-            GroupKind::State => newest.map_or(start, |position| position.next_index()),
+            LogKind::Data => start,
+            LogKind::State => newest.map_or(start, |position| position.next_index()),
         };
         // Without a segment in memory the next one starts where writing stands.
         let next = state.written.next_index().min(next_index(floor));

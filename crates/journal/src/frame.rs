@@ -11,7 +11,7 @@
 use bytes::{Buf as _, BufMut as _, Bytes};
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId, Term};
 
-use crate::GroupKind;
+use crate::LogKind;
 use crate::log_position::LogPosition;
 
 /// Bytes before the payload.
@@ -120,8 +120,8 @@ pub(crate) fn read_log_start(id: LogId, mut payload: &[u8]) -> Option<LogPositio
 }
 
 /// Reads the payload of a CREATE or RENEW frame.
-pub(crate) fn read_create(payload: &Bytes) -> Option<(GroupKind, Bytes)> {
-    let kind = GroupKind::from_code(*payload.first()?)?;
+pub(crate) fn read_create(payload: &Bytes) -> Option<(LogKind, Bytes)> {
+    let kind = LogKind::from_code(*payload.first()?)?;
     // The payload is a slice of a whole read chunk; the meta data outlives it.
     Some((kind, Bytes::copy_from_slice(&payload[1..])))
 }

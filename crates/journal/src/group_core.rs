@@ -17,12 +17,12 @@ use crate::log_position::next_index;
 use crate::log_state::LogState;
 use crate::node::Node;
 use crate::segment_work::FileWork;
-use crate::{AppendError, Damage, GroupKind, OnDurable};
+use crate::{AppendError, Damage, LogKind, OnDurable};
 
 /// Everything about one group that is not in a file.
-pub(crate) struct GroupCore {
+pub(crate) struct RaftGroupCore {
     pub(crate) id: RaftGroupId,
-    pub(crate) kind: GroupKind,
+    pub(crate) kind: LogKind,
     pub(crate) meta: Bytes,
     /// The node owns the groups, so a group must not own the node.
     node: Weak<Node>,
@@ -34,10 +34,10 @@ pub(crate) struct GroupCore {
     dir_is_durable: AtomicBool,
 }
 
-impl GroupCore {
+impl RaftGroupCore {
     pub(crate) fn new(
         id: RaftGroupId,
-        kind: GroupKind,
+        kind: LogKind,
         meta: Bytes,
         node: Weak<Node>,
         state: LogState,
@@ -93,7 +93,7 @@ impl GroupCore {
         };
         if !node.queue.has_room(bytes)
             || node.budget.is_far_over(bytes)
-            || (self.kind == GroupKind::Data && journal_use_over())
+            || (self.kind == LogKind::Data && journal_use_over())
         {
             return Err(AppendError::Full);
         }
@@ -144,7 +144,7 @@ impl GroupCore {
         state.check_writable()?;
         let uncommitted = state.uncommitted_bytes;
         // Groups without a quorum may have taken the share of all; one that commits goes on.
-        let pressed = self.kind == GroupKind::Data
+        let pressed = self.kind == LogKind::Data
             && (node.health.is_full()
                 || node.budget.is_full(bytes)
                 || (uncommitted > 0 && node.budget.is_uncommitted_full(bytes)));
@@ -296,7 +296,7 @@ impl GroupCore {
     pub(crate) fn close_segment(self: &Arc<Self>, id: LogId, capture: &mut dyn FnMut() -> Bytes) {
         let Ok(node) = self.node() else { return };
         let mut state = self.state.lock();
-        let is_closed = self.kind == GroupKind::Data && state.close_segment(id, capture);
+        let is_closed = self.kind == LogKind::Data && state.close_segment(id, capture);
         let push = is_closed && state.enter_write_queue();
         drop(state);
         if push {

@@ -1,5 +1,5 @@
 //! The handle to one group's log: Raft's view (entries by index) and the readers' (records by
-//! offset). Cheap to clone; all state is in `GroupCore`.
+//! offset). Cheap to clone; all state is in `RaftGroupCore`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,14 +9,14 @@ use floe_model::{LogId, LogIndex, Offset, RaftGroupId};
 use floe_record::{Entry, StampedBatch};
 use tokio::sync::watch;
 
-use crate::group_core::GroupCore;
+use crate::group_core::RaftGroupCore;
 use crate::group_read::first_offset;
-use crate::{AppendError, Damage, GroupKind, OnDurable, ReadError, StoreError, SyncReceipt};
+use crate::{AppendError, Damage, LogKind, OnDurable, ReadError, StoreError, SyncReceipt};
 
 /// The log of one group.
 #[derive(Clone)]
-pub struct GroupLog {
-    core: Arc<GroupCore>,
+pub struct RaftGroupLog {
+    core: Arc<RaftGroupCore>,
 }
 
 /// One partition segment, for decisions about retention.
@@ -53,12 +53,12 @@ pub struct LogProgress {
     pub is_damaged: bool,
 }
 
-impl GroupLog {
-    pub(crate) fn new(core: Arc<GroupCore>) -> Self {
+impl RaftGroupLog {
+    pub(crate) fn new(core: Arc<RaftGroupCore>) -> Self {
         Self { core }
     }
 
-    pub(crate) fn core(&self) -> &Arc<GroupCore> {
+    pub(crate) fn core(&self) -> &Arc<RaftGroupCore> {
         &self.core
     }
 
@@ -70,7 +70,7 @@ impl GroupLog {
 
     /// What the group keeps.
     #[must_use]
-    pub fn kind(&self) -> GroupKind {
+    pub fn kind(&self) -> LogKind {
         self.core.kind
     }
 

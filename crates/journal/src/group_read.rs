@@ -11,7 +11,7 @@ use std::sync::Arc;
 use floe_model::{LogIndex, Offset, limits};
 use floe_record::{Entry, Limits, StampedBatch, records};
 
-use crate::group_core::GroupCore;
+use crate::group_core::RaftGroupCore;
 use crate::log_state::LogState;
 use crate::node::Node;
 use crate::partition_segment::SEGMENT_HEADER_BYTES;
@@ -56,7 +56,7 @@ impl ColdRead {
     }
 }
 
-impl GroupCore {
+impl RaftGroupCore {
     pub(crate) async fn read_entries(
         self: &Arc<Self>,
         range: Range<LogIndex>,
@@ -279,7 +279,7 @@ impl GroupCore {
 
 fn position_in_sealed(
     node: &Node,
-    group: &GroupCore,
+    group: &RaftGroupCore,
     segment: &CachedSegment,
     cold: &ColdRead,
     seek: Seek,

@@ -18,11 +18,11 @@ use floe_record::Entry;
 use crate::log_position::LogPosition;
 use crate::log_state::LogState;
 use crate::partition_segment::{FileKind, file_name};
-use crate::replay::{GroupReplay, Locator};
+use crate::replay::{Locator, RaftGroupReplay};
 use crate::rescue;
 use crate::segment_recovery::{RecoveryMode, recover_segments};
 use crate::tail::TailSlot;
-use crate::{Damage, GroupKind, OpenError};
+use crate::{Damage, LogKind, OpenError};
 
 /// Journal files opened to read single entries.
 pub(crate) struct SlotFiles<'a> {
@@ -57,7 +57,7 @@ impl SlotFiles<'_> {
 pub(crate) fn recover_group(
     vfs: &dyn Vfs,
     dir: &Path,
-    replay: &GroupReplay,
+    replay: &RaftGroupReplay,
     slots: &mut SlotFiles<'_>,
     mode: RecoveryMode,
 ) -> Result<LogState, OpenError> {
@@ -87,7 +87,7 @@ pub(crate) fn recover_group(
     if mends && state.damage.is_none() {
         forget_later_states(vfs, dir, &mut state).map_err(io)?;
     }
-    if mends && image.kind == GroupKind::State && !state.segments.states.is_empty() {
+    if mends && image.kind == LogKind::State && !state.segments.states.is_empty() {
         // A saved state is relied on without another checkpoint.
         vfs.sync_dir(dir).map_err(io)?;
     }
@@ -114,7 +114,7 @@ fn refill_tail(
     state: &mut LogState,
     vfs: &dyn Vfs,
     dir: &Path,
-    replay: &GroupReplay,
+    replay: &RaftGroupReplay,
     slots: &mut SlotFiles<'_>,
     accept_loss: bool,
 ) -> io::Result<()> {
@@ -218,7 +218,7 @@ fn proven_by_state(state: &LogState) -> LogIndex {
 }
 
 /// Sets the marks that follow from what was found.
-fn settle(state: &mut LogState, replay: &GroupReplay) {
+fn settle(state: &mut LogState, replay: &RaftGroupReplay) {
     let end = state.tail.end();
     state.terms.purge_before(state.start.next_index());
     state.durable = end.id;

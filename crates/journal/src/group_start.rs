@@ -9,7 +9,7 @@ use bytes::Bytes;
 use floe_model::{LogId, LogIndex, Offset};
 
 use crate::durable::on_durable;
-use crate::group_core::{GroupCore, check_open, refuse};
+use crate::group_core::{RaftGroupCore, check_open, refuse};
 use crate::io_failure::IoFailure;
 use crate::journal_queue::FrameBody;
 use crate::log_position::{LogPosition, next_index};
@@ -18,12 +18,12 @@ use crate::node::{Node, groups_dir};
 use crate::node_meta::replace_file;
 use crate::partition_segment::{FileKind, file_name};
 use crate::segment_work::FileWork;
-use crate::{AppendError, Damage, GroupKind, OnDurable, StoreError, SyncReceipt, state_file};
+use crate::{AppendError, Damage, LogKind, OnDurable, StoreError, SyncReceipt, state_file};
 
 /// Bytes of a LOG_START payload.
 const LOG_START_BYTES: usize = 16;
 
-impl GroupCore {
+impl RaftGroupCore {
     pub(crate) fn purge(self: &Arc<Self>, upto: LogId) -> Result<(), AppendError> {
         let node = self.node()?;
         check_open(&node)?;
@@ -56,8 +56,8 @@ impl GroupCore {
 
     fn covered(&self, state: &LogState) -> Option<LogId> {
         match self.kind {
-            GroupKind::Data => state.wanted_start.id,
-            GroupKind::State => newest_state(state).and_then(|position| position.id),
+            LogKind::Data => state.wanted_start.id,
+            LogKind::State => newest_state(state).and_then(|position| position.id),
         }
     }
 
@@ -69,7 +69,7 @@ impl GroupCore {
     /// Chooses the newest segment boundary with only offsets below `before` behind it.
     pub(crate) fn advance_log_start(&self, before: Offset) -> Option<LogId> {
         let mut state = self.lock();
-        if self.kind != GroupKind::Data || state.check_writable().is_err() {
+        if self.kind != LogKind::Data || state.check_writable().is_err() {
             return None;
         }
         let (floor, last) = (state.applied_floor(), state.tail.end().id);
@@ -111,8 +111,8 @@ impl GroupCore {
     /// What a snapshot is made of.
     pub(crate) fn state_at_log_start(&self) -> Option<(LogId, Bytes)> {
         match self.kind {
-            GroupKind::State => self.latest_state(),
-            GroupKind::Data => {
+            LogKind::State => self.latest_state(),
+            LogKind::Data => {
                 let start = self.lock().wanted_start;
                 start.id.and_then(|_| self.read_state(&start))
             }
@@ -130,8 +130,8 @@ impl GroupCore {
             Ok(_) => {
                 let state = self.lock();
                 let wanted = match self.kind {
-                    GroupKind::State => newest_state(&state),
-                    GroupKind::Data => Some(state.wanted_start),
+                    LogKind::State => newest_state(&state),
+                    LogKind::Data => Some(state.wanted_start),
                 };
                 drop(state);
                 if wanted != Some(*position) {
@@ -304,7 +304,7 @@ impl GroupCore {
         let from_tail = state.tail.position_after(id.index);
         let mut all = known.iter().chain(&state.segments.states).chain(&from_tail);
         let exact = all.find(|position| position.id == Some(id)).copied();
-        exact.or((self.kind == GroupKind::State).then_some(LogPosition {
+        exact.or((self.kind == LogKind::State).then_some(LogPosition {
             // Such a group has no records, and every later entry states its own log time.
             id: Some(id),
             ..state.applied

@@ -11,18 +11,18 @@ use bytes::Bytes;
 use floe_model::RaftGroupId;
 
 use crate::durable::on_durable;
-use crate::group_core::GroupCore;
+use crate::group_core::RaftGroupCore;
 use crate::journal_queue::FrameBody;
 use crate::log_position::LogPosition;
 use crate::log_state::LogState;
 use crate::node::Node;
 use crate::segment_work::FileWork;
-use crate::{Damage, GroupKind, GroupLog, Journal, StoreError, SyncReceipt};
+use crate::{Damage, Journal, LogKind, RaftGroupLog, StoreError, SyncReceipt};
 
 /// The groups of a store.
 #[derive(Default)]
-pub(crate) struct GroupTable {
-    pub(crate) live: BTreeMap<RaftGroupId, Arc<GroupCore>>,
+pub(crate) struct RaftGroupTable {
+    pub(crate) live: BTreeMap<RaftGroupId, Arc<RaftGroupCore>>,
     pub(crate) deleted: BTreeSet<RaftGroupId>,
     /// Groups that the journal lost, their creation perhaps included.
     pub(crate) lost: BTreeMap<RaftGroupId, Damage>,
@@ -64,9 +64,9 @@ impl Journal {
 
     /// One group.
     #[must_use]
-    pub fn group(&self, id: RaftGroupId) -> Option<GroupLog> {
+    pub fn group(&self, id: RaftGroupId) -> Option<RaftGroupLog> {
         let groups = self.node().groups.lock();
-        groups.live.get(&id).cloned().map(GroupLog::new)
+        groups.live.get(&id).cloned().map(RaftGroupLog::new)
     }
 
     /// Makes a group durably. Doing so again with equal arguments changes nothing.
@@ -76,9 +76,9 @@ impl Journal {
     pub async fn create_group(
         &self,
         id: RaftGroupId,
-        kind: GroupKind,
+        kind: LogKind,
         meta: Bytes,
-    ) -> Result<GroupLog, StoreError> {
+    ) -> Result<RaftGroupLog, StoreError> {
         let node = self.node();
         check_meta(node, &meta)?;
         let existing = {
@@ -97,7 +97,7 @@ impl Journal {
             return same_group(group, kind, &meta);
         }
         let state = LogState::new(LogPosition::ORIGIN);
-        let made = GroupCore::new(id, kind, meta.clone(), Arc::downgrade(node), state);
+        let made = RaftGroupCore::new(id, kind, meta.clone(), Arc::downgrade(node), state);
         let made = Arc::new(made);
         let body = FrameBody::Create {
             kind,
@@ -175,12 +175,12 @@ pub(crate) fn check_meta(node: &Node, meta: &Bytes) -> Result<(), StoreError> {
 }
 
 pub(crate) fn same_group(
-    group: Arc<GroupCore>,
-    kind: GroupKind,
+    group: Arc<RaftGroupCore>,
+    kind: LogKind,
     meta: &Bytes,
-) -> Result<GroupLog, StoreError> {
+) -> Result<RaftGroupLog, StoreError> {
     if group.kind == kind && group.meta == *meta {
-        Ok(GroupLog::new(group))
+        Ok(RaftGroupLog::new(group))
     } else {
         Err(StoreError::GroupDiffers(group.id))
     }
@@ -189,7 +189,7 @@ pub(crate) fn same_group(
 /// Queues a frame and waits until it is on disk; `effect` happens on the journal thread then.
 pub(crate) async fn durable(
     node: &Node,
-    group: &Arc<GroupCore>,
+    group: &Arc<RaftGroupCore>,
     body: FrameBody,
     payload_bytes: usize,
     effect: impl FnOnce() + Send + 'static,

@@ -13,16 +13,16 @@ use floe_model::LogIndex;
 use floe_record::Entry;
 use parking_lot::Mutex;
 
-use crate::group_core::GroupCore;
+use crate::group_core::RaftGroupCore;
 use crate::log_position::LogPosition;
-use crate::{GroupKind, OnDurable};
+use crate::{LogKind, OnDurable};
 
 /// Bytes that may wait; a single larger frame is let in when nothing else waits.
 pub(crate) const QUEUE_BYTES_MAX: u64 = 64 << 20;
 
 /// A change of one group on its way to disk.
 pub(crate) struct QueuedFrame {
-    pub(crate) group: Arc<GroupCore>,
+    pub(crate) group: Arc<RaftGroupCore>,
     pub(crate) body: FrameBody,
     /// One more than the highest applied index when this was queued; 0 for none.
     pub(crate) applied: u64,
@@ -45,12 +45,12 @@ pub(crate) enum FrameBody {
         reset: bool,
     },
     Create {
-        kind: GroupKind,
+        kind: LogKind,
         meta: Bytes,
     },
     Delete,
     Renew {
-        kind: GroupKind,
+        kind: LogKind,
         meta: Bytes,
     },
     /// No frame at all: only a place in the order.

@@ -2,7 +2,7 @@
 //!
 //! Where a segment ends is known exactly when a later one exists: its `first_lsn` says how much of
 //! this one counts, and everything up to there must be valid. In the newest segment the first
-//! group that fails is a torn write, never acknowledged, unless something valid follows it: then
+//! bundle that fails is a torn write, never acknowledged, unless something valid follows it: then
 //! it is damage. Damaged frames are named; an unreadable stretch may have held any frame.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use floe_model::NodeUuid;
 
 use crate::Damage;
 use crate::aligned_buffer::AlignedBuffer;
-use crate::commit_group::{GROUP_HEADER_BYTES, GroupView};
+use crate::bundle::{BUNDLE_HEADER_BYTES, BundleView};
 use crate::frame::FrameHeader;
 use crate::segment_header::{HeaderReading, JOURNAL_BLOCK_BYTES, SegmentHeader};
 
@@ -48,7 +48,7 @@ pub(crate) enum ScanItem<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
     pub(crate) lsn: u64,
-    /// CRC of its last group; `None` when that is unknown.
+    /// CRC of its last bundle; `None` when that is unknown.
     pub(crate) last_crc: Option<u32>,
 }
 
@@ -87,9 +87,9 @@ pub(crate) fn list_files(
             HeaderReading::Unreadable if start.iter().all(|&byte| byte == 0) => None,
             HeaderReading::Unreadable => {
                 let whole = read_direct(vfs, &path).map_err(io)?;
-                let found = header_from_groups(whole.as_slice(), node_uuid, scan_from_seq);
-                found.map(|(header, group_end)| {
-                    start = whole.as_slice()[..group_end].to_vec();
+                let found = header_from_bundles(whole.as_slice(), node_uuid, scan_from_seq);
+                found.map(|(header, bundle_end)| {
+                    start = whole.as_slice()[..bundle_end].to_vec();
                     header
                 })
             }
@@ -106,7 +106,7 @@ pub(crate) fn list_files(
 }
 
 fn read_start(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; JOURNAL_BLOCK_BYTES + GROUP_HEADER_BYTES];
+    let mut bytes = vec![0; JOURNAL_BLOCK_BYTES + BUNDLE_HEADER_BYTES];
     let read = vfs.open(path, OpenMode::READ)?.read_at(&mut bytes, 0)?;
     bytes.truncate(read);
     Ok(bytes)
@@ -145,10 +145,10 @@ fn read_into_aligned(vfs: &dyn Vfs, path: &Path, mode: OpenMode) -> io::Result<A
     Ok(buffer)
 }
 
-/// A segment's first block may be torn or rotten while its groups are whole, and they say the
-/// same. Groups of the file's former lives have lower sequence numbers. Also gives where the group
+/// A segment's first block may be torn or rotten while its bundles are whole, and they say the
+/// same. Bundles of the file's former lives have lower sequence numbers. Also gives where the bundle
 /// ends that says it.
-fn header_from_groups(
+fn header_from_bundles(
     bytes: &[u8],
     node_uuid: NodeUuid,
     scan_from_seq: u64,
@@ -156,7 +156,7 @@ fn header_from_groups(
     (JOURNAL_BLOCK_BYTES..bytes.len())
         .step_by(JOURNAL_BLOCK_BYTES)
         .find_map(|at| {
-            let header = GroupView::read(&bytes[at..])?.header;
+            let header = BundleView::read(&bytes[at..])?.header;
             let before = (at - JOURNAL_BLOCK_BYTES) as u64;
             let first_lsn = header.first_lsn.checked_sub(before)?;
             let found = SegmentHeader {
@@ -165,13 +165,13 @@ fn header_from_groups(
                 first_lsn,
                 segment_bytes: u32::try_from(bytes.len()).unwrap_or(u32::MAX),
             };
-            let group_end = bytes.len().min(at + header.padded_len as usize);
-            (header.seg_seq >= scan_from_seq).then_some((found, group_end))
+            let bundle_end = bytes.len().min(at + header.padded_len as usize);
+            (header.seg_seq >= scan_from_seq).then_some((found, bundle_end))
         })
 }
 
-/// Reads the groups of one segment. `next_first_lsn` is where the next segment begins, if there is
-/// one; `prev_crc` the CRC of the group before.
+/// Reads the bundles of one segment. `next_first_lsn` is where the next segment begins, if there is
+/// one; `prev_crc` the CRC of the bundle before.
 pub(crate) fn scan_segment(
     bytes: &[u8],
     header: &SegmentHeader,
@@ -186,14 +186,14 @@ pub(crate) fn scan_segment(
         if end.is_some_and(|end| at >= end) || at >= bytes.len() {
             break;
         }
-        let view = scan.group_at(at, prev_crc);
+        let view = scan.bundle_at(at, prev_crc);
         let next = view
             .as_ref()
             .map(|view| at + view.header.padded_len as usize);
         let bad = view.as_ref().map(|view| scan.bad_payloads(at, view));
         if let (Some(view), Some(next), Some(bad)) = (&view, next, &bad) {
-            // Damaged frames in a group that something follows; alone at the end it is torn.
-            if bad.is_empty() || end.is_some() || scan.group_after(next).is_some() {
+            // Damaged frames in a bundle that something follows; alone at the end it is torn.
+            if bad.is_empty() || end.is_some() || scan.bundle_after(next).is_some() {
                 scan.report(at, view, bad, &mut found);
                 prev_crc = Some(view.crc);
                 at = next;
@@ -204,7 +204,7 @@ pub(crate) fn scan_segment(
             seg_seq: header.seg_seq,
             position: at as u64,
         };
-        match (scan.group_after(at + JOURNAL_BLOCK_BYTES), end) {
+        match (scan.bundle_after(at + JOURNAL_BLOCK_BYTES), end) {
             (Some(next), _) => {
                 found(ScanItem::DamagedStretch(damage));
                 at = next;
@@ -235,24 +235,24 @@ impl Scan<'_> {
         usize::try_from(inside).unwrap_or(usize::MAX / 2) + JOURNAL_BLOCK_BYTES
     }
 
-    /// The group at `at` if its headers are sound and belong exactly there.
-    fn group_at(&self, at: usize, prev_crc: Option<u32>) -> Option<GroupView> {
-        let view = GroupView::read(self.bytes.get(at..)?)?;
+    /// The bundle at `at` if its headers are sound and belong exactly there.
+    fn bundle_at(&self, at: usize, prev_crc: Option<u32>) -> Option<BundleView> {
+        let view = BundleView::read(self.bytes.get(at..)?)?;
         let lsn = self.header.first_lsn + (at - JOURNAL_BLOCK_BYTES) as u64;
         let ours = view.header.seg_seq == self.header.seg_seq && view.header.first_lsn == lsn;
-        let chained = prev_crc.is_none_or(|crc| crc == view.header.prev_group_crc);
+        let chained = prev_crc.is_none_or(|crc| crc == view.header.prev_bundle_crc);
         (ours && chained).then_some(view)
     }
 
-    /// Where the first sound group at or after `from` starts.
-    fn group_after(&self, from: usize) -> Option<usize> {
+    /// Where the first sound bundle at or after `from` starts.
+    fn bundle_after(&self, from: usize) -> Option<usize> {
         (from..self.bytes.len())
             .step_by(JOURNAL_BLOCK_BYTES)
-            .find(|at| self.group_at(*at, None).is_some())
+            .find(|at| self.bundle_at(*at, None).is_some())
     }
 
-    /// Which frames of the group have a payload that fails its checksum.
-    fn bad_payloads(&self, at: usize, view: &GroupView) -> Vec<usize> {
+    /// Which frames of the bundle have a payload that fails its checksum.
+    fn bad_payloads(&self, at: usize, view: &BundleView) -> Vec<usize> {
         let payload = |range: &Range<usize>| &self.bytes[at + range.start..at + range.end];
         let frames = view.frames.iter().enumerate();
         let bad = frames
@@ -263,7 +263,7 @@ impl Scan<'_> {
     fn report(
         &self,
         at: usize,
-        view: &GroupView,
+        view: &BundleView,
         bad: &[usize],
         found: &mut impl FnMut(ScanItem<'_>),
     ) {

@@ -40,7 +40,7 @@ pub(crate) struct JournalSpace {
     reserve: usize,
     /// Held for one move.
     inner: Mutex<Inner>,
-    /// The newest segment that holds a synced commit group.
+    /// The newest segment that holds a synced bundle.
     begun_seq: AtomicU64,
     prewriter: IoWake,
 }
@@ -93,12 +93,12 @@ impl JournalSpace {
         }
     }
 
-    /// Notes that a commit group in `seg_seq`, the newest segment, is on disk; whether it is the first.
+    /// Notes that a bundle in `seg_seq`, the newest segment, is on disk; whether it is the first.
     pub(crate) fn set_begun(&self, seg_seq: u64) -> bool {
         self.begun_seq.swap(seg_seq, Ordering::AcqRel) != seg_seq
     }
 
-    /// The newest segment that holds a synced commit group; 0 before the first.
+    /// The newest segment that holds a synced bundle; 0 before the first.
     pub(crate) fn begun_seq(&self) -> u64 {
         self.begun_seq.load(Ordering::Acquire)
     }

@@ -10,17 +10,17 @@
 
 mod aligned_buffer;
 pub mod bench;
+mod bundle;
+mod bundle_encoder;
 mod checkpoint_image;
 mod checkpointer;
 mod cold_reads;
-mod commit_group;
 mod config;
 mod durable;
 mod error;
 mod file_removal;
 mod frame;
 mod group_core;
-mod group_encoder;
 mod group_log;
 mod group_read;
 mod group_recovery;
@@ -65,10 +65,10 @@ mod term_index;
 mod write_back;
 mod writer;
 
-pub use config::{GroupKind, JournalConfig, NodeIdentity};
+pub use config::{JournalConfig, LogKind, NodeIdentity};
 pub use durable::{OnDurable, SyncReceipt};
 pub use error::{AppendError, Damage, OpenError, PoisonCause, ReadError, StoreError, StoreStatus};
-pub use group_log::{GroupLog, LogProgress, SegmentInfo};
+pub use group_log::{LogProgress, RaftGroupLog, SegmentInfo};
 pub use journal::Journal;
 pub use journal_file::JournalWrites;
 pub use metrics::JournalMetrics;

@@ -1,4 +1,4 @@
-//! The memory of one group's log. Guarded by one mutex in `GroupCore`; nothing here does I/O.
+//! The memory of one group's log. Guarded by one mutex in `RaftGroupCore`; nothing here does I/O.
 //!
 //! Four watermarks: *appended* (end of the tail), *durable* (journal frame synced), *applied*
 //! (committed, said by the state machine), *written* (in a partition segment). Invariants:
@@ -11,12 +11,12 @@ use bytes::Bytes;
 use floe_model::{LeaderEpoch, LogId, LogIndex, Offset, RaftGroupId};
 use floe_record::{Entry, EntryKind};
 
-use crate::checkpoint_image::{GroupImage, GrowingImage};
+use crate::checkpoint_image::{GrowingImage, RaftGroupImage};
 use crate::log_position::{LogPosition, next_index};
 use crate::segment_list::{Roll, SegmentList};
 use crate::tail::{Tail, TailSlot};
 use crate::term_index::TermIndex;
-use crate::{AppendError, Damage, GroupKind, JournalConfig};
+use crate::{AppendError, Damage, JournalConfig, LogKind};
 
 /// A state is captured at least every so many applied bytes: a bound on the replay at a restart.
 const STATE_EVERY_BYTES: u64 = 1 << 20;
@@ -253,7 +253,7 @@ impl LogState {
     pub(crate) fn apply(
         &mut self,
         id: LogId,
-        kind: GroupKind,
+        kind: LogKind,
         config: &JournalConfig,
         state: &mut dyn FnMut() -> Bytes,
     ) -> Option<u64> {
@@ -281,7 +281,7 @@ impl LogState {
         self.uncommitted_bytes -= committed_bytes;
         self.applied = position;
         self.bytes_since_state += committed_bytes;
-        let is_data = kind == GroupKind::Data;
+        let is_data = kind == LogKind::Data;
         let captured =
             (is_data && (roll || self.bytes_since_state >= self.state_every_bytes)).then(state);
         if let Some(captured) = &captured {
@@ -333,10 +333,10 @@ impl LogState {
 
     /// What a checkpoint image says of this group. Its vote and state may be newer than the
     /// journal's; its start is not.
-    pub(crate) fn image(&self, id: RaftGroupId, kind: GroupKind, meta: Bytes) -> GroupImage {
+    pub(crate) fn image(&self, id: RaftGroupId, kind: LogKind, meta: Bytes) -> RaftGroupImage {
         let floor = self.applied_floor();
         let recent = self.recent_state.as_ref();
-        GroupImage {
+        RaftGroupImage {
             id,
             kind,
             meta,

@@ -17,8 +17,8 @@ pub struct JournalMetrics {
     pub journal_bytes_written: u64,
     /// Bytes written to partition segments, state files and checkpoint images.
     pub segment_bytes_written: u64,
-    /// Commit groups written.
-    pub groups_written: u64,
+    /// Bundles written.
+    pub bundles_written: u64,
     /// Frames written.
     pub frames_written: u64,
     /// Finished checkpoints.
@@ -50,7 +50,7 @@ pub(crate) struct Counters {
     pub(crate) syncs: AtomicU64,
     pub(crate) journal_bytes_written: AtomicU64,
     pub(crate) segment_bytes_written: AtomicU64,
-    pub(crate) groups_written: AtomicU64,
+    pub(crate) bundles_written: AtomicU64,
     pub(crate) frames_written: AtomicU64,
     pub(crate) checkpoints: AtomicU64,
     pub(crate) checkpoint_syncs: AtomicU64,
@@ -66,7 +66,7 @@ impl Counters {
             syncs: AtomicU64::new(0),
             journal_bytes_written: AtomicU64::new(0),
             segment_bytes_written: AtomicU64::new(0),
-            groups_written: AtomicU64::new(0),
+            bundles_written: AtomicU64::new(0),
             frames_written: AtomicU64::new(0),
             checkpoints: AtomicU64::new(0),
             checkpoint_syncs: AtomicU64::new(0),
@@ -91,7 +91,7 @@ impl Counters {
             syncs: get(&self.syncs),
             journal_bytes_written: get(&self.journal_bytes_written),
             segment_bytes_written: get(&self.segment_bytes_written),
-            groups_written: get(&self.groups_written),
+            bundles_written: get(&self.bundles_written),
             frames_written: get(&self.frames_written),
             checkpoints: get(&self.checkpoints),
             checkpoint_syncs: get(&self.checkpoint_syncs),

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::cold_reads::ColdReads;
 use crate::frame::FRAME_HEADER_BYTES;
-use crate::group_table::GroupTable;
+use crate::group_table::RaftGroupTable;
 use crate::health::Health;
 use crate::io_failure::IoFailure;
 use crate::journal_file::WriteMode;
@@ -39,7 +39,7 @@ pub(crate) struct Node {
     pub(crate) counters: Counters,
     pub(crate) cold_reads: ColdReads,
     pub(crate) write_mode: WriteMode,
-    pub(crate) groups: Mutex<GroupTable>,
+    pub(crate) groups: Mutex<RaftGroupTable>,
     /// Taken to write by a renewal, to read by a deletion: a renewal is alone.
     pub(crate) renewals: tokio::sync::RwLock<()>,
 }

@@ -20,7 +20,7 @@ use crate::partition_segment::{FileKind, SEGMENT_HEADER_BYTES, file_name};
 use crate::recovery::{JournalReplay, replay_journal};
 use crate::segment_reader::{ScanError, scan};
 use crate::segment_recovery::RecoveryMode;
-use crate::{Damage, GroupKind, NodeIdentity, OpenError, node_meta, state_file};
+use crate::{Damage, LogKind, NodeIdentity, OpenError, node_meta, state_file};
 
 /// A data directory that no node has open.
 pub struct OfflineStore {
@@ -33,11 +33,11 @@ pub struct OfflineStore {
 
 /// One group in the directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OfflineGroup {
+pub struct OfflineRaftGroup {
     /// The group.
     pub id: RaftGroupId,
     /// What it keeps.
-    pub kind: GroupKind,
+    pub kind: LogKind,
     /// Entries that can be read.
     pub entries: u64,
     /// Records in them.
@@ -136,7 +136,7 @@ impl OfflineStore {
         &self,
         id: RaftGroupId,
         visit: &mut dyn FnMut(&Entry, &EntryLocation) -> ControlFlow<()>,
-    ) -> Result<Option<OfflineGroup>, OpenError> {
+    ) -> Result<Option<OfflineRaftGroup>, OpenError> {
         let Some(replay) = self.journal.replay.groups.get(&id) else {
             return Ok(None);
         };
@@ -149,7 +149,7 @@ impl OfflineStore {
         };
         let io = |error| OpenError::io(&dir, error);
         let state = recover_group(&*self.vfs, &dir, replay, &mut slots, RecoveryMode::Look)?;
-        let mut group = OfflineGroup {
+        let mut group = OfflineRaftGroup {
             id,
             kind: replay.image.kind,
             entries: 0,
@@ -172,7 +172,7 @@ impl OfflineStore {
 struct LogPass<'a> {
     vfs: &'a dyn Vfs,
     dir: &'a Path,
-    group: &'a mut OfflineGroup,
+    group: &'a mut OfflineRaftGroup,
     visit: &'a mut dyn FnMut(&Entry, &EntryLocation) -> ControlFlow<()>,
 }
 

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 
 use crate::checkpointer::Checkpointer;
 use crate::cold_reads::ColdReads;
-use crate::group_core::GroupCore;
-use crate::group_table::GroupTable;
+use crate::group_core::RaftGroupCore;
+use crate::group_table::RaftGroupTable;
 use crate::health::Health;
 use crate::journal::Machines;
 use crate::journal_file::WriteMode;
@@ -25,7 +25,7 @@ use crate::metrics::Counters;
 use crate::node::{Node, Wakes, groups_dir, journal_dir};
 use crate::node_meta::{self, MetaFile, NodeMeta};
 use crate::prewriter::Prewriter;
-use crate::recovery::{RecoveredGroup, RecoveredStore, recover};
+use crate::recovery::{RecoveredRaftGroup, RecoveredStore, recover};
 use crate::segment_cache::SegmentCache;
 use crate::segment_header::JOURNAL_BLOCK_BYTES;
 use crate::segment_machine::SegmentMachine;
@@ -94,7 +94,7 @@ impl Journal {
             counters: Counters::new(),
             cold_reads: ColdReads::new(),
             write_mode: WriteMode::default(),
-            groups: Mutex::new(GroupTable::default()),
+            groups: Mutex::new(RaftGroupTable::default()),
             renewals: tokio::sync::RwLock::default(),
             config,
         });
@@ -226,8 +226,8 @@ fn check_fresh(vfs: &dyn Vfs, config: &JournalConfig) -> Result<(), OpenError> {
 }
 
 /// Gives a recovered group its place, and the machines what is left to do for it.
-fn adopt(node: &Arc<Node>, recovered: RecoveredGroup, checkpointer: &mut Checkpointer) {
-    let RecoveredGroup {
+fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Checkpointer) {
+    let RecoveredRaftGroup {
         id,
         kind,
         meta,
@@ -240,7 +240,13 @@ fn adopt(node: &Arc<Node>, recovered: RecoveredGroup, checkpointer: &mut Checkpo
     }
     let unwritten_bytes = state.unwritten_bytes();
     let uncommitted_bytes = state.uncommitted_bytes;
-    let group = Arc::new(GroupCore::new(id, kind, meta, Arc::downgrade(node), state));
+    let group = Arc::new(RaftGroupCore::new(
+        id,
+        kind,
+        meta,
+        Arc::downgrade(node),
+        state,
+    ));
     node.budget.appended(unwritten_bytes);
     node.budget.committed(unwritten_bytes - uncommitted_bytes);
     checkpointer.note(&group, Piece::unsynced(unsynced));

@@ -34,12 +34,12 @@ use crate::segment_header::SegmentHeader;
 use crate::segment_recovery::RecoveryMode;
 use crate::write_back::keep;
 use crate::writer::JournalEnd;
-use crate::{Damage, GroupKind, JOURNAL_VERSION, OpenError};
+use crate::{Damage, JOURNAL_VERSION, LogKind, OpenError};
 
 /// A group as recovered.
-pub(crate) struct RecoveredGroup {
+pub(crate) struct RecoveredRaftGroup {
     pub(crate) id: RaftGroupId,
-    pub(crate) kind: GroupKind,
+    pub(crate) kind: LogKind,
     pub(crate) meta: Bytes,
     pub(crate) state: LogState,
     /// Files of it that the first checkpoint must sync.
@@ -48,7 +48,7 @@ pub(crate) struct RecoveredGroup {
 
 /// A store as recovered.
 pub(crate) struct RecoveredStore {
-    pub(crate) groups: Vec<RecoveredGroup>,
+    pub(crate) groups: Vec<RecoveredRaftGroup>,
     pub(crate) deleted: Vec<RaftGroupId>,
     /// Deleted groups of which there still are files.
     pub(crate) leftover: Vec<RaftGroupId>,
@@ -108,7 +108,7 @@ pub(crate) fn recover(
     for (id, replay) in std::mem::take(&mut journal.replay.groups) {
         let path = group_dir(dir, id);
         let state = recover_group(vfs, &path, &replay, &mut slots, mode)?;
-        groups.push(RecoveredGroup {
+        groups.push(RecoveredRaftGroup {
             id,
             kind: replay.image.kind,
             meta: replay.image.meta,
@@ -163,7 +163,7 @@ pub(crate) fn replay_journal(
         end: JournalEnd {
             next_seg_seq: image_seq,
             lsn: 0,
-            prev_group_crc: 0,
+            prev_bundle_crc: 0,
         },
         missing: None,
         generation,
@@ -232,7 +232,7 @@ impl JournalReplay {
         self.end = JournalEnd {
             next_seg_seq: header.seg_seq + 1,
             lsn: scanned.lsn,
-            prev_group_crc: scanned.last_crc.unwrap_or_default(),
+            prev_bundle_crc: scanned.last_crc.unwrap_or_default(),
         };
         scanned.last_crc
     }

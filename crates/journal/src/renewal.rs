@@ -16,14 +16,14 @@ use floe_model::{Incarnation, RaftGroupId};
 use tokio::sync::oneshot;
 
 use crate::file_removal::{remove_group, stored_groups};
-use crate::group_core::GroupCore;
+use crate::group_core::RaftGroupCore;
 use crate::group_table::{check_meta, durable, same_group};
 use crate::journal_queue::FrameBody;
 use crate::log_position::LogPosition;
 use crate::log_state::LogState;
 use crate::node::{Node, groups_dir};
 use crate::segment_work::FileWork;
-use crate::{GroupKind, GroupLog, Journal, StoreError};
+use crate::{Journal, LogKind, RaftGroupLog, StoreError};
 
 /// The files of one group, to be moved out of its directory.
 pub(crate) struct SetAside {
@@ -45,9 +45,9 @@ impl Journal {
     pub async fn renew_group(
         &self,
         id: RaftGroupId,
-        kind: GroupKind,
+        kind: LogKind,
         meta: Bytes,
-    ) -> Result<GroupLog, StoreError> {
+    ) -> Result<RaftGroupLog, StoreError> {
         let node = self.node();
         check_meta(node, &meta)?;
         let _alone = node.renewals.write().await;
@@ -72,7 +72,7 @@ impl Journal {
         }
         self.set_aside(id, was_deleted).await?;
         let state = LogState::new(LogPosition::ORIGIN);
-        let made = GroupCore::new(id, kind, meta.clone(), Arc::downgrade(node), state);
+        let made = RaftGroupCore::new(id, kind, meta.clone(), Arc::downgrade(node), state);
         let made = Arc::new(made);
         let body = FrameBody::Renew {
             kind,
@@ -128,7 +128,7 @@ impl Journal {
 }
 
 /// Puts the new life in the place of the old one, on the journal thread.
-fn take_over(node: &Node, newcomer: Arc<GroupCore>) {
+fn take_over(node: &Node, newcomer: Arc<RaftGroupCore>) {
     let id = newcomer.id;
     let mut groups = node.groups.lock();
     groups.deleted.remove(&id);

@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use floe_model::{LogIndex, RaftGroupId};
 
-use crate::checkpoint_image::{CheckpointImage, GroupImage};
+use crate::checkpoint_image::{CheckpointImage, RaftGroupImage};
 use crate::frame::{FLAG_RESET, FrameHeader, FrameKind, read_create, read_log_start};
 use crate::log_position::LogPosition;
-use crate::{Damage, GroupKind};
+use crate::{Damage, LogKind};
 
 /// Where an entry's newest frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,8 +25,8 @@ pub(crate) struct Locator {
 }
 
 /// One group as far as image and journal know it.
-pub(crate) struct GroupReplay {
-    pub(crate) image: GroupImage,
+pub(crate) struct RaftGroupReplay {
+    pub(crate) image: RaftGroupImage,
     pub(crate) entries: BTreeMap<LogIndex, Locator>,
     pub(crate) damage: Option<Damage>,
 }
@@ -35,8 +35,8 @@ pub(crate) struct GroupReplay {
 #[derive(Default)]
 pub(crate) struct Replay {
     /// The groups as the image has them, for those that the journal begins anew.
-    images: BTreeMap<RaftGroupId, GroupImage>,
-    pub(crate) groups: BTreeMap<RaftGroupId, GroupReplay>,
+    images: BTreeMap<RaftGroupId, RaftGroupImage>,
+    pub(crate) groups: BTreeMap<RaftGroupId, RaftGroupReplay>,
     pub(crate) deleted: BTreeSet<RaftGroupId>,
     /// Groups with frames but without a creation: that frame is lost.
     pub(crate) lost: BTreeMap<RaftGroupId, Damage>,
@@ -52,7 +52,7 @@ impl Replay {
         let groups = images.values().cloned();
         Self {
             groups: groups
-                .map(|group| (group.id, GroupReplay::new(group)))
+                .map(|group| (group.id, RaftGroupReplay::new(group)))
                 .collect(),
             images,
             deleted: image.deleted.into_iter().collect(),
@@ -79,7 +79,7 @@ impl Replay {
             FrameKind::Create => match read_create(&Bytes::copy_from_slice(payload)) {
                 Some((kind, meta)) => {
                     if !self.lost.contains_key(&id) {
-                        let fresh = || GroupReplay::new(fresh_image(id, kind, meta));
+                        let fresh = || RaftGroupReplay::new(fresh_image(id, kind, meta));
                         self.groups.entry(id).or_insert_with(fresh);
                     }
                 }
@@ -118,13 +118,13 @@ impl Replay {
 
     /// Forgets what the frames before said of a group, also that it was deleted. An image that has the new life was taken
     /// after this frame: it stands, and only what those frames did to it is undone.
-    fn renew(&mut self, id: RaftGroupId, kind: GroupKind, meta: Bytes) {
+    fn renew(&mut self, id: RaftGroupId, kind: LogKind, meta: Bytes) {
         let taken = self.images.get(&id).filter(|image| image.meta == meta);
         let image = taken.cloned();
         let image = image.unwrap_or_else(|| fresh_image(id, kind, meta));
         self.lost.remove(&id);
         self.deleted.remove(&id);
-        self.groups.insert(id, GroupReplay::new(image));
+        self.groups.insert(id, RaftGroupReplay::new(image));
     }
 
     /// Notes that a frame of `id` is lost.
@@ -150,8 +150,8 @@ impl Replay {
     }
 }
 
-fn fresh_image(id: RaftGroupId, kind: GroupKind, meta: Bytes) -> GroupImage {
-    GroupImage {
+fn fresh_image(id: RaftGroupId, kind: LogKind, meta: Bytes) -> RaftGroupImage {
+    RaftGroupImage {
         id,
         kind,
         meta,
@@ -165,8 +165,8 @@ fn fresh_image(id: RaftGroupId, kind: GroupKind, meta: Bytes) -> GroupImage {
     }
 }
 
-impl GroupReplay {
-    fn new(image: GroupImage) -> Self {
+impl RaftGroupReplay {
+    fn new(image: RaftGroupImage) -> Self {
         Self {
             damage: image.damaged.then_some(Damage::Recorded),
             image,

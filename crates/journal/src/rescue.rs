@@ -16,7 +16,7 @@ use floe_record::Entry;
 use crate::OpenError;
 use crate::group_recovery::SlotFiles;
 use crate::node_meta::replace_file;
-use crate::replay::GroupReplay;
+use crate::replay::RaftGroupReplay;
 use crate::state_file::read_whole;
 
 const RESCUE_FILE: &str = "rescue";
@@ -25,7 +25,7 @@ const RESCUE_FILE: &str = "rescue";
 pub(crate) fn write(
     vfs: &dyn Vfs,
     dir: &Path,
-    replay: &GroupReplay,
+    replay: &RaftGroupReplay,
     slots: &mut SlotFiles<'_>,
 ) -> Result<(), OpenError> {
     if replay.entries.is_empty() {

@@ -10,9 +10,9 @@
 use bytes::{Buf as _, BufMut as _};
 use floe_model::NodeUuid;
 
-/// Bytes before the first commit group; also the alignment of every journal write.
+/// Bytes before the first bundle; also the alignment of every journal write.
 pub(crate) const JOURNAL_BLOCK_BYTES: usize = 4096;
-/// Version of segment header, commit group and frames together.
+/// Version of segment header, bundle and frames together.
 pub const JOURNAL_VERSION: u16 = 1;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"JSEG");

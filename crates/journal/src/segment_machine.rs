@@ -17,7 +17,7 @@ use crate::file_removal::{clean, remove_group};
 use crate::io_failure::IoFailure;
 use crate::node::Node;
 use crate::node_meta::NodeMeta;
-use crate::segment_work::{DirtyGroup, FileWork, PendingWork};
+use crate::segment_work::{DirtyRaftGroup, FileWork, PendingWork};
 use crate::segment_write::write_piece;
 
 /// Applied entries wait at most this long for company, and half of the time between checkpoints.
@@ -122,7 +122,7 @@ impl SegmentMachine {
     }
 
     fn write_one(&mut self, now: Duration) -> Result<(), Step> {
-        let Some(DirtyGroup { group, since }) = self.node.work.pop_dirty() else {
+        let Some(DirtyRaftGroup { group, since }) = self.node.work.pop_dirty() else {
             return Ok(());
         };
         let written = write_piece(&self.node, &group, &mut self.buffer);
@@ -131,7 +131,7 @@ impl SegmentMachine {
                 let more = piece.more;
                 self.checkpointer.note(&group, piece);
                 if more {
-                    let dirty = DirtyGroup { group, since };
+                    let dirty = DirtyRaftGroup { group, since };
                     // One group that takes all the time must not keep the others from their turn.
                     if self.node.budget.is_write_due() {
                         self.node.work.return_dirty(dirty);
@@ -147,13 +147,13 @@ impl SegmentMachine {
                 drop(state);
                 if again {
                     let since = now;
-                    self.node.work.return_dirty(DirtyGroup { group, since });
+                    self.node.work.return_dirty(DirtyRaftGroup { group, since });
                 }
                 Ok(())
             }
             Err(source) => {
                 let path = self.node.group_dir(group.id);
-                self.node.work.return_dirty(DirtyGroup { group, since });
+                self.node.work.return_dirty(DirtyRaftGroup { group, since });
                 Err(self.fail(IoFailure::write(&path, source)))
             }
         }

@@ -15,8 +15,8 @@ use floe_env::{OpenMode, Vfs, VfsFile};
 use floe_model::{LogIndex, RaftGroupId};
 
 use crate::Damage;
-use crate::GroupKind;
-use crate::checkpoint_image::GroupImage;
+use crate::LogKind;
+use crate::checkpoint_image::RaftGroupImage;
 use crate::index_file::decode_summary;
 use crate::log_position::LogPosition;
 use crate::partition_segment::{
@@ -55,7 +55,7 @@ pub(crate) struct RecoveredSegments {
 pub(crate) fn recover_segments(
     vfs: &dyn Vfs,
     dir: &Path,
-    image: &GroupImage,
+    image: &RaftGroupImage,
     mode: RecoveryMode,
 ) -> io::Result<RecoveredSegments> {
     let entries = match vfs.list(dir) {
@@ -102,7 +102,7 @@ pub(crate) fn recover_segments(
 struct Recovery<'a> {
     vfs: &'a dyn Vfs,
     dir: &'a Path,
-    image: &'a GroupImage,
+    image: &'a RaftGroupImage,
     mode: RecoveryMode,
     out: RecoveredSegments,
 }
@@ -326,10 +326,10 @@ impl Recovery<'_> {
             let unsynced = *index >= self.image.synced.next_index();
             let torn_perhaps = |index: LogIndex| {
                 let image = self.image;
-                unsynced && image.kind == GroupKind::Data && index > image.start.next_index()
+                unsynced && image.kind == LogKind::Data && index > image.start.next_index()
             };
             let position = match boundary {
-                Some(at) if self.image.kind == GroupKind::Data && !unsynced => Some(*at),
+                Some(at) if self.image.kind == LogKind::Data && !unsynced => Some(*at),
                 _ => self.read_state(*index, unsynced)?,
             };
             match position.filter(|position| position.next_index() == *index) {

@@ -11,13 +11,13 @@ use floe_env::IoWake;
 use floe_model::RaftGroupId;
 use parking_lot::Mutex;
 
-use crate::group_core::GroupCore;
+use crate::group_core::RaftGroupCore;
 use crate::renewal::SetAside;
 
 /// One piece of background work on files.
 pub(crate) enum FileWork {
     /// Remove what lies wholly before the group's log start.
-    Clean(Arc<GroupCore>),
+    Clean(Arc<RaftGroupCore>),
     /// Remove all files of a deleted group.
     RemoveGroup(RaftGroupId),
     /// Move all files of a group away, before it begins anew.
@@ -33,7 +33,7 @@ pub(crate) struct SegmentWork {
 
 #[derive(Default)]
 struct Inner {
-    dirty: VecDeque<DirtyGroup>,
+    dirty: VecDeque<DirtyRaftGroup>,
     files: VecDeque<FileWork>,
     checkpoint_wanted: bool,
     room_wanted: bool,
@@ -43,8 +43,8 @@ struct Inner {
 }
 
 /// A group with entries to write.
-pub(crate) struct DirtyGroup {
-    pub(crate) group: Arc<GroupCore>,
+pub(crate) struct DirtyRaftGroup {
+    pub(crate) group: Arc<RaftGroupCore>,
     pub(crate) since: Duration,
 }
 
@@ -67,9 +67,9 @@ impl SegmentWork {
     }
 
     /// Queues a group that has something to write since now and is not queued.
-    pub(crate) fn push_dirty(&self, group: Arc<GroupCore>, now: Duration) {
+    pub(crate) fn push_dirty(&self, group: Arc<RaftGroupCore>, now: Duration) {
         let mut inner = self.inner.lock();
-        inner.dirty.push_back(DirtyGroup { group, since: now });
+        inner.dirty.push_back(DirtyRaftGroup { group, since: now });
         if inner.dirty.len() == 1 {
             drop(inner);
             self.wake.wake();
@@ -78,16 +78,16 @@ impl SegmentWork {
 
     /// Queues again what the machine took and could not finish, behind the others. It does not wake
     /// itself: that would end the pause before its next try.
-    pub(crate) fn return_dirty(&self, dirty: DirtyGroup) {
+    pub(crate) fn return_dirty(&self, dirty: DirtyRaftGroup) {
         self.inner.lock().dirty.push_back(dirty);
     }
 
     /// Queues again what has more to write at once.
-    pub(crate) fn go_on_with(&self, dirty: DirtyGroup) {
+    pub(crate) fn go_on_with(&self, dirty: DirtyRaftGroup) {
         self.inner.lock().dirty.push_front(dirty);
     }
 
-    pub(crate) fn pop_dirty(&self) -> Option<DirtyGroup> {
+    pub(crate) fn pop_dirty(&self) -> Option<DirtyRaftGroup> {
         self.inner.lock().dirty.pop_front()
     }
 

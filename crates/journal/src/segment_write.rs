@@ -13,7 +13,7 @@ use floe_env::OpenMode;
 use floe_model::{LogIndex, Term};
 use floe_record::Entry;
 
-use crate::group_core::GroupCore;
+use crate::group_core::RaftGroupCore;
 use crate::index_file::{self, SegmentSummary};
 use crate::log_position::LogPosition;
 use crate::log_state::LogState;
@@ -84,7 +84,7 @@ struct WritePlan {
 /// Writes the next piece of `group`, using `buffer` for the bytes.
 pub(crate) fn write_piece(
     node: &Node,
-    group: &Arc<GroupCore>,
+    group: &Arc<RaftGroupCore>,
     buffer: &mut Vec<u8>,
 ) -> io::Result<Piece> {
     let plan = plan(&group.lock());
@@ -178,7 +178,7 @@ fn terms_between(state: &LogState, from: LogIndex, to: LogIndex) -> Vec<(LogInde
 /// Reads on through the stretch of a growing segment whose index points a restart lost.
 fn carry_out_fill(
     node: &Node,
-    group: &Arc<GroupCore>,
+    group: &Arc<RaftGroupCore>,
     first_index: LogIndex,
     mut walk: IndexWalk,
     gap: Range<u64>,
@@ -220,7 +220,7 @@ fn carry_out_fill(
     })
 }
 
-fn carry_out_roll(node: &Node, group: &Arc<GroupCore>, roll: &RollPlan) -> io::Result<Piece> {
+fn carry_out_roll(node: &Node, group: &Arc<RaftGroupCore>, roll: &RollPlan) -> io::Result<Piece> {
     let dir = node.group_dir(group.id);
     let mut files = Vec::new();
     let mut bytes = 0;
@@ -274,7 +274,7 @@ fn carry_out_roll(node: &Node, group: &Arc<GroupCore>, roll: &RollPlan) -> io::R
 
 fn carry_out_write(
     node: &Node,
-    group: &Arc<GroupCore>,
+    group: &Arc<RaftGroupCore>,
     write: &WritePlan,
     buffer: &mut Vec<u8>,
 ) -> io::Result<Piece> {

@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use crate::group_core::GroupCore;
+use crate::group_core::RaftGroupCore;
 
 /// Least that a group gives up at its turn.
 const SHARE_BYTES_MIN: u64 = 256 << 10;
@@ -28,7 +28,7 @@ pub(crate) struct TailBudget {
     unwritten_bytes: AtomicU64,
     uncommitted_bytes: AtomicU64,
     /// Groups with entries that may be dropped, each at most once. Held for one push or pop.
-    turns: Mutex<VecDeque<Weak<GroupCore>>>,
+    turns: Mutex<VecDeque<Weak<RaftGroupCore>>>,
 }
 
 impl TailBudget {
@@ -102,7 +102,7 @@ impl TailBudget {
     }
 
     /// Queues a group that has written entries in memory and is not queued yet.
-    pub(crate) fn queue(&self, group: &Arc<GroupCore>) {
+    pub(crate) fn queue(&self, group: &Arc<RaftGroupCore>) {
         self.turns.lock().push_back(Arc::downgrade(group));
     }
 

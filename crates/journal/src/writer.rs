@@ -1,7 +1,7 @@
-//! The journal writer: takes all that waits, writes it as one commit group, answers everybody.
+//! The journal writer: takes all that waits, writes it as one bundle, answers everybody.
 //!
-//! Invariant: one commit group is in flight, ever, and its waiters are answered in the step after
-//! the write returned. There is no linger: while a group is written the next one fills. A failed
+//! Invariant: one bundle is in flight, ever, and its waiters are answered in the step after
+//! the write returned. There is no linger: while a bundle is written the next one fills. A failed
 //! write or sync poisons the store; nothing is retried. Only a write that found no room is: nobody was
 //! told of it, and the same bytes go to the same place. Votes, truncations and appends of all
 //! groups share the one queue, so their order on disk is their order in memory.
@@ -16,7 +16,7 @@ use floe_env::{IoMachine, Step};
 use floe_model::{LogIndex, RaftGroupId};
 
 use crate::aligned_buffer::AlignedBuffer;
-use crate::group_encoder::{GroupPlace, encode_group, padded_bytes};
+use crate::bundle_encoder::{BundlePlace, encode_bundle, padded_bytes};
 use crate::io_failure::IoFailure;
 use crate::journal_file::open_for_writing;
 use crate::journal_queue::{FrameBody, QueuedFrame};
@@ -26,23 +26,23 @@ use crate::node::Node;
 use crate::segment_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
 use crate::{StoreError, SyncReceipt};
 
-/// Largest commit group, unless one frame is larger.
-const GROUP_BYTES_MAX: u64 = 4 << 20;
-const GROUP_FRAMES_MAX: usize = 4096;
-/// After this long without work an empty group vouches for the last one.
-const CLOSING_GROUP_AFTER: Duration = Duration::from_millis(100);
+/// Largest bundle, unless one frame is larger.
+const BUNDLE_BYTES_MAX: u64 = 4 << 20;
+const BUNDLE_FRAMES_MAX: usize = 4096;
+/// After this long without work an empty bundle vouches for the last one.
+const CLOSING_BUNDLE_AFTER: Duration = Duration::from_millis(100);
 /// What the file system and others may take between a look at the free space and a write.
 const GROWTH_MARGIN_BYTES: u64 = 1 << 20;
 /// Pause before looking for disk space again.
 const SPACE_RETRY: Duration = Duration::from_millis(200);
 
-/// Where the next commit group goes.
+/// Where the next bundle goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct JournalEnd {
     /// Sequence number of the next segment to open.
     pub(crate) next_seg_seq: u64,
     pub(crate) lsn: u64,
-    pub(crate) prev_group_crc: u32,
+    pub(crate) prev_bundle_crc: u32,
 }
 
 /// The machine. It alone writes journal files.
@@ -55,7 +55,7 @@ pub(crate) struct JournalWriter {
     taken: Vec<QueuedFrame>,
     /// Written and not answered yet; the segment it is in.
     written: Option<u64>,
-    /// When the writer ran out of work with its last group not vouched for.
+    /// When the writer ran out of work with its last bundle not vouched for.
     open_since: Option<Duration>,
 }
 
@@ -106,7 +106,7 @@ impl JournalWriter {
         }
     }
 
-    /// Writes what was taken as one group.
+    /// Writes what was taken as one bundle.
     fn write_taken(&mut self) -> Step {
         let padded = padded_bytes(&self.taken) as u64;
         if let Err(wait) = self.make_room(padded) {
@@ -116,7 +116,7 @@ impl JournalWriter {
             return Step::IdleFor(SPACE_RETRY);
         };
         let opens = current.used_bytes == 0;
-        let place = GroupPlace {
+        let place = BundlePlace {
             segment_header: opens.then(|| SegmentHeader {
                 node_uuid: self.node.node_uuid,
                 seg_seq: current.seg_seq,
@@ -126,9 +126,9 @@ impl JournalWriter {
             }),
             seg_seq: current.seg_seq,
             first_lsn: self.end.lsn,
-            prev_group_crc: self.end.prev_group_crc,
+            prev_bundle_crc: self.end.prev_bundle_crc,
         };
-        let crc = encode_group(&self.taken, &place, &mut self.buffer);
+        let crc = encode_bundle(&self.taken, &place, &mut self.buffer);
         let bytes = self.buffer.as_slice();
         let began = self.node.clock.now();
         self.node.health.set_writing(Some(began));
@@ -153,7 +153,7 @@ impl JournalWriter {
         let counters = &self.node.counters;
         counters.record_sync(self.node.clock.now().saturating_sub(began));
         Counters::add(&counters.syncs, 1);
-        Counters::add(&counters.groups_written, 1);
+        Counters::add(&counters.bundles_written, 1);
         Counters::add(&counters.frames_written, self.taken.len() as u64);
         Counters::add(&counters.journal_bytes_written, bytes.len() as u64);
         current.used_bytes += bytes.len() as u64;
@@ -164,7 +164,7 @@ impl JournalWriter {
             }
         }
         self.end.lsn += padded;
-        self.end.prev_group_crc = crc;
+        self.end.prev_bundle_crc = crc;
         self.written = Some(current.seg_seq);
         Step::Again
     }
@@ -228,7 +228,7 @@ impl JournalWriter {
         Ok(())
     }
 
-    /// A file that was not written ahead needs space for every group. Looked for first: a failed
+    /// A file that was not written ahead needs space for every bundle. Looked for first: a failed
     /// write could not be tried again.
     fn can_grow(&self, current: &CurrentSegment, padded: u64) -> bool {
         if current.segment.prewritten {
@@ -269,13 +269,13 @@ impl JournalWriter {
         }
     }
 
-    /// Nothing waits: vouch for the last group once, then sleep.
+    /// Nothing waits: vouch for the last bundle once, then sleep.
     fn idle(&mut self) -> Step {
         let Some(since) = self.open_since else {
             return Step::Idle;
         };
         let idle_for = self.node.clock.now().saturating_sub(since);
-        match CLOSING_GROUP_AFTER.checked_sub(idle_for) {
+        match CLOSING_BUNDLE_AFTER.checked_sub(idle_for) {
             Some(left) if !left.is_zero() => Step::IdleFor(left),
             _ => {
                 self.open_since = None;
@@ -299,11 +299,11 @@ impl IoMachine for JournalWriter {
             }
             return Step::Idle;
         }
-        let group_bytes = GROUP_BYTES_MAX.min(self.node.config.journal_segment_bytes / 2);
+        let bundle_bytes = BUNDLE_BYTES_MAX.min(self.node.config.journal_segment_bytes / 2);
         let mut closing = false;
         if self.taken.is_empty() {
             let queue = &self.node.queue;
-            closing = queue.take(&mut self.taken, group_bytes, GROUP_FRAMES_MAX);
+            closing = queue.take(&mut self.taken, bundle_bytes, BUNDLE_FRAMES_MAX);
         }
         if !self.taken.is_empty() {
             self.open_since = Some(self.node.clock.now());

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use floe_env::Env;
-use floe_journal::{GroupKind, Journal, JournalConfig};
+use floe_journal::{Journal, JournalConfig, LogKind};
 use floe_model::{LogIndex, NodeId, Offset, RaftGroupId, Term};
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
 use tokio::sync::oneshot;
@@ -39,7 +39,7 @@ async fn appended_entries_are_durable_and_readable() {
     let env = Env::real().unwrap();
     let journal = Journal::open(config, NodeId(1), &env).await.unwrap();
     let group = journal
-        .create_group(RaftGroupId(1000), GroupKind::Data, Bytes::new())
+        .create_group(RaftGroupId(1000), LogKind::Data, Bytes::new())
         .await
         .unwrap();
     let (done, durable) = oneshot::channel();

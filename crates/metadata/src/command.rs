@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use floe_access::AccessEdit;
 use floe_model::limits::ENTRY_BYTES_MAX;
 use floe_model::{
-    ClusterId, Generation, GroupKind, GroupName, Incarnation, LeaderEpoch, Level, MemberId,
-    MemberRecord, NodeId, NodeUuid, RaftGroupId, ReplicaId, RequestId, TopicId, TopicIdPartition,
+    ClusterId, Generation, GroupName, Incarnation, LeaderEpoch, Level, MemberId, MemberRecord,
+    MembershipKind, NodeId, NodeUuid, RaftGroupId, ReplicaId, RequestId, TopicId, TopicIdPartition,
     TopicName,
 };
 use serde::{Deserialize, Serialize};
@@ -323,7 +323,7 @@ pub struct Rebalance {
     /// Of the proposing coordinator: the epoch of `offsets_partition_of(group)`.
     pub coordinator_epoch: LeaderEpoch,
     /// How the group coordinates.
-    pub kind: GroupKind,
+    pub kind: MembershipKind,
     /// Assignor or Kafka protocol name.
     pub protocol: String,
     /// Every member of the new generation; none when the group empties.

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use floe_model::{
-    FencingToken, Generation, GroupKind, MemberId, MemberRecord, PartitionOwner, TopicIdPartition,
+    FencingToken, Generation, MemberId, MemberRecord, MembershipKind, PartitionOwner,
+    TopicIdPartition,
 };
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +18,7 @@ pub struct GroupRecord {
     /// The current generation.
     pub generation: Generation,
     /// How the group coordinates.
-    pub kind: GroupKind,
+    pub kind: MembershipKind,
     /// Assignor or Kafka protocol name.
     pub protocol: String,
     /// The members of this generation.

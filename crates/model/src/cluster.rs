@@ -53,7 +53,7 @@ impl fmt::Display for TopicIdPartition {
 
 /// How a consumer group coordinates, and so what a commit must prove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum GroupKind {
+pub enum MembershipKind {
     /// Kafka's JoinGroup and SyncGroup: a commit carries the generation.
     Classic,
     /// Kafka's KIP-848 heartbeats: a commit carries the member epoch.

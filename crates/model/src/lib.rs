@@ -14,7 +14,7 @@ mod name;
 mod offset;
 pub mod versioned;
 
-pub use cluster::{Acks, GroupKind, NodeAddress, TopicIdPartition, TopicPartition};
+pub use cluster::{Acks, MembershipKind, NodeAddress, TopicIdPartition, TopicPartition};
 pub use error_code::ErrorCode;
 pub use hex::{from_hex, to_hex};
 pub use id::{

@@ -15,8 +15,8 @@ use floe_env::Env;
 use floe_journal::{Journal, JournalConfig};
 use floe_model::{ErrorCode, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 use floe_raft::{
-    ClusterHandler, CorruptState, GroupKind, GroupSpec, PeerAddr, Proposal, RaftConfig, RaftGroup,
-    RaftNode, StateMachine, UnreadableEntry, Voter,
+    ClusterHandler, CorruptState, LogKind, PeerAddr, Proposal, RaftConfig, RaftGroup,
+    RaftGroupSpec, RaftNode, StateMachine, UnreadableEntry, Voter,
 };
 use floe_record::{BatchBuilder, Compression, Entry, Record, StampedBatch};
 use floe_rpc::{ClusterReply, ClusterRequest, Failure, PeerIdentity};
@@ -136,9 +136,9 @@ async fn open_all(nodes: &BTreeMap<NodeId, Node>, groups: u64) {
             .collect();
         founders.sort_by_key(|founder| founder.replica_id);
         let opened = nodes.iter().map(|(id, node)| {
-            let spec = GroupSpec {
+            let spec = RaftGroupSpec {
                 group,
-                kind: GroupKind::Data,
+                kind: LogKind::Data,
                 timers: false,
                 replica_id: replica_id(*id),
                 founders: founders.clone(),

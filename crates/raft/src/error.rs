@@ -22,7 +22,7 @@ pub enum StartError {
 
 /// A group was not opened.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenGroupError {
+pub enum OpenRaftGroupError {
     /// The journal refused to create or read it.
     #[error("group {group}: {source}")]
     Store {

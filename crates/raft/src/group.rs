@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use floe_journal::{AppendError, GroupKind, GroupLog, StoreStatus};
+use floe_journal::{AppendError, LogKind, RaftGroupLog, StoreStatus};
 use floe_model::{LeaderEpoch, LogId, NodeId, Offset, RaftGroupId, ReplicaId, Term, limits};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -107,7 +107,7 @@ impl RaftGroup {
 
     /// Its log on this node: records, watermarks, segments.
     #[must_use]
-    pub fn log(&self) -> &GroupLog {
+    pub fn log(&self) -> &RaftGroupLog {
         &self.replica.log
     }
 
@@ -198,12 +198,12 @@ impl RaftGroup {
         }
         // Records must not keep the node's own groups from their few commands.
         let node_share = match self.replica.spec.kind {
-            GroupKind::Data => Some(reserve(
+            LogKind::Data => Some(reserve(
                 &self.core.budget,
                 size_bytes,
                 self.core.config.node_proposal_bytes,
             )?),
-            GroupKind::State => None,
+            LogKind::State => None,
         };
         let group_budget = self.core.config.group_proposal_bytes;
         let group_share = reserve(&self.replica.budget, size_bytes, group_budget)?;

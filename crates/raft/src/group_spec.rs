@@ -1,16 +1,16 @@
 //! What a replica must be told to run a group: its own identity and the founding set.
 
-use floe_journal::GroupKind;
+use floe_journal::LogKind;
 use floe_model::{NodeId, NodeUuid, RaftGroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
 
 /// One replica of one group on this node.
 #[derive(Clone, Debug)]
-pub struct GroupSpec {
+pub struct RaftGroupSpec {
     /// The group.
     pub group: RaftGroupId,
     /// How the journal keeps it.
-    pub kind: GroupKind,
+    pub kind: LogKind,
     /// Run ordinary Raft timers (metadata). Other groups are elected by the node's detector.
     pub timers: bool,
     /// This node's replica; never reused, also not on another disk.

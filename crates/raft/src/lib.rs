@@ -27,10 +27,12 @@ mod state_machine;
 pub mod survivor;
 
 pub use config::{PeerAddr, RaftConfig};
-pub use error::{CallError, ChangeError, OpenGroupError, ProposeError, ReadIndexError, StartError};
-pub use floe_journal::{GroupKind, GroupLog, LogProgress};
+pub use error::{
+    CallError, ChangeError, OpenRaftGroupError, ProposeError, ReadIndexError, StartError,
+};
+pub use floe_journal::{LogKind, LogProgress, RaftGroupLog};
 pub use group::{Ballot, Member, RaftGroup};
-pub use group_spec::{GroupSpec, Voter};
+pub use group_spec::{RaftGroupSpec, Voter};
 pub use liveness::NodeHealth;
 pub use node::{ClusterHandler, RaftMetrics, RaftNode};
 pub use proposal::{AppliedEntry, LocallyDurableEntry, ObservedProposal, Proposal};

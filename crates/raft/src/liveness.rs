@@ -25,8 +25,8 @@ pub(crate) use claims::PeerKnowledge;
 use claims::{OwnClaims, PeerClaims};
 pub use detector::NodeHealth;
 use detector::{Detector, HealthChange};
-pub(crate) use group_view::GroupFacts;
-use group_view::GroupView;
+pub(crate) use group_view::RaftGroupFacts;
+use group_view::RaftGroupView;
 
 use crate::RaftConfig;
 
@@ -50,7 +50,7 @@ pub(crate) struct Liveness {
     detector: Detector,
     peer_claims: BTreeMap<NodeId, PeerClaims>,
     own: OwnClaims,
-    groups: BTreeMap<RaftGroupId, GroupView>,
+    groups: BTreeMap<RaftGroupId, RaftGroupView>,
     by_leader: BTreeMap<NodeId, BTreeSet<RaftGroupId>>,
     queue: BTreeSet<(Duration, RaftGroupId)>,
     pokes: BTreeSet<(Duration, RaftGroupId)>,
@@ -302,8 +302,8 @@ impl Liveness {
         }
         self.groups.insert(
             group,
-            GroupView {
-                facts: GroupFacts::default(),
+            RaftGroupView {
+                facts: RaftGroupFacts::default(),
                 since: Duration::ZERO,
                 leader_incarnation: None,
                 queued: None,
@@ -340,7 +340,12 @@ impl Liveness {
     }
 
     /// Takes the new facts of a group. Returns whether it is fenced now.
-    pub(crate) fn update(&mut self, group: RaftGroupId, facts: GroupFacts, now: Duration) -> bool {
+    pub(crate) fn update(
+        &mut self,
+        group: RaftGroupId,
+        facts: RaftGroupFacts,
+        now: Duration,
+    ) -> bool {
         let Some(view) = self.groups.get_mut(&group) else {
             return false;
         };
@@ -395,7 +400,7 @@ impl Liveness {
     }
 
     /// Whether this node may serve as leader of a group, as far as its peers say.
-    fn may_lead(&self, group: RaftGroupId, view: &GroupView) -> bool {
+    fn may_lead(&self, group: RaftGroupId, view: &RaftGroupView) -> bool {
         let (me, detector) = (self.me, &self.detector);
         let is_live = |node: NodeId| node == me || detector.reaches(node);
         let outclaimed = self.peer_claims.iter().any(|(&node, claims)| {
@@ -483,7 +488,7 @@ impl Liveness {
 fn move_queued(
     queue: &mut BTreeSet<(Duration, RaftGroupId)>,
     group: RaftGroupId,
-    view: &mut GroupView,
+    view: &mut RaftGroupView,
     to: Option<Duration>,
 ) {
     if let Some(at) = std::mem::replace(&mut view.queued, to) {
@@ -495,7 +500,7 @@ fn move_queued(
 fn move_poke(
     pokes: &mut BTreeSet<(Duration, RaftGroupId)>,
     group: RaftGroupId,
-    view: &mut GroupView,
+    view: &mut RaftGroupView,
     to: Option<Duration>,
 ) {
     if let Some(at) = std::mem::replace(&mut view.poke, to) {

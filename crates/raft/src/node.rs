@@ -24,8 +24,8 @@ use self::core::NodeCore;
 use crate::binding::layout;
 use crate::links::Links;
 use crate::{
-    CallError, GroupSpec, NodeHealth, OpenGroupError, PeerAddr, RaftConfig, RaftGroup, RoleState,
-    StartError, StateMachine,
+    CallError, NodeHealth, OpenRaftGroupError, PeerAddr, RaftConfig, RaftGroup, RaftGroupSpec,
+    RoleState, StartError, StateMachine,
 };
 
 /// Answers the cluster matters that other nodes ask about.
@@ -161,12 +161,12 @@ impl RaftNode {
     /// the log of a founding replica begins with the founding members.
     ///
     /// # Errors
-    /// See [`OpenGroupError`]; nothing runs then.
+    /// See [`OpenRaftGroupError`]; nothing runs then.
     pub fn open_group(
         &self,
-        spec: GroupSpec,
+        spec: RaftGroupSpec,
         machine: Box<dyn StateMachine>,
-    ) -> BoxFuture<'_, Result<RaftGroup, OpenGroupError>> {
+    ) -> BoxFuture<'_, Result<RaftGroup, OpenRaftGroupError>> {
         Box::pin(async move {
             let replica = self.core.open_group(spec, machine).await?;
             Ok(RaftGroup::new(self.core.clone(), replica))
@@ -179,13 +179,13 @@ impl RaftNode {
     /// itself. Once begun this is [`open_group`](Self::open_group).
     ///
     /// # Errors
-    /// See [`OpenGroupError`]. Retried when the store does not have the end of the earlier one
+    /// See [`OpenRaftGroupError`]. Retried when the store does not have the end of the earlier one
     /// on record yet.
     pub fn open_successor(
         &self,
-        spec: GroupSpec,
+        spec: RaftGroupSpec,
         machine: Box<dyn StateMachine>,
-    ) -> BoxFuture<'_, Result<RaftGroup, OpenGroupError>> {
+    ) -> BoxFuture<'_, Result<RaftGroup, OpenRaftGroupError>> {
         Box::pin(async move {
             let replica = self.core.open_successor(spec, machine).await?;
             Ok(RaftGroup::new(self.core.clone(), replica))
@@ -211,10 +211,10 @@ impl RaftNode {
     /// What this disk's replica of a group was first opened as. For the groups that a node must
     /// open before it can read any metadata.
     #[must_use]
-    pub fn stored_spec(&self, group: RaftGroupId) -> Option<GroupSpec> {
+    pub fn stored_spec(&self, group: RaftGroupId) -> Option<RaftGroupSpec> {
         let log = self.core.journal.group(group)?;
         let meta = layout::decode_meta(&log.meta()).ok()?;
-        Some(GroupSpec {
+        Some(RaftGroupSpec {
             group,
             kind: log.kind(),
             timers: meta.timers,

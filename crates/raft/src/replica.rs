@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
-use floe_journal::GroupLog;
+use floe_journal::RaftGroupLog;
 use floe_model::{LeaderEpoch, LogId, NodeId, ReplicaId, Term};
 use openraft::metrics::RaftServerMetrics;
 use openraft::{Raft, ServerState};
@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use crate::binding::acknowledged::Acknowledgements;
 use crate::binding::apply::{Applier, ApplyWatch};
 use crate::binding::type_config::{StoredMembership, Types};
-use crate::liveness::GroupFacts;
+use crate::liveness::RaftGroupFacts;
 use crate::node::snapshot_inbox::SnapshotInbox;
-use crate::{GroupSpec, Role, RoleState, Voter};
+use crate::{RaftGroupSpec, Role, RoleState, Voter};
 
 /// What wakes the role task, apart from openraft itself.
 #[derive(Debug, Default)]
@@ -72,8 +72,8 @@ impl Signals {
 
 /// A replica that runs on this node.
 pub(crate) struct Replica {
-    pub(crate) spec: GroupSpec,
-    pub(crate) log: GroupLog,
+    pub(crate) spec: RaftGroupSpec,
+    pub(crate) log: RaftGroupLog,
     pub(crate) raft: Raft<Types, Applier>,
     pub(crate) signals: Arc<Signals>,
     pub(crate) acknowledged: Arc<Acknowledgements>,
@@ -92,7 +92,7 @@ pub(crate) struct Replica {
 /// A reading of a replica: the role without the fence, and the facts for the detector.
 pub(crate) struct ReplicaReading {
     pub(crate) role: Role,
-    pub(crate) facts: GroupFacts,
+    pub(crate) facts: RaftGroupFacts,
 }
 
 impl Replica {
@@ -146,7 +146,7 @@ impl Replica {
             state,
         };
         let configs = membership.membership().get_joint_config();
-        let facts = GroupFacts {
+        let facts = RaftGroupFacts {
             replica_id: self.spec.replica_id,
             leader,
             epoch: newest,

@@ -7,7 +7,7 @@
 
 use std::io;
 
-use floe_journal::{GroupLog, Journal};
+use floe_journal::{Journal, RaftGroupLog};
 use floe_model::{LogId, LogIndex, Term};
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
@@ -30,7 +30,7 @@ const TERMS_AHEAD: u64 = 1000;
 ///
 /// # Errors
 /// The log cannot be read or written.
-pub async fn make_only_member(journal: &Journal, log: &GroupLog) -> io::Result<()> {
+pub async fn make_only_member(journal: &Journal, log: &RaftGroupLog) -> io::Result<()> {
     let meta = layout::decode_meta(&log.meta()).map_err(invalid_data)?;
     let identity = journal.identity();
     let home = Home {
@@ -72,7 +72,7 @@ pub async fn make_only_member(journal: &Journal, log: &GroupLog) -> io::Result<(
 ///
 /// # Errors
 /// The log or its state cannot be read.
-pub async fn restore(log: GroupLog, machine: Box<dyn StateMachine>) -> io::Result<()> {
+pub async fn restore(log: RaftGroupLog, machine: Box<dyn StateMachine>) -> io::Result<()> {
     let restored = Applier::restore(log, machine, Arc::new(NoWatch)).await;
     restored.map(drop).map_err(invalid_data)
 }

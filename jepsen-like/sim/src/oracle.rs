@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use floe_broker::Broker;
 use floe_model::{NodeId, Offset, RaftGroupId, ReplicaId};
-use floe_raft::{Ballot, GroupLog, LogProgress, RaftGroup, Role};
+use floe_raft::{Ballot, LogProgress, RaftGroup, RaftGroupLog, Role};
 
 use crate::book::Book;
 use crate::cluster::Seat;
@@ -74,7 +74,7 @@ struct NodeSight {
 struct ReplicaSight {
     node: NodeId,
     replica_id: ReplicaId,
-    log: GroupLog,
+    log: RaftGroupLog,
     progress: LogProgress,
     ballot: Ballot,
     role: Role,

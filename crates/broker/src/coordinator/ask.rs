@@ -1,7 +1,7 @@
 //! What others want of a coordinator.
 
 use floe_group::{Answer, Description, GroupState, Question, Refusal};
-use floe_model::{Generation, GroupKind, GroupName};
+use floe_model::{Generation, GroupName, MembershipKind};
 use floe_rpc::Failure;
 use tokio::sync::oneshot;
 
@@ -52,7 +52,7 @@ pub struct ListedGroup {
     /// The group.
     pub group: GroupName,
     /// How it coordinates; of an empty one, how it did last.
-    pub kind: GroupKind,
+    pub kind: MembershipKind,
     /// What it is for; empty where nobody said so.
     pub protocol_type: String,
     /// Where it stands.

@@ -16,7 +16,7 @@ use floe_group::{
     Action, Event, Membership, StandaloneCommits, Ticket, TopicShape, Topics, offsets,
 };
 use floe_metadata::{Command, Refusal, State, offsets_partition_of};
-use floe_model::{ErrorCode, GroupKind, GroupName, LeaderEpoch, TopicId};
+use floe_model::{ErrorCode, GroupName, LeaderEpoch, MembershipKind, TopicId};
 use floe_rpc::Failure;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -368,7 +368,7 @@ impl Tenure {
         // Whoever only stores offsets is to Kafka a classic group of no type.
         let kind = state
             .group(name)
-            .map_or(GroupKind::Classic, |record| record.kind);
+            .map_or(MembershipKind::Classic, |record| record.kind);
         self.find(name, kind).map_err(|occupancy| match occupancy {
             Occupancy::Members => ErrorCode::InvalidRequest.into(),
             Occupancy::Settling => ErrorCode::CoordinatorLoading.into(),

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_journal::GroupKind;
+use floe_journal::LogKind;
 use floe_metadata::{RaftGroupOwner, ReplicaSet, State, Topic};
 use floe_model::{RaftGroupId, ReplicaId};
-use floe_raft::{GroupSpec, OpenGroupError, RaftGroup, StateMachine, Voter};
+use floe_raft::{OpenRaftGroupError, RaftGroup, RaftGroupSpec, StateMachine, Voter};
 use parking_lot::Mutex;
 
 use super::Roll;
@@ -35,7 +35,7 @@ pub(super) async fn open(
     core: &Arc<Core>,
     state: &State,
     place: Place,
-) -> Result<(), OpenGroupError> {
+) -> Result<(), OpenRaftGroupError> {
     let group = place.group;
     let Some(set) = state.replica_set(group) else {
         return Ok(());
@@ -45,7 +45,7 @@ pub(super) async fn open(
             let Some(topic) = state.topic(&key.topic_id) else {
                 return Ok(());
             };
-            let Some(spec) = spec(core, set, GroupKind::Data) else {
+            let Some(spec) = spec(core, set, LogKind::Data) else {
                 return Ok(());
             };
             let applied = Arc::new(Mutex::default());
@@ -68,7 +68,7 @@ pub(super) async fn open(
             Ok(())
         }
         Some(RaftGroupOwner::Offsets(index)) => {
-            let Some(spec) = spec(core, set, GroupKind::State) else {
+            let Some(spec) = spec(core, set, LogKind::State) else {
                 return Ok(());
             };
             let applied = Arc::new(Mutex::default());
@@ -85,9 +85,9 @@ pub(super) async fn open(
 async fn run(
     core: &Core,
     place: Place,
-    spec: GroupSpec,
+    spec: RaftGroupSpec,
     machine: Box<dyn StateMachine>,
-) -> Result<RaftGroup, OpenGroupError> {
+) -> Result<RaftGroup, OpenRaftGroupError> {
     if place.succeeds || comes_back(core, place).await {
         return core.raft.open_successor(spec, machine).await;
     }
@@ -99,7 +99,7 @@ async fn run(
     }
     let opened = core.raft.open_group(spec, machine).await;
     opened.map_err(|error| match damage() {
-        Some(damage) => OpenGroupError::Damaged { group, damage },
+        Some(damage) => OpenRaftGroupError::Damaged { group, damage },
         None => error,
     })
 }
@@ -135,9 +135,9 @@ pub(crate) async fn reopen(core: Arc<Core>, group: RaftGroupId) {
             succeeds: false,
         };
         match open(&core, &state, place).await {
-            Ok(()) | Err(OpenGroupError::ShuttingDown) => return,
+            Ok(()) | Err(OpenRaftGroupError::ShuttingDown) => return,
             // Its end here: another one takes its place.
-            Err(OpenGroupError::Damaged { .. } | OpenGroupError::OtherReplica { .. }) => {
+            Err(OpenRaftGroupError::Damaged { .. } | OpenRaftGroupError::OtherReplica { .. }) => {
                 core.look_again.notify_one();
                 return;
             }
@@ -147,7 +147,7 @@ pub(crate) async fn reopen(core: Arc<Core>, group: RaftGroupId) {
 }
 
 /// How this node takes part in a group; `None` when its place belongs to another disk.
-fn spec(core: &Core, set: &ReplicaSet, kind: GroupKind) -> Option<GroupSpec> {
+fn spec(core: &Core, set: &ReplicaSet, kind: LogKind) -> Option<RaftGroupSpec> {
     let mine = set.kept_on(core.config.node_id)?;
     if mine.node_uuid != core.identity.node_uuid {
         return None;
@@ -161,7 +161,7 @@ fn spec(core: &Core, set: &ReplicaSet, kind: GroupKind) -> Option<GroupSpec> {
     let is_founder = founders
         .iter()
         .any(|voter| voter.replica_id == mine.replica_id);
-    Some(GroupSpec {
+    Some(RaftGroupSpec {
         group: set.raft_group,
         kind,
         timers: false,

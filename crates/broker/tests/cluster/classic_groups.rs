@@ -3,7 +3,7 @@
 
 use floe_broker::Broker;
 use floe_broker::api::{Claim, Claimant, GroupFailure, GroupState, Refusal};
-use floe_model::{ErrorCode, Generation, GroupKind, LeaderEpoch, Offset};
+use floe_model::{ErrorCode, Generation, LeaderEpoch, MembershipKind, Offset};
 use floe_rpc::{Assignor, JoinGroup};
 
 use crate::harness::{Cluster, create_topic, eventually, topic_name};
@@ -168,7 +168,7 @@ async fn kinds_of_groups_do_not_mix_until_the_group_is_empty_and_share_its_offse
     let snapshot = broker.group_description(group()).await.unwrap();
     assert_eq!(
         (snapshot.kind, snapshot.state),
-        (GroupKind::Classic, GroupState::Stable)
+        (MembershipKind::Classic, GroupState::Stable)
     );
     let described = broker.describe_group(group()).await.unwrap();
     assert_eq!(described.assignor, Assignor::Members);

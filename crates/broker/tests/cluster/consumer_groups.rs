@@ -7,7 +7,7 @@ use std::time::Duration;
 use floe_broker::Broker;
 use floe_broker::api::consumer::{Heartbeat, HeartbeatReply};
 use floe_broker::api::{Claimant, GroupFailure, GroupState, JoinOutcome, Refusal};
-use floe_model::{ErrorCode, Generation, GroupKind, GroupName, Offset, TopicIdPartition};
+use floe_model::{ErrorCode, Generation, GroupName, MembershipKind, Offset, TopicIdPartition};
 use floe_rpc::Assignor;
 
 use crate::harness::{Cluster, PATIENCE, create_topic, topic_name};
@@ -196,7 +196,7 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
     let described = broker.group_description(group()).await.unwrap();
     assert_eq!(
         (described.kind, described.state, described.epoch),
-        (GroupKind::Consumer, GroupState::Stable, a.member_epoch)
+        (MembershipKind::Consumer, GroupState::Stable, a.member_epoch)
     );
     let native = broker.describe_group(group()).await.unwrap();
     assert_eq!(native.assignor, Assignor::StickyCooperative);

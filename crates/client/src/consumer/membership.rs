@@ -16,7 +16,7 @@ use floe_rpc::{
 use futures::future::join_all;
 
 use super::partition::StartPosition;
-use super::{ConsumerCore, Group, RebalanceEvent};
+use super::{ConsumerCore, MembershipSettings, RebalanceEvent};
 use crate::routing::Call;
 use crate::{Error, ErrorKind};
 
@@ -408,7 +408,7 @@ impl Membership {
         }
     }
 
-    fn group(&self) -> &Group {
+    fn group(&self) -> &MembershipSettings {
         self.shared
             .group
             .as_ref()

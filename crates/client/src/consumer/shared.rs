@@ -22,7 +22,7 @@ pub(super) struct ConsumerCore {
     pub(super) client: Client,
     pub(super) fetch: FetchSettings,
     /// None for a reader.
-    pub(super) group: Option<Group>,
+    pub(super) group: Option<MembershipSettings>,
     /// Held to look in for a moment.
     pub(super) holding: Mutex<HeldPartitions>,
     /// The fetcher has something new to look at.
@@ -36,7 +36,7 @@ pub(super) struct ConsumerCore {
 }
 
 /// The membership asked for.
-pub(super) struct Group {
+pub(super) struct MembershipSettings {
     pub(super) coordinator: Coordinator,
     pub(super) topics: Vec<TopicName>,
     pub(super) instance_id: Option<String>,
@@ -49,7 +49,7 @@ pub(super) struct Group {
     pub(super) assignor: Assignor,
 }
 
-impl Group {
+impl MembershipSettings {
     /// Where to begin in a partition of which nothing is committed. One that came after this member
     /// has no records from before it, and none of the others may be missed: `start` is not for it.
     pub(super) fn start_of(&self, key: PartitionKey) -> Start {
@@ -62,7 +62,11 @@ impl Group {
 }
 
 impl ConsumerCore {
-    pub(super) fn new(client: Client, fetch: FetchSettings, group: Option<Group>) -> Self {
+    pub(super) fn new(
+        client: Client,
+        fetch: FetchSettings,
+        group: Option<MembershipSettings>,
+    ) -> Self {
         // A reader answers to nobody; a member has no lease before it has joined.
         let lease_until = match group {
             Some(_) => Duration::ZERO,
@@ -171,7 +175,7 @@ impl ConsumerCore {
         Ok(())
     }
 
-    fn commit_request(&self, group: &Group, commit: &Commit) -> CommitOffsets {
+    fn commit_request(&self, group: &MembershipSettings, commit: &Commit) -> CommitOffsets {
         let offsets = commit.progress.iter().map(|progress| {
             (
                 CommittedOffset {

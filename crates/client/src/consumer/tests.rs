@@ -39,7 +39,7 @@ pub(super) fn member(auto_commit: Option<Duration>) -> Arc<ConsumerCore> {
     let client = Client {
         core: Arc::new(core),
     };
-    let group = Group {
+    let group = MembershipSettings {
         coordinator: Coordinator::new(group_name("billing").unwrap()),
         topics: vec![topic_name("orders").unwrap()],
         instance_id: None,

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use floe_model::{Generation, GroupKind, GroupName, MemberId, TopicName};
+use floe_model::{Generation, GroupName, MemberId, MembershipKind, TopicName};
 
 use super::member::Member;
 use crate::client::Members;
@@ -97,7 +97,7 @@ impl ClassicGroup {
     pub fn new(group: GroupName, generation: Generation, limits: Limits) -> Self {
         Self {
             limits,
-            replication: Replication::new(group, GroupKind::Classic, generation),
+            replication: Replication::new(group, MembershipKind::Classic, generation),
             protocol_type: String::new(),
             protocol: String::new(),
             leader: None,
@@ -284,7 +284,7 @@ impl Membership for ClassicGroup {
             }
         };
         Description {
-            kind: GroupKind::Classic,
+            kind: MembershipKind::Classic,
             state: self.state(),
             generation: self.replication.generation(),
             epoch: 0,

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_model::{GroupKind, MemberId};
+use floe_model::{MemberId, MembershipKind};
 
 use super::group::{ClassicGroup, GatheringWindow, Phase, refuse};
 use super::member::Member;
@@ -147,7 +147,7 @@ impl ClassicGroup {
         let members: BTreeMap<_, _> = self.members.iter().map(record).collect();
         let proposal = Proposal::Rebalance {
             expected: self.replication.generation(),
-            kind: GroupKind::Classic,
+            kind: MembershipKind::Classic,
             protocol,
             members,
             owners: BTreeMap::new(),

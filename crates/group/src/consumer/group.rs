@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use floe_model::{Generation, GroupKind, GroupName, MemberId, TopicIdPartition};
+use floe_model::{Generation, GroupName, MemberId, MembershipKind, TopicIdPartition};
 
 use super::Heartbeat;
 use super::member::Member;
@@ -80,7 +80,7 @@ impl ConsumerGroup {
     #[must_use]
     pub fn new(
         group: GroupName,
-        kind: GroupKind,
+        kind: MembershipKind,
         generation: Generation,
         topics: Topics,
         limits: Limits,
@@ -101,7 +101,7 @@ impl ConsumerGroup {
     }
 
     pub(super) fn is_native(&self) -> bool {
-        self.replication.kind() == GroupKind::Native
+        self.replication.kind() == MembershipKind::Native
     }
 
     /// The answer, unless it depends on a decision.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_model::{FencingToken, Generation, GroupKind, GroupName, MemberId, TopicIdPartition};
+use floe_model::{FencingToken, Generation, GroupName, MemberId, MembershipKind, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 
 use super::{Committer, OffsetCommit, Refusal};
@@ -15,7 +15,7 @@ pub struct Fence {
     /// The generation.
     pub generation: Generation,
     /// How the group coordinates.
-    pub kind: GroupKind,
+    pub kind: MembershipKind,
     /// The members with their KIP-848 epochs; none when the group is empty.
     pub members: BTreeMap<MemberId, i32>,
     /// Native: the token of each owned partition.
@@ -40,7 +40,7 @@ impl Fence {
                     member_id,
                     generation,
                 },
-                GroupKind::Classic,
+                MembershipKind::Classic,
             ) => {
                 listed(member_id)?;
                 let (current, given) = (self.generation, *generation);
@@ -55,7 +55,7 @@ impl Fence {
                     member_id,
                     member_epoch,
                 },
-                GroupKind::Consumer,
+                MembershipKind::Consumer,
             ) => {
                 let (current, given) = (listed(member_id)?, *member_epoch);
                 // A static member that is away is listed under a negative one.
@@ -65,7 +65,7 @@ impl Fence {
                     Err(Refusal::StaleMemberEpoch { current, given })
                 }
             }
-            (Committer::Native | Committer::Owner { .. }, GroupKind::Native) => Ok(()),
+            (Committer::Native | Committer::Owner { .. }, MembershipKind::Native) => Ok(()),
             (
                 Committer::Classic { .. }
                 | Committer::Consumer { .. }
@@ -81,7 +81,8 @@ impl Fence {
     /// one of another kind. Only the leader of a term proposes in it, so that the order in the
     /// log is the order of the coordinators' decisions.
     pub(super) fn may_become(&self, other: &Self) -> bool {
-        let are_classic = self.kind == GroupKind::Classic && other.kind == GroupKind::Classic;
+        let are_classic =
+            self.kind == MembershipKind::Classic && other.kind == MembershipKind::Classic;
         let are_empty = self.members.is_empty() && other.members.is_empty();
         self == other || are_classic || are_empty
     }

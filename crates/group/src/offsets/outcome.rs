@@ -1,7 +1,7 @@
 //! What a command did. Travels back to the proposer, also over the wire, so append-only.
 
 use floe_model::limits::ENTRY_BYTES_MAX;
-use floe_model::{ErrorCode, FencingToken, Generation, GroupKind, MemberId, TopicIdPartition};
+use floe_model::{ErrorCode, FencingToken, Generation, MemberId, MembershipKind, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 
 use crate::versioned::{self, DecodeError};
@@ -57,7 +57,7 @@ pub enum Refusal {
     #[error("group is {kind:?}")]
     WrongKind {
         /// The kind in force.
-        kind: GroupKind,
+        kind: MembershipKind,
     },
     /// The text beside an offset is too long.
     #[error("{length} bytes of offset metadata exceed {limit}")]

@@ -10,8 +10,8 @@ mod interleavings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::{
-    FencingToken, Generation, GroupKind, GroupName, LeaderEpoch, MemberId, Offset, PartitionIndex,
-    TopicId, TopicIdPartition,
+    FencingToken, Generation, GroupName, LeaderEpoch, MemberId, MembershipKind, Offset,
+    PartitionIndex, TopicId, TopicIdPartition,
 };
 
 use super::*;
@@ -40,7 +40,7 @@ fn id(index: u32) -> TopicIdPartition {
 
 fn fence(
     generation: i32,
-    kind: GroupKind,
+    kind: MembershipKind,
     members: &[(&str, i32)],
     tokens: &[(u32, u64)],
 ) -> Command {

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{CrashPlan, OpenMode, SimVfs, Vfs};
-use floe_journal::{AppendError, Damage, GroupKind, StoreError};
+use floe_journal::{AppendError, Damage, LogKind, StoreError};
 use floe_model::{LogIndex, RaftGroupId};
 
 use crate::pressure::wrap_journal;
 use crate::{GROUP, append, applied, create, disk, entry, id, life, open};
 
-/// Two groups, `count` entries each, one commit group per entry; then the process is gone.
+/// Two groups, `count` entries each, one bundle per entry; then the process is gone.
 fn two_groups(vfs: &SimVfs, count: u64) {
     life(vfs, async |env| {
         let journal = open(env).await;
@@ -27,7 +27,7 @@ fn two_groups(vfs: &SimVfs, count: u64) {
     vfs.crash(CrashPlan::Process);
 }
 
-/// Journal position of the commit group that holds entry `index` of the first group: two groups
+/// Journal position of the bundle that holds entry `index` of the first group: two groups
 /// are created, then entries alternate, each in a block of its own.
 fn block_of(index: u64) -> u64 {
     4096 * (1 + 2 + 2 * index)
@@ -87,7 +87,7 @@ fn a_lost_creation_is_not_an_unknown_group() {
         assert_eq!(journal.groups(), [RaftGroupId(1001)]);
         assert_eq!(journal.lost_groups()[0].0, GROUP);
         let refused = journal
-            .create_group(GROUP, GroupKind::Data, Bytes::new())
+            .create_group(GROUP, LogKind::Data, Bytes::new())
             .await;
         assert!(matches!(
             refused,
@@ -97,7 +97,7 @@ fn a_lost_creation_is_not_an_unknown_group() {
 }
 
 #[test]
-fn rot_in_the_last_commit_group_reads_as_torn() {
+fn rot_in_the_last_bundle_reads_as_torn() {
     let vfs = disk();
     two_groups(&vfs, 2);
     let last = block_of(1) + 4096;
@@ -118,7 +118,7 @@ fn rot_in_the_last_commit_group_reads_as_torn() {
 }
 
 #[test]
-fn an_idle_journal_vouches_for_its_last_commit_group() {
+fn an_idle_journal_vouches_for_its_last_bundle() {
     let vfs = disk();
     life(&vfs, async |env| {
         let journal = open(env).await;

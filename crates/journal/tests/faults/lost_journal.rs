@@ -8,7 +8,7 @@ use bytes::Bytes;
 use floe_env::{CrashPlan, SimVfs, Vfs};
 use floe_journal::offline::OfflineStore;
 use floe_journal::repair::RepairError;
-use floe_journal::{Damage, GroupKind, Journal, OpenError};
+use floe_journal::{Damage, Journal, LogKind, OpenError};
 use floe_model::{NodeId, RaftGroupId};
 
 use crate::pressure::wrap_journal;
@@ -183,7 +183,7 @@ fn repair_keeps_what_the_lost_journal_did_not_have_alone() {
         let log = journal.group(GROUP).unwrap();
         assert_eq!((log.is_damaged(), log.last_log_id()), (None, Some(id(0))));
         append(&log, 1, 10).await.unwrap();
-        let again = journal.create_group(late, GroupKind::Data, Bytes::new());
+        let again = journal.create_group(late, LogKind::Data, Bytes::new());
         assert_eq!(again.await.unwrap().last_log_id(), None);
     });
     let left = vfs.list(Path::new("/data/p/00000000000003e9"));

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{Env, RealNet, Rng, SimClock, SimVfs, Spawn};
-use floe_journal::{GroupKind, GroupLog, Journal, JournalConfig, StoreError};
+use floe_journal::{Journal, JournalConfig, LogKind, RaftGroupLog, StoreError};
 use floe_model::{LogId, LogIndex, NodeId, Offset, RaftGroupId, Term};
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
 
@@ -65,9 +65,9 @@ async fn open(env: &Env) -> Journal {
     Journal::open(config(), NodeId(1), env).await.unwrap()
 }
 
-async fn create(journal: &Journal, id: RaftGroupId) -> GroupLog {
+async fn create(journal: &Journal, id: RaftGroupId) -> RaftGroupLog {
     journal
-        .create_group(id, GroupKind::Data, Bytes::new())
+        .create_group(id, LogKind::Data, Bytes::new())
         .await
         .unwrap()
 }
@@ -97,14 +97,14 @@ fn id(index: u64) -> LogId {
 }
 
 /// Appends and waits for the disk.
-async fn append(log: &GroupLog, index: u64, value_bytes: usize) -> Result<(), StoreError> {
+async fn append(log: &RaftGroupLog, index: u64, value_bytes: usize) -> Result<(), StoreError> {
     let (done, answer) = tokio::sync::oneshot::channel();
     let done = Box::new(move |result| drop(done.send(result)));
     log.append(vec![entry(index, value_bytes)], done).unwrap();
     answer.await.unwrap().map(drop)
 }
 
-fn applied(log: &GroupLog, index: u64) {
+fn applied(log: &RaftGroupLog, index: u64) {
     log.applied(id(index), &mut || Bytes::from_static(b"state"));
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_env::{CrashPlan, Vfs as _};
 use floe_journal::{
-    AppendError, GroupKind, GroupLog, Journal, JournalConfig, OpenError, ReadError, StoreError,
+    AppendError, Journal, JournalConfig, LogKind, OpenError, RaftGroupLog, ReadError, StoreError,
     StoreStatus,
 };
 use floe_model::{LogIndex, NodeId, Offset, RaftGroupId};
@@ -322,7 +322,7 @@ fn a_disk_without_room_for_the_journal_is_full_until_there_is_room() {
         let journal = opened.unwrap();
         vfs.set_capacity(16 << 10);
         let mut status = journal.status();
-        let creating = journal.create_group(GROUP, GroupKind::Data, Bytes::new());
+        let creating = journal.create_group(GROUP, LogKind::Data, Bytes::new());
         let mut creating = Box::pin(creating);
         let waited = tokio::time::timeout(Duration::from_secs(30), &mut creating).await;
         assert!(waited.is_err(), "there is no journal to make it in");
@@ -340,7 +340,7 @@ fn a_disk_without_room_for_the_journal_is_full_until_there_is_room() {
 }
 
 /// Fills the journal several times over through `log`, applying as it goes.
-pub(crate) async fn wrap_journal(log: &GroupLog, from: u64) -> u64 {
+pub(crate) async fn wrap_journal(log: &RaftGroupLog, from: u64) -> u64 {
     let count = 4 * 8 * (32 << 10) / 4000;
     for index in from..from + count {
         while log.admit(2000).is_err() {

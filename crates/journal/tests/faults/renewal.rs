@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{CrashPlan, OpenMode, SimVfs, Vfs};
-use floe_journal::{GroupKind, GroupLog, Journal, StoreError};
+use floe_journal::{Journal, LogKind, RaftGroupLog, StoreError};
 use floe_model::{LogIndex, RaftGroupId};
 
 use crate::damage::sealed_segments;
@@ -14,8 +14,8 @@ use crate::{GROUP, append, applied, create, disk, id, life, open, until};
 const META: Bytes = Bytes::from_static(b"second life");
 const SEGMENT: &str = "/data/p/00000000000003e8/00000000000000000000.log";
 
-async fn renew(journal: &Journal) -> Result<GroupLog, StoreError> {
-    journal.renew_group(GROUP, GroupKind::Data, META).await
+async fn renew(journal: &Journal) -> Result<RaftGroupLog, StoreError> {
+    journal.renew_group(GROUP, LogKind::Data, META).await
 }
 
 /// Waits until the next start knows of the damage.
@@ -29,14 +29,14 @@ fn damaged(journal: &Journal) -> Vec<RaftGroupId> {
 }
 
 /// One entry more than `count`, each on disk.
-async fn fill(log: &GroupLog, count: u64) {
+async fn fill(log: &RaftGroupLog, count: u64) {
     for index in 0..=count {
         append(log, index, 1000).await.unwrap();
         applied(log, index);
     }
 }
 
-async fn is_whole(log: &GroupLog, last: u64) {
+async fn is_whole(log: &RaftGroupLog, last: u64) {
     assert_eq!((log.is_damaged(), log.meta()), (None, META));
     assert_eq!(log.last_log_id(), Some(id(last)));
     let read = log.read_entries(LogIndex(0)..LogIndex(last + 1), 1 << 20);
@@ -208,7 +208,7 @@ fn a_lost_group_is_renewed_and_an_unknown_one_is_not() {
     life(&vfs, async |env| {
         let journal = open(env).await;
         assert_eq!(damaged(&journal), [GROUP]);
-        let unknown = journal.renew_group(RaftGroupId(7), GroupKind::Data, META);
+        let unknown = journal.renew_group(RaftGroupId(7), LogKind::Data, META);
         assert!(matches!(
             unknown.await,
             Err(StoreError::UnknownGroup(RaftGroupId(7)))

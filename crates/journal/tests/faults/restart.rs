@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use floe_env::{CrashPlan, Env, OpenMode, SimVfs, Vfs};
-use floe_journal::{GroupKind, GroupLog, Journal, JournalConfig, StoreError};
+use floe_journal::{Journal, JournalConfig, LogKind, RaftGroupLog, StoreError};
 use floe_model::{LogIndex, NodeId, Offset};
 use floe_record::{Entry, EntryBody};
 
 use crate::{GROUP, append, applied, config, create, disk, entry, id, life, open, until};
 
-async fn command(log: &GroupLog, index: u64) -> Result<(), StoreError> {
+async fn command(log: &RaftGroupLog, index: u64) -> Result<(), StoreError> {
     let (done, answer) = tokio::sync::oneshot::channel();
     let done = Box::new(move |result| drop(done.send(result)));
     let command = Entry {
@@ -27,7 +27,7 @@ fn a_saved_state_counts_after_a_crash_that_took_every_other_word_of_its_being_ap
     life(&vfs, async |env| {
         let journal = open(env).await;
         let log = journal
-            .create_group(GROUP, GroupKind::State, Bytes::new())
+            .create_group(GROUP, LogKind::State, Bytes::new())
             .await
             .unwrap();
         for index in 0..3 {
@@ -142,7 +142,7 @@ fn one_large_segment() -> JournalConfig {
     }
 }
 
-async fn open_large(env: &Env) -> (Journal, GroupLog) {
+async fn open_large(env: &Env) -> (Journal, RaftGroupLog) {
     let journal = Journal::open(one_large_segment(), NodeId(1), env)
         .await
         .unwrap();
@@ -170,7 +170,7 @@ fn large_growing_segment(vfs: &SimVfs) {
 }
 
 /// Reads one record by offset, index and timestamp, and says how many bytes that took.
-async fn read_each_way(vfs: &SimVfs, log: &GroupLog, index: u64) -> u64 {
+async fn read_each_way(vfs: &SimVfs, log: &RaftGroupLog, index: u64) -> u64 {
     let before = vfs.bytes_read();
     let offset = Offset(index.cast_signed());
     let fetched = log.fetch(offset, 1, offset + 1).await.unwrap();

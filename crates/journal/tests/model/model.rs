@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use floe_journal::GroupKind;
+use floe_journal::LogKind;
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId};
 use floe_record::Entry;
 
@@ -38,7 +38,7 @@ impl LogFacts {
 /// One group.
 pub(crate) struct ModelGroup {
     pub(crate) id: RaftGroupId,
-    pub(crate) kind: GroupKind,
+    pub(crate) kind: LogKind,
     pub(crate) meta: Bytes,
     /// The log after each operation; the last is now.
     pub(crate) history: Vec<LogFacts>,
@@ -59,7 +59,7 @@ pub(crate) struct AckedCounts {
 }
 
 impl ModelGroup {
-    pub(crate) fn new(id: RaftGroupId, kind: GroupKind, meta: Bytes) -> Self {
+    pub(crate) fn new(id: RaftGroupId, kind: LogKind, meta: Bytes) -> Self {
         let empty = LogFacts {
             start: None,
             start_offset: Offset::ZERO,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_env::{CrashPlan, Env, RealNet, Rng, SimClock, SimVfs, Spawn};
 use floe_journal::{
-    AppendError, GroupKind, GroupLog, Journal, JournalConfig, StoreError, StoreStatus,
+    AppendError, Journal, JournalConfig, LogKind, RaftGroupLog, StoreError, StoreStatus,
 };
 use floe_model::{LogId, LogIndex, NodeId, Offset, RaftGroupId, Term};
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
@@ -126,7 +126,7 @@ impl World {
         self.journal.as_ref().unwrap()
     }
 
-    fn log(&self, id: RaftGroupId) -> GroupLog {
+    fn log(&self, id: RaftGroupId) -> RaftGroupLog {
         self.journal().group(id).unwrap()
     }
 
@@ -241,9 +241,9 @@ impl World {
         let id = RaftGroupId(self.next_group);
         self.next_group += 1;
         let kind = if self.below(3) == 0 {
-            GroupKind::State
+            LogKind::State
         } else {
-            GroupKind::Data
+            LogKind::Data
         };
         let meta = Bytes::from(id.0.to_string());
         self.groups
@@ -276,7 +276,7 @@ impl World {
     }
 
     /// Begins a deleted group anew.
-    async fn come_back(&mut self, id: RaftGroupId, kind: GroupKind) {
+    async fn come_back(&mut self, id: RaftGroupId, kind: LogKind) {
         self.serial += 1;
         let meta = Bytes::from(format!("life {}", self.serial));
         let mut anew = ModelGroup::new(id, kind, meta.clone());
@@ -388,12 +388,12 @@ impl World {
         }
     }
 
-    fn body(&self, kind: GroupKind) -> EntryBody {
+    fn body(&self, kind: LogKind) -> EntryBody {
         let value = Bytes::from(vec![b'v'; usize::try_from(self.below(300)).unwrap()]);
         match self.below(10) {
             0 => EntryBody::Blank,
             1 => EntryBody::Membership(Bytes::from_static(b"members")),
-            _ if kind == GroupKind::State => EntryBody::Control(value),
+            _ if kind == LogKind::State => EntryBody::Control(value),
             2 => EntryBody::Control(value),
             _ => {
                 let batches = (0..=self.below(2)).map(|_| self.batch(&value));
@@ -491,12 +491,12 @@ impl World {
         let log = self.log(id);
         let group = &self.groups[&id];
         let target = match group.kind {
-            GroupKind::Data => {
+            LogKind::Data => {
                 let hw = u64::try_from(log.high_watermark().0).unwrap();
                 let before = Offset(i64::try_from(self.below(hw + 1)).unwrap());
                 log.advance_log_start(before)
             }
-            GroupKind::State => match group.applied.filter(|_| self.below(2) == 0) {
+            LogKind::State => match group.applied.filter(|_| self.below(2) == 0) {
                 Some(applied) => {
                     let saved = log.save_state(applied, state_after(applied)).await;
                     let ok = saved.is_ok() || self.is_poisoned();
@@ -545,7 +545,7 @@ impl World {
             index: LogIndex(applied + self.below(20)),
         };
         let records = i64::try_from(self.below(50)).unwrap();
-        let records = if self.groups[&id].kind == GroupKind::Data {
+        let records = if self.groups[&id].kind == LogKind::Data {
             records
         } else {
             0
@@ -572,14 +572,14 @@ fn state_after(id: LogId) -> Bytes {
     Bytes::from(format!("state after {} {}", id.term, id.index))
 }
 
-fn peek(log: &GroupLog, index: LogIndex) -> Entry {
+fn peek(log: &RaftGroupLog, index: LogIndex) -> Entry {
     let read = log.read_entries(index..index.next(), 1);
     let read = futures::executor::block_on(read).unwrap();
     read.into_iter().next().unwrap()
 }
 
 /// The whole log, read in pieces.
-async fn read_log(log: &GroupLog, context: &str) -> LogFacts {
+async fn read_log(log: &RaftGroupLog, context: &str) -> LogFacts {
     let start = log.log_start();
     let end = log.last_log_id().map_or(LogIndex(0), |id| id.index.next());
     let mut next = start.map_or(LogIndex(0), |id| id.index.next());
@@ -619,7 +619,7 @@ async fn read_log(log: &GroupLog, context: &str) -> LogFacts {
 }
 
 /// Fetches everything below the high watermark and compares it with the log.
-async fn check_records(log: &GroupLog, group: &ModelGroup, context: &str) {
+async fn check_records(log: &RaftGroupLog, group: &ModelGroup, context: &str) {
     let (first, high) = (log.first_offset(), log.high_watermark());
     let applied = group.applied;
     let batches = group
@@ -656,7 +656,7 @@ async fn check_records(log: &GroupLog, group: &ModelGroup, context: &str) {
     }
 }
 
-fn check_states(log: &GroupLog, group: &ModelGroup, context: &str) {
+fn check_states(log: &RaftGroupLog, group: &ModelGroup, context: &str) {
     if let Some((id, state)) = log.latest_state() {
         assert_eq!(state, state_after(id), "{context}");
         assert!(Some(id) <= group.applied, "{context}");

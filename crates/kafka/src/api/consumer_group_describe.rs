@@ -9,7 +9,7 @@ use floe_kafka_codec::messages::{
     DescribedConsumerGroup, DescribedConsumerGroupMember, DescribedTopicPartitions,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
-use floe_model::{GroupKind, TopicIdPartition};
+use floe_model::{MembershipKind, TopicIdPartition};
 
 use super::consumer_group_heartbeat::UNIFORM;
 use super::describe_groups::state_name;
@@ -89,7 +89,7 @@ async fn describe(
         )
     };
     match cx.broker().group_description(group).await {
-        Ok(description) if description.kind == GroupKind::Consumer => Ok(description),
+        Ok(description) if description.kind == MembershipKind::Consumer => Ok(description),
         Ok(_) => Err(not_found("is not a consumer group")),
         Err(failure) => match kafka_error(failure.code, RequestFamily::Group) {
             KafkaError::GROUP_ID_NOT_FOUND => Err(not_found("not found")),

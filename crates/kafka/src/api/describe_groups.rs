@@ -12,7 +12,7 @@ use floe_kafka_codec::{
     ApiKey, ConsumerProtocol, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
     ConsumerProtocolTopic, KafkaError,
 };
-use floe_model::{GroupKind, TopicName};
+use floe_model::{MembershipKind, TopicName};
 
 use crate::authorized_operations;
 use crate::context::RequestContext;
@@ -70,7 +70,7 @@ async fn describe(cx: &RequestContext, group_id: &str) -> Result<DescribedGroup,
     let description = cx.broker().group_description(group_name(group_id)?).await;
     let description =
         description.map_err(|failure| kafka_error(failure.code, RequestFamily::Group))?;
-    if description.kind == GroupKind::Consumer {
+    if description.kind == MembershipKind::Consumer {
         // Kafka's own answer for groups of the new protocol: ConsumerGroupDescribe has them.
         return Err(KafkaError::GROUP_ID_NOT_FOUND);
     }
@@ -79,7 +79,7 @@ async fn describe(cx: &RequestContext, group_id: &str) -> Result<DescribedGroup,
 
 fn group_of(cx: &RequestContext, group: Description) -> DescribedGroup {
     let mut names = TopicNames::new(cx);
-    let is_native = group.kind == GroupKind::Native;
+    let is_native = group.kind == MembershipKind::Native;
     let member_of = |member: MemberDescription| {
         let (member_metadata, member_assignment, client_id) = match is_native {
             true => {

@@ -3,7 +3,7 @@
 use floe_access::{Operation, Resource};
 use floe_broker::api::ListedGroup as Listed;
 use floe_kafka_codec::messages::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
-use floe_model::GroupKind;
+use floe_model::MembershipKind;
 
 use super::describe_groups::state_name;
 use crate::context::RequestContext;
@@ -38,8 +38,8 @@ pub(crate) async fn handle(
 
 fn listed(group: Listed) -> ListedGroup {
     let group_type = match group.kind {
-        GroupKind::Classic | GroupKind::Native => "classic",
-        GroupKind::Consumer => "consumer",
+        MembershipKind::Classic | MembershipKind::Native => "classic",
+        MembershipKind::Consumer => "consumer",
     };
     ListedGroup {
         group_id: group.group.into(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use floe_model::limits::GROUP_MEMBERS_MAX;
 use floe_model::{
-    FencingToken, Generation, GroupKind, GroupName, LeaderEpoch, MemberId, MemberRecord,
+    FencingToken, Generation, GroupName, LeaderEpoch, MemberId, MemberRecord, MembershipKind,
     PartitionOwner, ProducerId, TopicIdPartition,
 };
 
@@ -79,7 +79,7 @@ pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Cha
             max: GROUP_MEMBERS_MAX as u32,
         });
     }
-    if rebalance.kind != GroupKind::Native && !rebalance.owners.is_empty() {
+    if rebalance.kind != MembershipKind::Native && !rebalance.owners.is_empty() {
         return Err(Refusal::WrongKind);
     }
     let stranger = |owner: &&MemberId| !rebalance.members.contains_key(*owner);
@@ -174,7 +174,7 @@ pub(super) fn store_assignment(
             given,
         });
     }
-    if record.kind != GroupKind::Classic {
+    if record.kind != MembershipKind::Classic {
         return Err(Refusal::WrongKind);
     }
     if let Some(member_id) = assignments
@@ -218,7 +218,7 @@ pub(super) fn replace_member(
             given,
         });
     }
-    if known.kind != GroupKind::Classic {
+    if known.kind != MembershipKind::Classic {
         return Err(Refusal::WrongKind);
     }
     let Replacement {

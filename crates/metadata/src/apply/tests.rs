@@ -16,9 +16,9 @@ mod wishes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::{
-    ClusterId, ErrorCode, FencingToken, Generation, GroupKind, GroupName, Incarnation, LeaderEpoch,
-    LogIndex, MemberId, MemberRecord, NodeId, NodeUuid, PartitionIndex, ProducerId, RaftGroupId,
-    ReplicaId, RequestId, TopicId, TopicIdPartition, TopicName,
+    ClusterId, ErrorCode, FencingToken, Generation, GroupName, Incarnation, LeaderEpoch, LogIndex,
+    MemberId, MemberRecord, MembershipKind, NodeId, NodeUuid, PartitionIndex, ProducerId,
+    RaftGroupId, ReplicaId, RequestId, TopicId, TopicIdPartition, TopicName,
 };
 
 use super::{apply, apply_request};
@@ -109,7 +109,7 @@ fn rebalance(expected: i32, epoch: i32, owners: &[(TopicIdPartition, &str)]) -> 
         group: group(),
         expected_generation: Generation(expected),
         coordinator_epoch: LeaderEpoch(epoch),
-        kind: GroupKind::Native,
+        kind: MembershipKind::Native,
         protocol: "range".to_owned(),
         members: owners
             .iter()

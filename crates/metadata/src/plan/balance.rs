@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use floe_model::NodeId;
 
 use super::Cause;
-use super::picture::{Group, Node, Picture, ROOMY, parts};
+use super::picture::{Node, Picture, ROOMY, RaftGroupPlacement, parts};
 use super::rules::replaced;
 
 /// Disks that differ by no more are even, in parts of a disk.
@@ -31,7 +31,7 @@ impl Picture {
     }
 
     /// The nodes of a group once one of its replicas left a rack for another that has two fewer.
-    fn over_racks(&self, group: &Group) -> Option<Vec<NodeId>> {
+    fn over_racks(&self, group: &RaftGroupPlacement) -> Option<Vec<NodeId>> {
         let beside = |node: NodeId| {
             let others = group.nodes.iter().copied().filter(|&one| one != node);
             let others: Vec<NodeId> = others.collect();
@@ -80,7 +80,7 @@ impl Picture {
     }
 
     /// The nodes of a group once its replica went from one disk to the emptiest that is closer to it then.
-    fn to_emptier(&self, group: &Group, source: NodeId) -> Option<Vec<NodeId>> {
+    fn to_emptier(&self, group: &RaftGroupPlacement, source: NodeId) -> Option<Vec<NodeId>> {
         let full = self.nodes.get(&source).filter(|node| takes_part(node))?;
         if !self.is_whole_on(group, source) {
             return None;

@@ -90,7 +90,7 @@ impl Node {
 
 /// A Raft group.
 #[derive(Clone, Debug)]
-pub(super) struct Group {
+pub(super) struct RaftGroupPlacement {
     pub(super) raft_group: RaftGroupId,
     /// Whether it coordinates consumer groups.
     pub(super) is_coordinator: bool,
@@ -114,7 +114,7 @@ pub(super) struct UnderWay {
     pub(super) leaving: Vec<NodeId>,
 }
 
-impl Group {
+impl RaftGroupPlacement {
     fn new(state: &State, set: &ReplicaSet, sizes: &Sizes) -> Self {
         let votes = |replica: &Replica| match &set.membership {
             Some(reported) => reported.voters.contains(&replica.replica_id),
@@ -174,7 +174,7 @@ impl Group {
 #[derive(Clone)]
 pub(super) struct Picture {
     pub(super) nodes: BTreeMap<NodeId, Node>,
-    pub(super) groups: Vec<Group>,
+    pub(super) groups: Vec<RaftGroupPlacement>,
     pub(super) gone_after: Duration,
     pub(super) succeeded_after: Duration,
     pub(super) is_balancing: bool,
@@ -197,7 +197,9 @@ impl Picture {
         let sets = state.replica_sets();
         let mut picture = Self {
             nodes: state.nodes().map(node).collect(),
-            groups: sets.map(|set| Group::new(state, set, sizes)).collect(),
+            groups: sets
+                .map(|set| RaftGroupPlacement::new(state, set, sizes))
+                .collect(),
             gone_after: facts.gone_after,
             succeeded_after: facts.succeeded_after,
             is_balancing: state.operations().is_balancing,
@@ -246,7 +248,7 @@ impl Picture {
     }
 
     /// Whether a group's replica on the node counts.
-    pub(super) fn is_up(&self, group: &Group, node: NodeId) -> bool {
+    pub(super) fn is_up(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
         self.is_there(node) && !group.incomplete.contains(&node)
     }
 
@@ -293,7 +295,7 @@ impl Picture {
     }
 
     /// Whether neither the node nor who sends to it has enough to do.
-    pub(super) fn can_take(&self, group: &Group, node: NodeId) -> bool {
+    pub(super) fn can_take(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
         let mut busy = [Some(node), group.leader].into_iter().flatten();
         !self.is_paced
             || busy.all(|node| {

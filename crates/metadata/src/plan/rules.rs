@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use floe_model::NodeId;
 
-use super::picture::{FULL, Group, NEARLY_FULL, Node, Picture, ROOMY, parts};
+use super::picture::{FULL, NEARLY_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
 use super::{Cause, Move, Obstacle, StuckReplica};
 
 /// Replicas of a coordinator of groups, as soon as there are as many nodes.
@@ -20,7 +20,7 @@ impl Picture {
         self.redirect();
         let gone = self.gone(self.gone_after, false);
         let gone_coordinators = self.gone(self.succeeded_after, true);
-        let is_gone = |group: &Group, node: NodeId| match group.is_coordinator {
+        let is_gone = |group: &RaftGroupPlacement, node: NodeId| match group.is_coordinator {
             true => gone_coordinators.contains(&node),
             false => gone.contains(&node),
         };
@@ -56,7 +56,7 @@ impl Picture {
     }
 
     /// Replaces every replica for which `is_left` holds.
-    fn leave(&mut self, is_left: impl Fn(&Group, NodeId) -> bool, cause: Cause) {
+    fn leave(&mut self, is_left: impl Fn(&RaftGroupPlacement, NodeId) -> bool, cause: Cause) {
         for place in 0..self.groups.len() {
             let group = &self.groups[place];
             let left = group.nodes.iter().copied();
@@ -73,7 +73,7 @@ impl Picture {
 
     /// Whether a majority of the replicas is there and, unless all of `left` are silent anyway, each of
     /// those that stay.
-    fn may_move(&self, group: &Group, left: &[NodeId]) -> bool {
+    fn may_move(&self, group: &RaftGroupPlacement, left: &[NodeId]) -> bool {
         let is_up = |node: &&NodeId| self.is_up(group, **node);
         let up = group.nodes.iter().filter(is_up).count();
         let mut others = group.nodes.iter().filter(|node| !left.contains(node));
@@ -82,7 +82,7 @@ impl Picture {
     }
 
     /// The nodes of a group with others in the places of `left`, as far as there are any.
-    fn successors(&self, group: &Group, left: &[NodeId]) -> Vec<NodeId> {
+    fn successors(&self, group: &RaftGroupPlacement, left: &[NodeId]) -> Vec<NodeId> {
         let staying = self.nodes.values().filter(|node| node.stays).count();
         let mut to = group.nodes.clone();
         for &node in left {
@@ -104,7 +104,7 @@ impl Picture {
     /// of them, then to the emptiest disk.
     pub(super) fn target(
         &self,
-        group: &Group,
+        group: &RaftGroupPlacement,
         others: &[NodeId],
         filled_max: u64,
         is_allowed: impl Fn(&Node) -> bool,
@@ -232,7 +232,7 @@ impl Picture {
     }
 
     /// Whether the group has a replica on the node, all of them are there and none moves.
-    pub(super) fn is_whole_on(&self, group: &Group, node: NodeId) -> bool {
+    pub(super) fn is_whole_on(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
         let mut nodes = group.nodes.iter();
         group.nodes.contains(&node)
             && group.under_way.is_none()
@@ -241,7 +241,12 @@ impl Picture {
 
     /// The nodes of a group once its replica on `node` is on another one whose rack has no more of the
     /// others.
-    fn elsewhere(&self, group: &Group, node: NodeId, filled_max: u64) -> Option<Vec<NodeId>> {
+    fn elsewhere(
+        &self,
+        group: &RaftGroupPlacement,
+        node: NodeId,
+        filled_max: u64,
+    ) -> Option<Vec<NodeId>> {
         let others: Vec<NodeId> = group
             .nodes
             .iter()
@@ -272,7 +277,7 @@ impl Picture {
         stuck
     }
 
-    fn obstacle(&self, group: &Group, node_id: NodeId) -> Obstacle {
+    fn obstacle(&self, group: &RaftGroupPlacement, node_id: NodeId) -> Obstacle {
         let (copies, staying) = (
             group.nodes.len(),
             self.nodes.values().filter(|one| one.stays),

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_journal::{GroupKind, GroupLog, StoreError, SyncReceipt};
+use floe_journal::{LogKind, RaftGroupLog, StoreError, SyncReceipt};
 use floe_model::{LogId, LogIndex, Offset};
 use floe_record::{Entry, EntryBody};
 use futures::{Stream, StreamExt as _};
@@ -21,7 +21,7 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 
-use super::layout::{self, GroupState};
+use super::layout::{self, RaftGroupState};
 use super::type_config::{
     LogEntry, RaftLogId, StoredMembership, Types, from_raft, invalid_data, to_raft,
 };
@@ -41,7 +41,7 @@ pub(crate) trait ApplyWatch: Send + Sync + 'static {
 
 /// The state of one replica.
 pub(crate) struct Applier {
-    log: GroupLog,
+    log: RaftGroupLog,
     /// Never locked: openraft asks for `Sync`, which a state machine need not be.
     machine: Mutex<Box<dyn StateMachine>>,
     watch: Arc<dyn ApplyWatch>,
@@ -63,7 +63,7 @@ impl Applier {
     /// Restores `machine` from the newest state file and replays the log up to the applied
     /// position that the journal vouches for.
     pub(crate) async fn restore(
-        log: GroupLog,
+        log: RaftGroupLog,
         mut machine: Box<dyn StateMachine>,
         watch: Arc<dyn ApplyWatch>,
     ) -> Result<Self, RestoreError> {
@@ -176,7 +176,7 @@ fn state_bytes(
     next_offset: Offset,
     machine: &mut dyn StateMachine,
 ) -> Bytes {
-    layout::encode_state(&GroupState {
+    layout::encode_state(&RaftGroupState {
         membership: membership.clone(),
         next_offset,
         machine: machine.snapshot(),
@@ -218,8 +218,8 @@ impl RaftStateMachine<Types> for Applier {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let state = match (self.log.kind(), self.applied) {
-            (GroupKind::State, Some(applied)) => Some((applied, self.state())),
-            (GroupKind::State | GroupKind::Data, _) => None,
+            (LogKind::State, Some(applied)) => Some((applied, self.state())),
+            (LogKind::State | LogKind::Data, _) => None,
         };
         SnapshotBuilder {
             log: self.log.clone(),
@@ -278,7 +278,7 @@ fn snapshot_of(id: LogId, bytes: Bytes) -> io::Result<SnapshotOf<Types, Bytes>> 
 
 /// Makes one snapshot; holds what was captured when it was asked for.
 pub(crate) struct SnapshotBuilder {
-    log: GroupLog,
+    log: RaftGroupLog,
     /// Full state of a State group at a position.
     state: Option<(LogId, Bytes)>,
 }

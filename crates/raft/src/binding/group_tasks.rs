@@ -132,27 +132,27 @@ struct Slot {
 }
 
 /// All tasks of a group. Ends with the last of them.
-pub(crate) struct GroupTasks {
+pub(crate) struct RaftGroupTasks {
     shared: Arc<TaskScheduler>,
     slots: Vec<Slot>,
 }
 
 /// Names the group that this thread works for until it is dropped.
-struct CurrentGroup(Option<Arc<TaskScheduler>>);
+struct CurrentRaftGroup(Option<Arc<TaskScheduler>>);
 
-impl CurrentGroup {
+impl CurrentRaftGroup {
     fn new(shared: &Arc<TaskScheduler>) -> Self {
         Self(CURRENT.replace(Some(Arc::clone(shared))))
     }
 }
 
-impl Drop for CurrentGroup {
+impl Drop for CurrentRaftGroup {
     fn drop(&mut self) {
         CURRENT.set(self.0.take());
     }
 }
 
-impl GroupTasks {
+impl RaftGroupTasks {
     /// The tasks of a new group, and `opening`, whose tasks they will be.
     pub(crate) fn new<F: Future>(rng: Rng, opening: F) -> (Self, OpeningFuture<F>) {
         let shared = Arc::new(TaskScheduler {
@@ -169,7 +169,7 @@ impl GroupTasks {
         };
         let opening = OpeningFuture {
             opening: Box::pin(opening),
-            group: OpeningGroup(shared),
+            group: OpeningRaftGroup(shared),
         };
         (tasks, opening)
     }
@@ -230,12 +230,12 @@ impl GroupTasks {
     }
 }
 
-impl Future for GroupTasks {
+impl Future for RaftGroupTasks {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
         let shared = Arc::clone(&self.shared);
-        let _entered = CurrentGroup::new(&shared);
+        let _entered = CurrentRaftGroup::new(&shared);
         shared.whole.register(context.waker());
         shared.is_polled.store(true, Ordering::SeqCst);
         for _ in 0..ROUNDS_MAX {
@@ -267,12 +267,12 @@ impl Future for GroupTasks {
 /// Opens a group; what it spawns belongs to the group.
 pub(crate) struct OpeningFuture<F> {
     opening: Pin<Box<F>>,
-    group: OpeningGroup,
+    group: OpeningRaftGroup,
 }
 
-struct OpeningGroup(Arc<TaskScheduler>);
+struct OpeningRaftGroup(Arc<TaskScheduler>);
 
-impl Drop for OpeningGroup {
+impl Drop for OpeningRaftGroup {
     fn drop(&mut self) {
         self.0.is_opening.store(false, Ordering::SeqCst);
         self.0.wake(SPAWNED);
@@ -283,7 +283,7 @@ impl<F: Future> Future for OpeningFuture<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let _entered = CurrentGroup::new(&self.group.0);
+        let _entered = CurrentRaftGroup::new(&self.group.0);
         self.opening.as_mut().poll(context)
     }
 }
@@ -302,7 +302,7 @@ mod tests {
 
     /// Runs `opening` as that of a group.
     async fn open<T>(opening: impl Future<Output = T>) -> T {
-        let (tasks, opening) = GroupTasks::new(Rng::from_seed(1), opening);
+        let (tasks, opening) = RaftGroupTasks::new(Rng::from_seed(1), opening);
         tasks.start();
         opening.await
     }

@@ -119,14 +119,14 @@ pub(crate) fn decode_membership(mut bytes: &[u8]) -> Result<RaftMembership, Layo
 
 /// A group's state after one entry: what a state file and a snapshot hold.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct GroupState {
+pub(crate) struct RaftGroupState {
     pub(crate) membership: StoredMembership,
     pub(crate) next_offset: Offset,
     /// The state machine's own bytes.
     pub(crate) machine: Bytes,
 }
 
-pub(crate) fn encode_state(state: &GroupState) -> Bytes {
+pub(crate) fn encode_state(state: &RaftGroupState) -> Bytes {
     let mut out = Vec::with_capacity(128 + state.machine.len());
     out.push(VERSION);
     match state.membership.log_id() {
@@ -147,7 +147,7 @@ pub(crate) fn encode_state(state: &GroupState) -> Bytes {
     out.into()
 }
 
-pub(crate) fn decode_state(bytes: &Bytes) -> Result<GroupState, LayoutError> {
+pub(crate) fn decode_state(bytes: &Bytes) -> Result<RaftGroupState, LayoutError> {
     const SHORT: LayoutError = LayoutError::Short("state");
     let mut rest: &[u8] = bytes;
     version(&mut rest, "state")?;
@@ -162,7 +162,7 @@ pub(crate) fn decode_state(bytes: &Bytes) -> Result<GroupState, LayoutError> {
     let (membership, mut rest) = rest.split_at_checked(membership_bytes).ok_or(SHORT)?;
     let membership = decode_membership(membership)?;
     let next_offset = Offset(rest.try_get_i64_le().map_err(|_| SHORT)?);
-    Ok(GroupState {
+    Ok(RaftGroupState {
         membership: StoredMembership::new(log_id, membership),
         next_offset,
         machine: bytes.slice(bytes.len() - rest.len()..),
@@ -171,13 +171,13 @@ pub(crate) fn decode_state(bytes: &Bytes) -> Result<GroupState, LayoutError> {
 
 /// What the journal keeps beside a group: what this replica of it was opened as.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct GroupMeta {
+pub(crate) struct RaftGroupMeta {
     pub(crate) replica_id: ReplicaId,
     pub(crate) timers: bool,
     pub(crate) founders: Vec<Voter>,
 }
 
-pub(crate) fn encode_meta(meta: &GroupMeta) -> Bytes {
+pub(crate) fn encode_meta(meta: &RaftGroupMeta) -> Bytes {
     let mut out = vec![VERSION];
     out.extend_from_slice(&meta.replica_id.0.to_le_bytes());
     out.push(u8::from(meta.timers));
@@ -193,7 +193,7 @@ pub(crate) fn encode_meta(meta: &GroupMeta) -> Bytes {
     out.into()
 }
 
-pub(crate) fn decode_meta(mut bytes: &[u8]) -> Result<GroupMeta, LayoutError> {
+pub(crate) fn decode_meta(mut bytes: &[u8]) -> Result<RaftGroupMeta, LayoutError> {
     const SHORT: LayoutError = LayoutError::Short("group meta");
     version(&mut bytes, "group meta")?;
     let replica_id = ReplicaId(bytes.try_get_u64_le().map_err(|_| SHORT)?);
@@ -207,7 +207,7 @@ pub(crate) fn decode_meta(mut bytes: &[u8]) -> Result<GroupMeta, LayoutError> {
             node_uuid,
         });
     }
-    Ok(GroupMeta {
+    Ok(RaftGroupMeta {
         replica_id,
         timers,
         founders,
@@ -268,7 +268,7 @@ mod tests {
             index: LogIndex(9),
         };
         for log_id in [None, Some(to_raft(id))] {
-            let state = GroupState {
+            let state = RaftGroupState {
                 membership: StoredMembership::new(log_id, membership()),
                 next_offset: Offset(77),
                 machine: Bytes::from_static(b"state"),
@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn every_cut_is_refused() {
-        let state = GroupState {
+        let state = RaftGroupState {
             membership: StoredMembership::new(None, membership()),
             next_offset: Offset(1),
             machine: Bytes::new(),
@@ -290,7 +290,7 @@ mod tests {
         }
         let vote = encode_vote(&RaftVote::new(1, 1));
         assert!((0..vote.len()).all(|len| decode_vote(&vote[..len]).is_err()));
-        let opened = GroupMeta {
+        let opened = RaftGroupMeta {
             replica_id: ReplicaId(5),
             timers: true,
             founders: vec![Voter {

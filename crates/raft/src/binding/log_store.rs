@@ -11,7 +11,7 @@ use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use floe_journal::{AppendError, GroupLog, ReadError, StoreError};
+use floe_journal::{AppendError, RaftGroupLog, ReadError, StoreError};
 use floe_model::{LogId, LogIndex, Offset, Term};
 use floe_record::Entry;
 use futures::Stream;
@@ -37,20 +37,20 @@ const FULL_RETRY: Duration = Duration::from_millis(10);
 /// The log of one replica.
 #[derive(Clone)]
 pub(crate) struct LogStore {
-    log: GroupLog,
+    log: RaftGroupLog,
     /// Why entries that a follower needs cannot be read.
     unreadable: Arc<OnceLock<ReadError>>,
 }
 
 impl LogStore {
-    pub(crate) fn new(log: GroupLog) -> Self {
+    pub(crate) fn new(log: RaftGroupLog) -> Self {
         Self {
             log,
             unreadable: Arc::default(),
         }
     }
 
-    pub(crate) fn log(&self) -> &GroupLog {
+    pub(crate) fn log(&self) -> &RaftGroupLog {
         &self.log
     }
 
@@ -58,7 +58,7 @@ impl LogStore {
     /// choice of entries for a follower ends this replica: another one shall lead.
     ///
     /// # Errors
-    /// See [`GroupLog::read_entries`].
+    /// See [`RaftGroupLog::read_entries`].
     pub(crate) async fn read_unread(self, range: Range<LogIndex>) -> Result<Vec<Entry>, ReadError> {
         let read = self.log.read_entries(range, PIECE_BYTES).await;
         if let Err(error @ (ReadError::Damaged(_) | ReadError::Io { .. })) = &read {

@@ -55,7 +55,7 @@ pub(crate) type Fact = Arc<dyn Fn() -> bool + Send + Sync>;
 type RpcResult<T> = Result<T, RPCError<Types>>;
 
 /// Makes the clients of one replica.
-pub(crate) struct GroupNetwork {
+pub(crate) struct RaftGroupNetwork {
     pub(crate) group: RaftGroupId,
     pub(crate) replica_id: ReplicaId,
     pub(crate) links: Arc<Links>,
@@ -70,7 +70,7 @@ pub(crate) struct GroupNetwork {
     pub(crate) purge_overdue: Fact,
 }
 
-impl RaftNetworkFactory<Types> for GroupNetwork {
+impl RaftNetworkFactory<Types> for RaftGroupNetwork {
     type Network = ReplicaClient;
 
     async fn new_client(&mut self, target: u64, home: &Home) -> ReplicaClient {

@@ -11,11 +11,11 @@ use rand::rngs::StdRng;
 
 use super::group_tasks::{self, TaskFailure, TaskHandle};
 
-/// Tokio, with [`GroupTasks`](super::group_tasks::GroupTasks) for the tasks of a group.
+/// Tokio, with [`RaftGroupTasks`](super::group_tasks::GroupTasks) for the tasks of a group.
 #[derive(Debug)]
-pub(crate) struct GroupRuntime(TokioRuntime);
+pub(crate) struct RaftGroupRuntime(TokioRuntime);
 
-impl AsyncRuntime for GroupRuntime {
+impl AsyncRuntime for RaftGroupRuntime {
     type JoinError = TaskFailure;
     type JoinHandle<T: OptionalSend + 'static> = TaskHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;

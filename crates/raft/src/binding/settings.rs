@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use floe_journal::GroupKind;
+use floe_journal::LogKind;
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 
 use crate::RaftConfig;
@@ -16,18 +16,18 @@ use crate::RaftConfig;
 /// Lease of leaders and followers without timers.
 const LEASE_MS: u64 = 86_400_000;
 
-pub(crate) fn openraft_config(config: &RaftConfig, kind: GroupKind, timers: bool) -> Config {
+pub(crate) fn openraft_config(config: &RaftConfig, kind: LogKind, timers: bool) -> Config {
     let snapshot_policy = match kind {
-        GroupKind::Data => SnapshotPolicy::Never,
-        GroupKind::State => SnapshotPolicy::LogsSinceLast(config.state_entries),
+        LogKind::Data => SnapshotPolicy::Never,
+        LogKind::State => SnapshotPolicy::LogsSinceLast(config.state_entries),
     };
     let base = Config {
         cluster_name: "floe".to_owned(),
         snapshot_policy,
         max_in_snapshot_log_to_keep: match kind {
-            GroupKind::Data => 0,
+            LogKind::Data => 0,
             // A follower that is a little behind catches up from the log, not by a snapshot.
-            GroupKind::State => config.state_entries,
+            LogKind::State => config.state_entries,
         },
         replication_lag_threshold: 1000,
         max_payload_entries: 1024,

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use floe_env::{Env, Rng, SimVfs};
-use floe_journal::{GroupKind, GroupLog, Journal, JournalConfig};
+use floe_journal::{Journal, JournalConfig, LogKind, RaftGroupLog};
 use floe_model::{LogId, LogIndex, NodeId, Offset, RaftGroupId, ReplicaId, Term};
 use floe_record::{Entry, EntryBody};
 
-use super::layout::{GroupMeta, encode_meta};
+use super::layout::{RaftGroupMeta, encode_meta};
 
 pub(super) const GROUP: RaftGroupId = RaftGroupId(1000);
 
@@ -26,20 +26,20 @@ pub(super) async fn open(env: &Env) -> Journal {
     Journal::open(config, NodeId(1), env).await.unwrap()
 }
 
-pub(super) async fn create(journal: &Journal) -> GroupLog {
-    let meta = encode_meta(&GroupMeta {
+pub(super) async fn create(journal: &Journal) -> RaftGroupLog {
+    let meta = encode_meta(&RaftGroupMeta {
         replica_id: ReplicaId(1),
         timers: false,
         founders: Vec::new(),
     });
     journal
-        .create_group(GROUP, GroupKind::Data, meta)
+        .create_group(GROUP, LogKind::Data, meta)
         .await
         .unwrap()
 }
 
 /// A log of ten entries that are no longer in memory: the journal was opened anew.
-pub(super) async fn reopened(vfs: &SimVfs) -> (Journal, GroupLog) {
+pub(super) async fn reopened(vfs: &SimVfs) -> (Journal, RaftGroupLog) {
     let env = sim_env(vfs);
     let journal = open(&env).await;
     let log = create(&journal).await;
@@ -70,7 +70,7 @@ pub(super) fn entry(index: u64) -> Entry {
     }
 }
 
-pub(super) async fn append(log: &GroupLog, entries: std::ops::Range<u64>) {
+pub(super) async fn append(log: &RaftGroupLog, entries: std::ops::Range<u64>) {
     let (done, appended) = tokio::sync::oneshot::channel();
     let done = Box::new(move |result| drop(done.send(result)));
     log.append(entries.map(entry).collect(), done).unwrap();

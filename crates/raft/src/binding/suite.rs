@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use floe_env::Env;
-use floe_journal::{GroupKind, GroupLog, Journal, JournalConfig};
+use floe_journal::{Journal, JournalConfig, LogKind, RaftGroupLog};
 use floe_model::{LogId, LogIndex, NodeId, Offset, RaftGroupId, ReplicaId};
 use floe_record::Entry;
 use futures::stream::{self, Stream, StreamExt as _};
@@ -20,7 +20,7 @@ use openraft::{OptionalSend, StorageError};
 use tempfile::TempDir;
 
 use super::apply::{Applier, ApplyWatch, SnapshotBuilder};
-use super::layout::{self, GroupMeta, GroupState, encode_meta};
+use super::layout::{self, RaftGroupMeta, RaftGroupState, encode_meta};
 use super::log_store::LogStore;
 use super::type_config::{LogEntry, RaftLogId, RaftVote, StoredMembership, Types, from_raft};
 use crate::{CorruptState, StateMachine, UnreadableEntry};
@@ -60,7 +60,7 @@ impl StateMachine for Counter {
 /// purges of entries that no state covers.
 struct SuiteStore {
     store: LogStore,
-    log: GroupLog,
+    log: RaftGroupLog,
     applied: u64,
 }
 
@@ -108,7 +108,7 @@ impl RaftLogStorage<Types> for SuiteStore {
         if self.log.log_start() >= Some(id) {
             return Ok(());
         }
-        let state = layout::encode_state(&GroupState {
+        let state = layout::encode_state(&RaftGroupState {
             membership: StoredMembership::default(),
             next_offset: Offset::ZERO,
             machine: Bytes::from_static(&[0; 8]),
@@ -233,13 +233,13 @@ impl StoreBuilder<Types, SuiteStore, SuiteMachine, (TempDir, Journal)> for Build
         let env = Env::real().unwrap();
         let journal = Journal::open(config, NodeId(1), &env).await.unwrap();
         let group = RaftGroupId(1000 + self.next.fetch_add(1, Ordering::Relaxed));
-        let meta = encode_meta(&GroupMeta {
+        let meta = encode_meta(&RaftGroupMeta {
             replica_id: ReplicaId(0),
             timers: false,
             founders: Vec::new(),
         });
         let log = journal
-            .create_group(group, GroupKind::State, meta)
+            .create_group(group, LogKind::State, meta)
             .await
             .unwrap();
         let machine = Box::new(Counter::default());

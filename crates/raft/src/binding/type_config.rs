@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::layout;
 use super::responder::ProposalResponder;
-use super::runtime::GroupRuntime;
+use super::runtime::RaftGroupRuntime;
 use crate::{AppliedEntry, LocallyDurableEntry};
 
 /// The parameters.
@@ -33,7 +33,7 @@ impl openraft::RaftTypeConfig for Types {
     type Vote = openraft::Vote<Self::LeaderId>;
     type Payload = EntryPayload<Command, u64, Home>;
     type Entry = LogEntry;
-    type AsyncRuntime = GroupRuntime;
+    type AsyncRuntime = RaftGroupRuntime;
     type Responder<T>
         = ProposalResponder<T>
     where

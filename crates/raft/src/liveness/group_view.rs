@@ -10,7 +10,7 @@ use crate::Voter;
 
 /// The facts of a group, told by its replica whenever they change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct GroupFacts {
+pub(crate) struct RaftGroupFacts {
     /// This node's replica.
     pub(crate) replica_id: ReplicaId,
     /// The node that leads, as far as known.
@@ -27,7 +27,7 @@ pub(crate) struct GroupFacts {
     pub(crate) members: Vec<Voter>,
 }
 
-impl GroupFacts {
+impl RaftGroupFacts {
     /// The home of a replica.
     pub(crate) fn home(&self, replica: ReplicaId) -> Option<(NodeId, NodeUuid)> {
         let member = self
@@ -76,8 +76,8 @@ fn mixed(id: u64) -> u64 {
 
 /// A group as the detector keeps it.
 #[derive(Debug)]
-pub(crate) struct GroupView {
-    pub(crate) facts: GroupFacts,
+pub(crate) struct RaftGroupView {
+    pub(crate) facts: RaftGroupFacts,
     /// When the present leadership was learned, and the leader's incarnation then.
     pub(crate) since: Duration,
     pub(crate) leader_incarnation: Option<Incarnation>,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 
-use super::group_view::{GroupFacts, GroupView};
+use super::group_view::{RaftGroupFacts, RaftGroupView};
 use super::{
     ASK_AGAIN, DueAction, Effects, FOUNDING_STAGGER, Liveness, SPREAD, STAGGER, move_poke,
     move_queued,
@@ -45,7 +45,7 @@ impl Liveness {
         leader == Some(node) || self.is_leaderless(group, now)
     }
 
-    fn leadership_doubt(&self, group: RaftGroupId, view: &GroupView, now: Duration) -> Doubt {
+    fn leadership_doubt(&self, group: RaftGroupId, view: &RaftGroupView, now: Duration) -> Doubt {
         let epoch = view.facts.epoch;
         let settled = view.since + self.config.claim_grace;
         if view
@@ -140,7 +140,7 @@ impl Liveness {
     }
 
     /// How long better placed candidates come first.
-    fn turn(&self, group: RaftGroupId, view: &GroupView) -> Duration {
+    fn turn(&self, group: RaftGroupId, view: &RaftGroupView) -> Duration {
         let order = view.facts.order(group);
         let live = order.iter().filter(|voter| !self.suspects(voter.node_id));
         let rank = live
@@ -274,7 +274,7 @@ impl Liveness {
         }
     }
 
-    pub(crate) fn facts(&self, group: RaftGroupId) -> Option<&GroupFacts> {
+    pub(crate) fn facts(&self, group: RaftGroupId) -> Option<&RaftGroupFacts> {
         self.groups.get(&group).map(|view| &view.facts)
     }
 

@@ -46,9 +46,9 @@ fn voter(node: NodeId) -> Voter {
 }
 
 /// The facts of a group of all three nodes.
-fn facts(leader: Option<NodeId>, epoch: i32) -> GroupFacts {
+fn facts(leader: Option<NodeId>, epoch: i32) -> RaftGroupFacts {
     let members: Vec<_> = [ME, OTHER, THIRD].map(voter).to_vec();
-    GroupFacts {
+    RaftGroupFacts {
         replica_id: voter(ME).replica_id,
         leader,
         epoch: LeaderEpoch(epoch),
@@ -333,7 +333,7 @@ fn voters_that_still_hear_the_leader_are_asked_again_soon_and_then_rarely() {
 }
 
 /// A group that nobody led yet, founded on these nodes in the order of preference.
-fn new_group(founders: [NodeId; 3]) -> GroupFacts {
+fn new_group(founders: [NodeId; 3]) -> RaftGroupFacts {
     let place = |node| {
         founders
             .iter()
@@ -344,7 +344,7 @@ fn new_group(founders: [NodeId; 3]) -> GroupFacts {
         replica_id: ReplicaId(place(node)),
         ..voter(node)
     });
-    GroupFacts {
+    RaftGroupFacts {
         replica_id: ReplicaId(place(ME)),
         configs: vec![members.iter().map(|member| member.replica_id).collect()],
         members: members.to_vec(),
@@ -367,7 +367,7 @@ fn a_new_group_is_first_stood_for_by_its_preferred_leader() {
 fn a_new_group_is_stood_for_by_the_next_when_the_preferred_leader_does_not() {
     let mut liveness = liveness();
     liveness.open(GROUP, None);
-    let unread = GroupFacts {
+    let unread = RaftGroupFacts {
         members: Vec::new(),
         configs: Vec::new(),
         may_stand: false,

@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use floe_env::Env;
-use floe_journal::{GroupKind, Journal, StoreStatus};
+use floe_journal::{Journal, LogKind, StoreStatus};
 use floe_model::{NodeId, RaftGroupId};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -58,7 +58,7 @@ pub(crate) struct NodeCore {
     pub(crate) transfers: Arc<AtomicU64>,
     pub(crate) copy_pace: Arc<CopyPace>,
     pub(crate) openings: Vec<tokio::sync::Mutex<()>>,
-    openraft_configs: BTreeMap<(GroupKind, bool), Arc<openraft::Config>>,
+    openraft_configs: BTreeMap<(LogKind, bool), Arc<openraft::Config>>,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
 }
@@ -72,7 +72,7 @@ impl NodeCore {
         cluster: Arc<dyn ClusterHandler>,
     ) -> Result<Self, StartError> {
         let mut openraft_configs = BTreeMap::new();
-        for kind in [GroupKind::Data, GroupKind::State] {
+        for kind in [LogKind::Data, LogKind::State] {
             for timers in [false, true] {
                 let settings = openraft_config(&config, kind, timers).validate();
                 let settings = settings.map_err(|error| StartError::Settings {
@@ -124,7 +124,7 @@ impl NodeCore {
         drop(self.env.spawn.task(self.tasks.track_future(task)));
     }
 
-    pub(crate) fn openraft_config(&self, kind: GroupKind, timers: bool) -> Arc<openraft::Config> {
+    pub(crate) fn openraft_config(&self, kind: LogKind, timers: bool) -> Arc<openraft::Config> {
         self.openraft_configs[&(kind, timers)].clone()
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use bytes::Bytes;
-use floe_journal::{GroupLog, StoreError};
+use floe_journal::{RaftGroupLog, StoreError};
 use floe_model::{LogIndex, RaftGroupId, ReplicaId, Term};
 use floe_rpc::LogEnd;
 use openraft::Raft;
@@ -22,13 +22,13 @@ use super::core::NodeCore;
 use super::snapshot_inbox::SnapshotInbox;
 use crate::binding::acknowledged::Acknowledgements;
 use crate::binding::apply::{Applier, RestoreError};
-use crate::binding::group_tasks::GroupTasks;
-use crate::binding::layout::{self, GroupMeta};
+use crate::binding::group_tasks::RaftGroupTasks;
+use crate::binding::layout::{self, RaftGroupMeta};
 use crate::binding::log_store::LogStore;
-use crate::binding::network::GroupNetwork;
+use crate::binding::network::RaftGroupNetwork;
 use crate::binding::type_config::invalid_data;
 use crate::replica::{Replica, Signals};
-use crate::{GroupSpec, OpenGroupError, Role, StateMachine};
+use crate::{OpenRaftGroupError, RaftGroupSpec, Role, StateMachine};
 
 impl NodeCore {
     fn lane(&self, group: RaftGroupId) -> &tokio::sync::Mutex<()> {
@@ -39,13 +39,13 @@ impl NodeCore {
 
     pub(crate) async fn open_group(
         self: &Arc<Self>,
-        spec: GroupSpec,
+        spec: RaftGroupSpec,
         machine: Box<dyn StateMachine>,
-    ) -> Result<Arc<Replica>, OpenGroupError> {
+    ) -> Result<Arc<Replica>, OpenRaftGroupError> {
         let group = spec.group;
         let _alone = self.lane(group).lock().await;
         if self.stop.is_cancelled() {
-            return Err(OpenGroupError::ShuttingDown);
+            return Err(OpenRaftGroupError::ShuttingDown);
         }
         if let Some(replica) = self.replica(group) {
             return same_replica(&replica.spec, &spec).map(|()| replica);
@@ -59,13 +59,13 @@ impl NodeCore {
     /// one left is set aside, and no message reaches it any more.
     pub(crate) async fn open_successor(
         self: &Arc<Self>,
-        spec: GroupSpec,
+        spec: RaftGroupSpec,
         machine: Box<dyn StateMachine>,
-    ) -> Result<Arc<Replica>, OpenGroupError> {
+    ) -> Result<Arc<Replica>, OpenRaftGroupError> {
         let group = spec.group;
         let _alone = self.lane(group).lock().await;
         if self.stop.is_cancelled() {
-            return Err(OpenGroupError::ShuttingDown);
+            return Err(OpenRaftGroupError::ShuttingDown);
         }
         self.close(group).await;
         let former = self.journal.group(group);
@@ -78,7 +78,7 @@ impl NodeCore {
             }
             Some((ours, Ordering::Greater)) => {
                 let asked = spec.replica_id;
-                return Err(OpenGroupError::OtherReplica { group, ours, asked });
+                return Err(OpenRaftGroupError::OtherReplica { group, ours, asked });
             }
             Some((_, Ordering::Less)) | None => {}
         }
@@ -87,7 +87,7 @@ impl NodeCore {
         }
         let log = self.journal.renew_group(group, spec.kind, meta_of(&spec));
         let log = log.await;
-        let log = log.map_err(|source| OpenGroupError::Store { group, source })?;
+        let log = log.map_err(|source| OpenRaftGroupError::Store { group, source })?;
         tracing::info!(%group, replica = %spec.replica_id, "replica begins anew");
         self.run(spec, log, false, machine).await
     }
@@ -95,11 +95,11 @@ impl NodeCore {
     /// Runs a replica whose log may have `existed` before this start.
     async fn run(
         self: &Arc<Self>,
-        spec: GroupSpec,
-        log: GroupLog,
+        spec: RaftGroupSpec,
+        log: RaftGroupLog,
         existed: bool,
         machine: Box<dyn StateMachine>,
-    ) -> Result<Arc<Replica>, OpenGroupError> {
+    ) -> Result<Arc<Replica>, OpenRaftGroupError> {
         let group = spec.group;
         let restarted_with = if existed {
             Some(end_of(&spec, &log)?)
@@ -117,42 +117,44 @@ impl NodeCore {
         Ok(replica)
     }
 
-    async fn log_of(&self, spec: &GroupSpec) -> Result<GroupLog, OpenGroupError> {
+    async fn log_of(&self, spec: &RaftGroupSpec) -> Result<RaftGroupLog, OpenRaftGroupError> {
         let group = spec.group;
         let log = match self.journal.group(group) {
             Some(log) => {
                 let (ours, asked) = (stored_replica(&log)?, spec.replica_id);
                 if ours != asked {
-                    return Err(OpenGroupError::OtherReplica { group, ours, asked });
+                    return Err(OpenRaftGroupError::OtherReplica { group, ours, asked });
                 }
                 log
             }
             None => {
                 let created = self.journal.create_group(group, spec.kind, meta_of(spec));
                 created.await.map_err(|error| match error {
-                    StoreError::Lost { group, damage } => OpenGroupError::Damaged { group, damage },
-                    source => OpenGroupError::Store { group, source },
+                    StoreError::Lost { group, damage } => {
+                        OpenRaftGroupError::Damaged { group, damage }
+                    }
+                    source => OpenRaftGroupError::Store { group, source },
                 })?
             }
         };
         match log.is_damaged() {
-            Some(damage) => Err(OpenGroupError::Damaged { group, damage }),
+            Some(damage) => Err(OpenRaftGroupError::Damaged { group, damage }),
             None => Ok(log),
         }
     }
 
     async fn start_raft(
         self: &Arc<Self>,
-        spec: GroupSpec,
-        log: GroupLog,
+        spec: RaftGroupSpec,
+        log: RaftGroupLog,
         machine: Box<dyn StateMachine>,
-    ) -> Result<Replica, OpenGroupError> {
+    ) -> Result<Replica, OpenRaftGroupError> {
         let group = spec.group;
         let signals = Arc::new(Signals::default());
         let applier = Applier::restore(log.clone(), machine, signals.clone()).await;
         let applier = applier.map_err(|error| match error {
-            RestoreError::State(source) => OpenGroupError::State { group, source },
-            RestoreError::Log(source) => OpenGroupError::Log { group, source },
+            RestoreError::State(source) => OpenRaftGroupError::State { group, source },
+            RestoreError::Log(source) => OpenRaftGroupError::Log { group, source },
         })?;
         let acknowledged = Arc::new(Acknowledgements::default());
         let core = Arc::downgrade(self);
@@ -164,7 +166,7 @@ impl NodeCore {
         let kept = config.max_in_snapshot_log_to_keep;
         let of_log = log.clone();
         let store = LogStore::new(log.clone());
-        let network = GroupNetwork {
+        let network = RaftGroupNetwork {
             group,
             replica_id: spec.replica_id,
             links: self.links.clone(),
@@ -182,13 +184,13 @@ impl NodeCore {
         };
         if !spec.founders.is_empty() {
             let founded = store.found(&spec.founders).await;
-            founded.map_err(|source| OpenGroupError::Log { group, source })?;
+            founded.map_err(|source| OpenRaftGroupError::Log { group, source })?;
         }
         let raft = Raft::new(spec.replica_id.0, config, network, store, applier);
-        let (tasks, raft) = GroupTasks::new(self.env.rng.fork(), raft);
+        let (tasks, raft) = RaftGroupTasks::new(self.env.rng.fork(), raft);
         tasks.start();
         let raft = raft.await;
-        let raft = raft.map_err(|error| OpenGroupError::Raft {
+        let raft = raft.map_err(|error| OpenRaftGroupError::Raft {
             group,
             reason: error.to_string().into(),
         })?;
@@ -231,8 +233,8 @@ impl NodeCore {
 }
 
 /// What the journal keeps of a replica's identity.
-fn meta_of(spec: &GroupSpec) -> Bytes {
-    layout::encode_meta(&GroupMeta {
+fn meta_of(spec: &RaftGroupSpec) -> Bytes {
+    layout::encode_meta(&RaftGroupMeta {
         replica_id: spec.replica_id,
         timers: spec.timers,
         founders: spec.founders.clone(),
@@ -240,9 +242,9 @@ fn meta_of(spec: &GroupSpec) -> Bytes {
 }
 
 /// The replica that a log on this disk belongs to.
-fn stored_replica(log: &GroupLog) -> Result<ReplicaId, OpenGroupError> {
+fn stored_replica(log: &RaftGroupLog) -> Result<ReplicaId, OpenRaftGroupError> {
     let meta = layout::decode_meta(&log.meta());
-    let meta = meta.map_err(|error| OpenGroupError::Log {
+    let meta = meta.map_err(|error| OpenRaftGroupError::Log {
         group: log.id(),
         source: invalid_data(error),
     })?;
@@ -250,9 +252,9 @@ fn stored_replica(log: &GroupLog) -> Result<ReplicaId, OpenGroupError> {
 }
 
 /// What the log of a replica that was here before this start ends with.
-fn end_of(spec: &GroupSpec, log: &GroupLog) -> Result<LogEnd, OpenGroupError> {
+fn end_of(spec: &RaftGroupSpec, log: &RaftGroupLog) -> Result<LogEnd, OpenRaftGroupError> {
     let vote = log.vote().map(|vote| layout::decode_vote(&vote));
-    let vote = vote.transpose().map_err(|error| OpenGroupError::Log {
+    let vote = vote.transpose().map_err(|error| OpenRaftGroupError::Log {
         group: spec.group,
         source: invalid_data(error),
     })?;
@@ -271,11 +273,11 @@ pub(crate) async fn stop_raft(replica: &Replica) {
     }
 }
 
-fn same_replica(ours: &GroupSpec, asked: &GroupSpec) -> Result<(), OpenGroupError> {
+fn same_replica(ours: &RaftGroupSpec, asked: &RaftGroupSpec) -> Result<(), OpenRaftGroupError> {
     if ours.replica_id == asked.replica_id {
         Ok(())
     } else {
-        Err(OpenGroupError::OtherReplica {
+        Err(OpenRaftGroupError::OtherReplica {
             group: ours.group,
             ours: ours.replica_id,
             asked: asked.replica_id,

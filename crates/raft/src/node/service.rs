@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_journal::{GroupKind, StoreStatus};
+use floe_journal::{LogKind, StoreStatus};
 use floe_model::{LeaderEpoch, RaftGroupId};
 use floe_rpc::{
     AgreeLeaderless, AgreeLeaderlessReply, AppendEntries, AppendOutcome, AppendReply, Beat,
@@ -98,7 +98,7 @@ impl PeerService {
         // entries that wait for room behind openraft would fill the memory instead.
         let is_full = matches!(*self.core.store_status.borrow(), StoreStatus::Full { .. });
         let left_out = is_full
-            && replica.log.kind() == GroupKind::Data
+            && replica.log.kind() == LogKind::Data
             && !replica.log.has_room_for_sent(request.size_bytes() as u64)
             && !std::mem::take(&mut request.entries).is_empty();
         let Ok(request) = append_request(request) else {

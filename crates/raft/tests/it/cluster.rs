@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_env::{Env, ReservedPort};
-use floe_journal::{GroupKind, Journal, JournalConfig};
+use floe_journal::{Journal, JournalConfig, LogKind};
 use floe_model::{ErrorCode, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 use floe_raft::{
-    AppliedEntry, ClusterHandler, GroupSpec, PeerAddr, Proposal, ProposeError, RaftConfig,
-    RaftGroup, RaftNode, Voter,
+    AppliedEntry, ClusterHandler, PeerAddr, Proposal, ProposeError, RaftConfig, RaftGroup,
+    RaftGroupSpec, RaftNode, Voter,
 };
 use floe_rpc::{ClusterReply, ClusterRequest, Failure, PeerIdentity};
 use futures::future::BoxFuture;
@@ -172,8 +172,8 @@ impl TestCluster {
         voters.collect()
     }
 
-    pub(crate) fn spec(&self, group: RaftGroupId, node: NodeId, kind: GroupKind) -> GroupSpec {
-        GroupSpec {
+    pub(crate) fn spec(&self, group: RaftGroupId, node: NodeId, kind: LogKind) -> RaftGroupSpec {
+        RaftGroupSpec {
             group,
             kind,
             timers: group == RaftGroupId::METADATA,
@@ -186,12 +186,12 @@ impl TestCluster {
         &self,
         node: NodeId,
         group: RaftGroupId,
-        kind: GroupKind,
+        kind: LogKind,
     ) -> AppliedLog {
         self.open_spec(node, self.spec(group, node, kind)).await
     }
 
-    pub(crate) async fn open_spec(&self, node: NodeId, spec: GroupSpec) -> AppliedLog {
+    pub(crate) async fn open_spec(&self, node: NodeId, spec: RaftGroupSpec) -> AppliedLog {
         let machine = AppliedLog::default();
         let raft = self.nodes[&node].raft.clone();
         let boxed = Box::new(machine.clone());
@@ -203,7 +203,7 @@ impl TestCluster {
     pub(crate) async fn open(
         &self,
         group: RaftGroupId,
-        kind: GroupKind,
+        kind: LogKind,
     ) -> BTreeMap<NodeId, AppliedLog> {
         let mut machines = BTreeMap::new();
         for id in self.nodes.keys() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_journal::GroupKind;
+use floe_journal::LogKind;
 use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 use floe_raft::{Proposal, ProposeError, RaftConfig, RoleState};
 use tokio::time::Instant;
@@ -39,7 +39,7 @@ async fn led(
     (NodeId, LeaderEpoch),
 ) {
     let cluster = TestCluster::start(count).await;
-    let machines = cluster.open(GROUP, GroupKind::Data).await;
+    let machines = cluster.open(GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "before").await;
     let leader = cluster.leader(GROUP).await;
     (cluster, machines, leader)
@@ -48,7 +48,7 @@ async fn led(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_leader_is_replaced_and_nothing_is_lost() {
     let mut cluster = TestCluster::start(3).await;
-    let machines = cluster.open(GROUP, GroupKind::Data).await;
+    let machines = cluster.open(GROUP, LogKind::Data).await;
     for n in 0..10 {
         cluster.propose(GROUP, &format!("before {n}")).await;
     }
@@ -87,7 +87,7 @@ async fn a_silent_leader_is_replaced_and_rejoins_as_follower() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_cut_link_deposes_nobody() {
     let cluster = TestCluster::start_with(3, patient).await;
-    cluster.open(GROUP, GroupKind::Data).await;
+    cluster.open(GROUP, LogKind::Data).await;
     let (leader, epoch) = cluster.leader(GROUP).await;
     let other = others(leader)[0];
     cluster.cuts.cut_both(leader, other);
@@ -138,7 +138,7 @@ async fn every_cut_link_of_five_nodes_leaves_a_leader_that_commits() {
 async fn a_new_group_elects_without_a_live_founder_that_never_opens_it() {
     let cluster = TestCluster::start(3).await;
     for node in [2, 3].map(NodeId) {
-        cluster.open_on(node, GROUP, GroupKind::Data).await;
+        cluster.open_on(node, GROUP, LogKind::Data).await;
     }
     cluster.propose(GROUP, "without the first").await;
 }
@@ -212,7 +212,7 @@ async fn a_cut_off_follower_of_a_group_with_timers_comes_back_without_deposing_i
         ..patient(node)
     })
     .await;
-    let machines = cluster.open(RaftGroupId::METADATA, GroupKind::State).await;
+    let machines = cluster.open(RaftGroupId::METADATA, LogKind::State).await;
     cluster.propose(RaftGroupId::METADATA, "before").await;
     let (leader, _) = cluster.leader(RaftGroupId::METADATA).await;
     let away = others(leader)[0];
@@ -256,7 +256,7 @@ async fn a_proposal_whose_leader_stops_has_an_unknown_outcome() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_leader_still_accepts_writes() {
     let cluster = TestCluster::start_with(3, patient).await;
-    cluster.open(GROUP, GroupKind::Data).await;
+    cluster.open(GROUP, LogKind::Data).await;
     let leader = cluster.leader(GROUP).await;
     // Longer than the vote timeout (2 s) that openraft would derive a lease from.
     tokio::time::sleep(Duration::from_millis(2500)).await;
@@ -273,10 +273,10 @@ async fn an_election_without_a_majority_is_tried_again() {
     })
     .await;
     let first = NodeId(1);
-    cluster.open_on(first, GROUP, GroupKind::Data).await;
+    cluster.open_on(first, GROUP, LogKind::Data).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(cluster.serving(GROUP), None);
-    cluster.open_on(NodeId(2), GROUP, GroupKind::Data).await;
+    cluster.open_on(NodeId(2), GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "with two of three").await;
 }
 
@@ -286,7 +286,7 @@ async fn a_new_group_whose_preferred_leader_is_dead_elects_another() {
     let first = NodeId(1);
     cluster.kill(first);
     for node in others(first) {
-        cluster.open_on(node, GROUP, GroupKind::Data).await;
+        cluster.open_on(node, GROUP, LogKind::Data).await;
     }
     cluster.propose(GROUP, "without the first founder").await;
     let voters = cluster.group(NodeId(2), GROUP).voters();

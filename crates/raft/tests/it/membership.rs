@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use floe_journal::GroupKind;
+use floe_journal::LogKind;
 use floe_model::{NodeId, RaftGroupId, ReplicaId};
-use floe_raft::{ChangeError, GroupSpec, OpenGroupError, Voter};
+use floe_raft::{ChangeError, OpenRaftGroupError, RaftGroupSpec, Voter};
 
 use crate::cluster::{AppliedLog, TestCluster, replica_of, until};
 
@@ -16,18 +16,18 @@ async fn a_learner_catches_up_and_becomes_a_voter_in_place_of_another() {
     let founders: Vec<Voter> = cluster.founders(GROUP)[..3].to_vec();
     let late = NodeId(4);
     for node in (1..=3).map(NodeId) {
-        let spec = GroupSpec {
+        let spec = RaftGroupSpec {
             founders: founders.clone(),
-            ..cluster.spec(GROUP, node, GroupKind::Data)
+            ..cluster.spec(GROUP, node, LogKind::Data)
         };
         cluster.open_spec(node, spec).await;
     }
     for n in 0..10 {
         cluster.propose(GROUP, &format!("c{n}")).await;
     }
-    let spec = GroupSpec {
+    let spec = RaftGroupSpec {
         founders: Vec::new(),
-        ..cluster.spec(GROUP, late, GroupKind::Data)
+        ..cluster.spec(GROUP, late, LogKind::Data)
     };
     let machine = cluster.open_spec(late, spec).await;
     let (leader, _) = cluster.leader(GROUP).await;
@@ -70,22 +70,25 @@ async fn a_learner_catches_up_and_becomes_a_voter_in_place_of_another() {
 async fn another_replica_of_the_same_group_is_refused_on_this_disk() {
     let cluster = TestCluster::start(1).await;
     let node = NodeId(1);
-    cluster.open(GROUP, GroupKind::Data).await;
+    cluster.open(GROUP, LogKind::Data).await;
     let raft = cluster.nodes[&node].raft.clone();
-    let other = GroupSpec {
+    let other = RaftGroupSpec {
         replica_id: ReplicaId(7),
-        ..cluster.spec(GROUP, node, GroupKind::Data)
+        ..cluster.spec(GROUP, node, LogKind::Data)
     };
     let machine = Box::new(AppliedLog::default());
     let opened = cluster.nodes[&node].run(async move { raft.open_group(other, machine).await });
     let refused = opened.await.map(|_| ());
-    assert!(matches!(refused, Err(OpenGroupError::OtherReplica { .. })));
+    assert!(matches!(
+        refused,
+        Err(OpenRaftGroupError::OtherReplica { .. })
+    ));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_for_a_deleted_group_creates_nothing() {
     let cluster = TestCluster::start(3).await;
-    cluster.open(GROUP, GroupKind::Data).await;
+    cluster.open(GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "before").await;
     let (leader, _) = cluster.leader(GROUP).await;
     let node = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();

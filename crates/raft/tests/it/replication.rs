@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use floe_journal::GroupKind;
+use floe_journal::LogKind;
 use floe_model::{LeaderEpoch, LogIndex, NodeId, Offset, RaftGroupId};
 use floe_raft::{Proposal, ProposeError, RaftConfig, RaftGroup};
 use floe_record::{BatchBuilder, Compression, Record, StampedBatch};
@@ -14,7 +14,7 @@ const GROUP: RaftGroupId = RaftGroupId(1000);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_leads_its_group_and_commits() {
     let cluster = TestCluster::start(1).await;
-    let machines = cluster.open(GROUP, GroupKind::Data).await;
+    let machines = cluster.open(GROUP, LogKind::Data).await;
     let applied = cluster.propose(GROUP, "first").await;
     assert_eq!(&applied.outcome[..], b"1");
     let (node, _) = cluster.leader(GROUP).await;
@@ -25,7 +25,7 @@ async fn one_node_leads_its_group_and_commits() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_elect_one_leader_and_apply_the_same() {
     let cluster = TestCluster::start(3).await;
-    let machines = cluster.open(GROUP, GroupKind::Data).await;
+    let machines = cluster.open(GROUP, LogKind::Data).await;
     for n in 0..20 {
         cluster.propose(GROUP, &format!("c{n}")).await;
     }
@@ -40,7 +40,7 @@ async fn three_nodes_elect_one_leader_and_apply_the_same() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_with_timers_elects_itself() {
     let cluster = TestCluster::start(3).await;
-    cluster.open(RaftGroupId::METADATA, GroupKind::State).await;
+    cluster.open(RaftGroupId::METADATA, LogKind::State).await;
     cluster.propose(RaftGroupId::METADATA, "command").await;
     cluster.shutdown();
 }
@@ -48,7 +48,7 @@ async fn a_group_with_timers_elects_itself() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_proposal_of_another_epoch_is_refused_at_once() {
     let cluster = TestCluster::start(1).await;
-    cluster.open(GROUP, GroupKind::Data).await;
+    cluster.open(GROUP, LogKind::Data).await;
     let (node, epoch) = cluster.leader(GROUP).await;
     let stale = LeaderEpoch(epoch.0 - 1);
     let command = Proposal::Control(bytes::Bytes::from_static(b"late"));
@@ -62,7 +62,7 @@ async fn a_proposal_of_another_epoch_is_refused_at_once() {
 async fn nothing_is_taken_behind_a_proposal_that_found_the_queue_full() {
     const MORE_THAN_THE_QUEUE_HOLDS: usize = 1500;
     let cluster = TestCluster::start(1).await;
-    let machines = cluster.open(GROUP, GroupKind::Data).await;
+    let machines = cluster.open(GROUP, LogKind::Data).await;
     let (node, epoch) = cluster.leader(GROUP).await;
     let group = cluster.group(node, GROUP);
     let name = |n: usize| format!("c{n}");
@@ -96,7 +96,7 @@ async fn every_founder_knows_the_founding_members_by_itself() {
     let cluster = TestCluster::start(3).await;
     // One after the other, so that the first is alone with what it has.
     for node in [NodeId(3), NodeId(2)] {
-        cluster.open_on(node, GROUP, GroupKind::Data).await;
+        cluster.open_on(node, GROUP, LogKind::Data).await;
         let (group, founders) = (cluster.group(node, GROUP), cluster.founders(GROUP));
         let known = || (group.voters() == founders).then_some(());
         until("the founding members to be known", known).await;
@@ -110,7 +110,7 @@ async fn a_follower_behind_the_trimmed_log_gets_the_state_at_its_start_and_the_r
     let cluster = TestCluster::start(3).await;
     let (founders, late) = ([NodeId(1), NodeId(2)], NodeId(3));
     for node in founders {
-        cluster.open_on(node, GROUP, GroupKind::Data).await;
+        cluster.open_on(node, GROUP, LogKind::Data).await;
     }
     let (leader, epoch) = cluster.leader(GROUP).await;
     let group = cluster.group(leader, GROUP);
@@ -118,7 +118,7 @@ async fn a_follower_behind_the_trimmed_log_gets_the_state_at_its_start_and_the_r
     for node in founders {
         trim(&cluster.group(node, GROUP)).await;
     }
-    let machine = cluster.open_on(late, GROUP, GroupKind::Data).await;
+    let machine = cluster.open_on(late, GROUP, LogKind::Data).await;
     let end = group.log().high_watermark();
     let log = cluster.group(late, GROUP).log().clone();
     let caught_up = || (log.high_watermark() == end).then_some(());
@@ -133,7 +133,7 @@ async fn a_follower_behind_the_trimmed_log_gets_the_state_at_its_start_and_the_r
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_that_are_down_do_not_keep_a_log_from_being_trimmed() {
     let mut cluster = TestCluster::start(5).await;
-    let machines = cluster.open(GROUP, GroupKind::Data).await;
+    let machines = cluster.open(GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "first").await;
     for machine in machines.values() {
         until("all to have it", || machine.has("first").then_some(())).await;
@@ -161,7 +161,7 @@ async fn followers_that_are_down_do_not_keep_a_log_from_being_trimmed() {
     cluster.connect();
     let end = group.log().high_watermark();
     for &node in down {
-        cluster.open_on(node, GROUP, GroupKind::Data).await;
+        cluster.open_on(node, GROUP, LogKind::Data).await;
         let log = cluster.group(node, GROUP).log().clone();
         let caught_up = || (log.high_watermark() >= end).then_some(());
         until("a follower that was down to have it all", caught_up).await;
@@ -181,7 +181,7 @@ async fn a_follower_that_is_down_does_not_keep_a_state_group_from_being_purged()
         }
     }
     let mut cluster = TestCluster::start_with(3, small).await;
-    let machines = cluster.open(GROUP, GroupKind::State).await;
+    let machines = cluster.open(GROUP, LogKind::State).await;
     cluster.propose(GROUP, "first").await;
     for machine in machines.values() {
         until("all to have it", || machine.has("first").then_some(())).await;

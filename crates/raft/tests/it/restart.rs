@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use floe_journal::GroupKind;
+use floe_journal::LogKind;
 use floe_model::{NodeId, Offset, RaftGroupId};
 use floe_raft::{Proposal, RaftConfig, RoleState};
 use floe_record::{BatchBuilder, Compression, Record, StampedBatch};
@@ -29,7 +29,7 @@ fn batch(records: u32) -> StampedBatch {
 async fn a_single_node_comes_back_with_all_it_acknowledged() {
     let mut cluster = TestCluster::start(1).await;
     let node = NodeId(1);
-    cluster.open(GROUP, GroupKind::Data).await;
+    cluster.open(GROUP, LogKind::Data).await;
     for n in 0..20 {
         cluster.propose(GROUP, &format!("c{n}")).await;
     }
@@ -38,7 +38,7 @@ async fn a_single_node_comes_back_with_all_it_acknowledged() {
     cluster.connect();
     let spec = cluster.nodes[&node].raft.stored_spec(GROUP).unwrap();
     assert_eq!(spec.founders, cluster.founders(GROUP));
-    let machine = cluster.open_on(node, GROUP, GroupKind::Data).await;
+    let machine = cluster.open_on(node, GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "after").await;
     assert_eq!(machine.len(), 21);
     assert_eq!(machine.applied()[19], "c19");
@@ -47,13 +47,13 @@ async fn a_single_node_comes_back_with_all_it_acknowledged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_restarts_within_100_ms_does_not_leave_its_group_without_one() {
     let mut cluster = TestCluster::start(3).await;
-    cluster.open(GROUP, GroupKind::Data).await;
+    cluster.open(GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "before").await;
     let (leader, epoch) = cluster.leader(GROUP).await;
     cluster.stop(leader).await;
     cluster.start_node(leader).await;
     cluster.connect();
-    let machine = cluster.open_on(leader, GROUP, GroupKind::Data).await;
+    let machine = cluster.open_on(leader, GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "after").await;
     let (_, next) = cluster.leader(GROUP).await;
     assert!(next > epoch);
@@ -67,7 +67,7 @@ async fn a_leader_that_restarts_within_100_ms_does_not_leave_its_group_without_o
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_whole_cluster_comes_back() {
     let mut cluster = TestCluster::start(3).await;
-    cluster.open(GROUP, GroupKind::Data).await;
+    cluster.open(GROUP, LogKind::Data).await;
     for n in 0..10 {
         cluster.propose(GROUP, &format!("c{n}")).await;
     }
@@ -78,7 +78,7 @@ async fn the_whole_cluster_comes_back() {
         cluster.start_node(node).await;
     }
     cluster.connect();
-    let machines = cluster.open(GROUP, GroupKind::Data).await;
+    let machines = cluster.open(GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "after").await;
     for machine in machines.values() {
         until("all applied", || (machine.len() == 11).then_some(())).await;
@@ -88,7 +88,7 @@ async fn the_whole_cluster_comes_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offsets_are_dense_over_leaders_and_restarts() {
     let mut cluster = TestCluster::start(3).await;
-    cluster.open(GROUP, GroupKind::Data).await;
+    cluster.open(GROUP, LogKind::Data).await;
     let mut next = Offset::ZERO;
     for round in 0..3 {
         let (leader, epoch) = cluster.leader(GROUP).await;
@@ -107,7 +107,7 @@ async fn offsets_are_dense_over_leaders_and_restarts() {
         cluster.stop(leader).await;
         cluster.start_node(leader).await;
         cluster.connect();
-        cluster.open_on(leader, GROUP, GroupKind::Data).await;
+        cluster.open_on(leader, GROUP, LogKind::Data).await;
     }
     for node in (1..=3).map(NodeId) {
         let group = cluster.group(node, GROUP);
@@ -127,7 +127,7 @@ async fn a_state_group_saves_its_state_and_a_new_member_gets_it() {
     .await;
     let late = NodeId(3);
     for node in [NodeId(1), NodeId(2)] {
-        cluster.open_on(node, GROUP, GroupKind::State).await;
+        cluster.open_on(node, GROUP, LogKind::State).await;
     }
     for n in 0..100 {
         cluster.propose(GROUP, &format!("c{n}")).await;
@@ -135,7 +135,7 @@ async fn a_state_group_saves_its_state_and_a_new_member_gets_it() {
     let (leader, _) = cluster.leader(GROUP).await;
     let group = cluster.group(leader, GROUP);
     until("the log to be purged", || group.log().log_start()).await;
-    let machine = cluster.open_on(late, GROUP, GroupKind::State).await;
+    let machine = cluster.open_on(late, GROUP, LogKind::State).await;
     until("the state to arrive", || {
         (machine.len() == 100).then_some(())
     })
@@ -144,7 +144,7 @@ async fn a_state_group_saves_its_state_and_a_new_member_gets_it() {
     cluster.stop(late).await;
     cluster.start_node(late).await;
     cluster.connect();
-    let machine = cluster.open_on(late, GROUP, GroupKind::State).await;
+    let machine = cluster.open_on(late, GROUP, LogKind::State).await;
     cluster.propose(GROUP, "after").await;
     until("the restarted member to follow", || {
         machine.has("after").then_some(())
@@ -156,7 +156,7 @@ async fn a_state_group_saves_its_state_and_a_new_member_gets_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_restarts_under_writes_is_not_taken_for_damaged() {
     let mut cluster = TestCluster::start(3).await;
-    cluster.open(GROUP, GroupKind::Data).await;
+    cluster.open(GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "before").await;
     for _ in 0..5 {
         let (leader, epoch) = cluster.leader(GROUP).await;
@@ -176,7 +176,7 @@ async fn a_follower_that_restarts_under_writes_is_not_taken_for_damaged() {
         cluster.stop(follower).await;
         cluster.start_node(follower).await;
         cluster.connect();
-        cluster.open_on(follower, GROUP, GroupKind::Data).await;
+        cluster.open_on(follower, GROUP, LogKind::Data).await;
         writes.await.unwrap();
         let end = cluster.group(leader, GROUP).log().high_watermark();
         let group = cluster.group(follower, GROUP);
@@ -191,7 +191,7 @@ async fn put_a_disk_back(cluster: &mut TestCluster, follower: NodeId, lives: u32
     for life in 0..lives {
         cluster.start_node(follower).await;
         cluster.connect();
-        cluster.open_on(follower, GROUP, GroupKind::Data).await;
+        cluster.open_on(follower, GROUP, LogKind::Data).await;
         cluster.propose(GROUP, &format!("in life {life}")).await;
         let acknowledged = || {
             let (leader, _) = cluster.serving(GROUP)?;
@@ -205,7 +205,7 @@ async fn put_a_disk_back(cluster: &mut TestCluster, follower: NodeId, lives: u32
     cluster.put_disk(follower, old);
     cluster.start_node(follower).await;
     cluster.connect();
-    cluster.open_on(follower, GROUP, GroupKind::Data).await;
+    cluster.open_on(follower, GROUP, LogKind::Data).await;
 }
 
 async fn is_found_damaged(cluster: &TestCluster, follower: NodeId) {
@@ -221,7 +221,7 @@ async fn a_disk_that_went_back_in_time_is_found_damaged_and_counts_no_more() {
     // After two lives the disk knows itself as an earlier incarnation than its peers do.
     for lives in [1, 2] {
         let mut cluster = TestCluster::start(3).await;
-        cluster.open(GROUP, GroupKind::Data).await;
+        cluster.open(GROUP, LogKind::Data).await;
         cluster.propose(GROUP, "before").await;
         let (leader, _) = cluster.leader(GROUP).await;
         let follower = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
@@ -237,11 +237,11 @@ async fn a_disk_from_before_its_group_had_a_leader_is_found_damaged() {
     let mut cluster = TestCluster::start(3).await;
     let follower = NodeId(3);
     // Alone it elects nobody: its log has the founding members and nothing else.
-    cluster.open_on(follower, GROUP, GroupKind::Data).await;
+    cluster.open_on(follower, GROUP, LogKind::Data).await;
     cluster.stop(follower).await;
     let old = cluster.copy_disk(follower);
     for node in [NodeId(1), NodeId(2)] {
-        cluster.open_on(node, GROUP, GroupKind::Data).await;
+        cluster.open_on(node, GROUP, LogKind::Data).await;
     }
     put_a_disk_back(&mut cluster, follower, 1, &old).await;
     is_found_damaged(&cluster, follower).await;
@@ -251,7 +251,7 @@ async fn a_disk_from_before_its_group_had_a_leader_is_found_damaged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_does_not_know_its_leader_yet_is_not_taken_for_damaged() {
     let mut cluster = TestCluster::start(3).await;
-    cluster.open(GROUP, GroupKind::Data).await;
+    cluster.open(GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "before").await;
     let (former, _) = cluster.leader(GROUP).await;
     let follower = (1..=3).map(NodeId).find(|node| *node != former).unwrap();
@@ -260,10 +260,10 @@ async fn a_follower_that_does_not_know_its_leader_yet_is_not_taken_for_damaged()
     cluster.stop(former).await;
     cluster.start_node(former).await;
     cluster.connect();
-    cluster.open_on(former, GROUP, GroupKind::Data).await;
+    cluster.open_on(former, GROUP, LogKind::Data).await;
     cluster.propose(GROUP, "in another epoch").await;
     cluster.start_node(follower).await;
-    let machine = cluster.open_on(follower, GROUP, GroupKind::Data).await;
+    let machine = cluster.open_on(follower, GROUP, LogKind::Data).await;
     // The leader has its chance to add to the log.
     tokio::time::sleep(RaftConfig::new(follower).suspect_after * 2).await;
     cluster.connect();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_model::{LogIndex, RaftGroupId};
-use floe_raft::GroupLog;
+use floe_raft::RaftGroupLog;
 
 use crate::book::Book;
 use crate::cluster::Seat;
@@ -36,7 +36,7 @@ pub async fn compare_replicas(book: &Book, seats: &[Seat], limit: Duration) {
 async fn compare(
     book: &Book,
     node: &str,
-    log: &GroupLog,
+    log: &RaftGroupLog,
     first: &mut BTreeMap<(RaftGroupId, LogIndex), (u64, String)>,
 ) -> bool {
     let group = log.id();

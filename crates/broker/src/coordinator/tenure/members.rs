@@ -7,7 +7,7 @@ use floe_group::classic::ClassicGroup;
 use floe_group::consumer::{ConsumerGroup, JOIN_EPOCH};
 use floe_group::{Answer, Event, Membership, Question, Refusal, Ticket};
 use floe_metadata::State;
-use floe_model::{GroupKind, GroupName};
+use floe_model::{GroupName, MembershipKind};
 
 use super::{Tenure, now_ms};
 use crate::coordinator::ask::MemberReply;
@@ -41,41 +41,43 @@ impl Tenure {
     /// Makes sure that the group is taken up as one of the kind that the question is for.
     fn find_for(&mut self, name: &GroupName, question: &Question) -> Result<(), Refusal> {
         let kind = match question {
-            Question::Join(_) | Question::Sync(_) | Question::Heartbeat(_) => GroupKind::Classic,
-            Question::ConsumerHeartbeat(_) | Question::ReadOffsets(_) => GroupKind::Consumer,
+            Question::Join(_) | Question::Sync(_) | Question::Heartbeat(_) => {
+                MembershipKind::Classic
+            }
+            Question::ConsumerHeartbeat(_) | Question::ReadOffsets(_) => MembershipKind::Consumer,
             Question::Commit(..) if !self.is_known(name) => return Err(Refusal::IllegalGeneration),
             Question::Commit(..) | Question::Leave(_) => match self.is_consumer(name) {
-                true => GroupKind::Consumer,
-                false => GroupKind::Classic,
+                true => MembershipKind::Consumer,
+                false => MembershipKind::Classic,
             },
             Question::NativeJoin(_) | Question::NativeHeartbeat(_) | Question::NativeLeave(_) => {
-                GroupKind::Native
+                MembershipKind::Native
             }
         };
         let is_join = match question {
             Question::Join(_) => true,
             Question::ConsumerHeartbeat(beat) => beat.member_epoch == JOIN_EPOCH,
-            _ => kind == GroupKind::Native,
+            _ => kind == MembershipKind::Native,
         };
         if !is_join {
             self.check_members(name, kind)?;
         }
         self.find(name, kind).map_err(|occupancy| match occupancy {
-            _ if kind == GroupKind::Classic && !is_join => Refusal::UnknownMember,
+            _ if kind == MembershipKind::Classic && !is_join => Refusal::UnknownMember,
             Occupancy::Settling => Refusal::Loading,
             Occupancy::Members => match kind {
-                GroupKind::Classic => Refusal::InconsistentProtocol,
-                GroupKind::Consumer => Refusal::UnknownGroup,
-                GroupKind::Native => Refusal::Invalid,
+                MembershipKind::Classic => Refusal::InconsistentProtocol,
+                MembershipKind::Consumer => Refusal::UnknownGroup,
+                MembershipKind::Native => Refusal::Invalid,
             },
         })
     }
 
     /// Refuses members of a group that has none of theirs.
-    fn check_members(&self, name: &GroupName, kind: GroupKind) -> Result<(), Refusal> {
+    fn check_members(&self, name: &GroupName, kind: MembershipKind) -> Result<(), Refusal> {
         let state = self.core.metadata.state();
         let record = state.group(name);
-        if kind == GroupKind::Consumer {
+        if kind == MembershipKind::Consumer {
             // A member that was away may find its group deleted: it is to join again, while clients
             // take an unknown group for a reason to end.
             let is_deleted = record.is_none() && state.generation_of(name).0 > 0;
@@ -100,12 +102,12 @@ impl Tenure {
         let kind = held.map(|held| held.replication().kind());
         let state = self.core.metadata.state();
         let recorded = || state.group(name).map(|record| record.kind);
-        kind.or_else(recorded) == Some(GroupKind::Consumer)
+        kind.or_else(recorded) == Some(MembershipKind::Consumer)
     }
 
     /// Makes sure that the group is taken up as one of `kind`. An empty group of another kind
     /// gives way.
-    pub(super) fn find(&mut self, name: &GroupName, kind: GroupKind) -> Result<(), Occupancy> {
+    pub(super) fn find(&mut self, name: &GroupName, kind: MembershipKind) -> Result<(), Occupancy> {
         let held = self.groups.get(name);
         match held {
             Some(held) if held.replication().kind() == kind => return Ok(()),
@@ -126,15 +128,15 @@ impl Tenure {
         }
     }
 
-    pub(super) fn take_up(&mut self, name: &GroupName, kind: GroupKind, state: &State) {
+    pub(super) fn take_up(&mut self, name: &GroupName, kind: MembershipKind, state: &State) {
         let generation = state.generation_of(name);
         let config = &self.core.config;
         let mut group: Box<dyn Membership> = match kind {
-            GroupKind::Classic => {
+            MembershipKind::Classic => {
                 let limits = config.classic_groups;
                 Box::new(ClassicGroup::new(name.clone(), generation, limits))
             }
-            GroupKind::Consumer | GroupKind::Native => {
+            MembershipKind::Consumer | MembershipKind::Native => {
                 let (topics, limits) = (self.topics.clone(), config.consumer_groups);
                 let name = name.clone();
                 Box::new(ConsumerGroup::new(name, kind, generation, topics, limits))

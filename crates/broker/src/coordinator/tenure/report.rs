@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use floe_group::{CONSUMER, Description, GroupState};
 use floe_metadata::offsets_partition_of;
-use floe_model::{ErrorCode, GroupKind, GroupName};
+use floe_model::{ErrorCode, GroupName, MembershipKind};
 use floe_rpc::Failure;
 
 use super::Tenure;
@@ -46,7 +46,7 @@ impl Tenure {
     pub(super) fn list(&self) -> Vec<ListedGroup> {
         let state = self.core.metadata.state();
         let mut listed: BTreeMap<GroupName, ListedGroup> = BTreeMap::new();
-        let empty = |group: &GroupName, kind: GroupKind, protocol_type: &str| ListedGroup {
+        let empty = |group: &GroupName, kind: MembershipKind, protocol_type: &str| ListedGroup {
             group: group.clone(),
             kind,
             protocol_type: protocol_type.to_owned(),
@@ -55,7 +55,7 @@ impl Tenure {
         };
         for group in self.replica.state.lock().groups() {
             // Whoever only stores offsets is to Kafka a classic group of no type.
-            listed.insert(group.clone(), empty(group, GroupKind::Classic, ""));
+            listed.insert(group.clone(), empty(group, MembershipKind::Classic, ""));
         }
         for (name, record) in state.groups() {
             if offsets_partition_of(name) == self.replica.index {

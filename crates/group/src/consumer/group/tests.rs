@@ -55,7 +55,7 @@ pub(super) fn group_name() -> GroupName {
 }
 
 pub(super) fn group_at(generation: Generation, topics: Topics) -> ConsumerGroup {
-    let (kind, limits) = (GroupKind::Consumer, Limits::default());
+    let (kind, limits) = (MembershipKind::Consumer, Limits::default());
     ConsumerGroup::new(group_name(), kind, generation, topics, limits)
 }
 
@@ -109,7 +109,7 @@ pub(super) fn reply(answer: Result<Answer, Refusal>) -> Reply {
 fn recorded(proposal: &Proposal) -> Record {
     let Proposal::Rebalance {
         expected,
-        kind: GroupKind::Consumer,
+        kind: MembershipKind::Consumer,
         protocol,
         members,
         ..

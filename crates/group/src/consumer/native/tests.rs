@@ -4,7 +4,7 @@
 
 mod world;
 
-use floe_model::{GroupKind, GroupName, PartitionIndex, PartitionOwner, TopicId};
+use floe_model::{GroupName, MembershipKind, PartitionIndex, PartitionOwner, TopicId};
 use proptest::prelude::*;
 use world::{Act, World};
 
@@ -75,7 +75,7 @@ fn refused(why: Refusal) -> Action {
 pub(super) fn group_at(generation: i32, partitions: u32) -> ConsumerGroup {
     let (name, generation) = (GroupName::new("g").unwrap(), Generation(generation));
     let (topics, limits) = (topics(partitions), Limits::default());
-    ConsumerGroup::new(name, GroupKind::Native, generation, topics, limits)
+    ConsumerGroup::new(name, MembershipKind::Native, generation, topics, limits)
 }
 
 fn group(partitions: u32) -> ConsumerGroup {
@@ -97,7 +97,7 @@ fn proposal(actions: &[Action]) -> Rebalance {
             ..,
             Action::Propose(Proposal::Rebalance {
                 expected,
-                kind: GroupKind::Native,
+                kind: MembershipKind::Native,
                 protocol,
                 members,
                 owners,

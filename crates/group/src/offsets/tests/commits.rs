@@ -15,7 +15,11 @@ fn classic_commits_need_the_generation_and_a_listed_member() {
         apply(&mut state, commit(classic("a", 4), &[(0, 9, None)])),
         Err(Refusal::NotFenced)
     );
-    apply(&mut state, fence(4, GroupKind::Classic, &[("a", 0)], &[])).unwrap();
+    apply(
+        &mut state,
+        fence(4, MembershipKind::Classic, &[("a", 0)], &[]),
+    )
+    .unwrap();
     assert_eq!(
         apply(&mut state, commit(classic("a", 4), &[(0, 9, None)])),
         PASSED
@@ -33,7 +37,7 @@ fn classic_commits_need_the_generation_and_a_listed_member() {
         unknown
     );
     let wrong = Err(Refusal::WrongKind {
-        kind: GroupKind::Classic,
+        kind: MembershipKind::Classic,
     });
     assert_eq!(
         apply(
@@ -47,7 +51,7 @@ fn classic_commits_need_the_generation_and_a_listed_member() {
         wrong
     );
     assert_eq!(
-        apply(&mut state, fence(3, GroupKind::Classic, &[], &[])),
+        apply(&mut state, fence(3, MembershipKind::Classic, &[], &[])),
         stale(4, 3)
     );
     assert_eq!(state.committed(&group(), &id(0)).unwrap().offset, Offset(9));
@@ -58,7 +62,7 @@ fn consumer_commits_need_the_listed_member_epoch() {
     let mut state = OffsetsState::new();
     apply(
         &mut state,
-        fence(9, GroupKind::Consumer, &[("a", 5), ("b", 9)], &[]),
+        fence(9, MembershipKind::Consumer, &[("a", 5), ("b", 9)], &[]),
     )
     .unwrap();
     assert_eq!(
@@ -82,7 +86,7 @@ fn a_native_commit_with_one_stale_token_stores_nothing() {
     let mut state = OffsetsState::new();
     apply(
         &mut state,
-        fence(1, GroupKind::Native, &[("a", 0)], &[(0, 5), (1, 6)]),
+        fence(1, MembershipKind::Native, &[("a", 0)], &[(0, 5), (1, 6)]),
     )
     .unwrap();
     let native = |offsets: &[_]| commit(Committer::Owner { number: 1 }, offsets);
@@ -112,7 +116,12 @@ fn a_native_commit_with_one_stale_token_stores_nothing() {
 fn a_commit_that_arrives_behind_a_later_one_of_the_same_owner_changes_nothing_there() {
     let mut state = OffsetsState::new();
     let mut take = |command| assert_eq!(apply(&mut state, command), PASSED);
-    take(fence(1, GroupKind::Native, &[("a", 0)], &[(0, 5), (1, 6)]));
+    take(fence(
+        1,
+        MembershipKind::Native,
+        &[("a", 0)],
+        &[(0, 5), (1, 6)],
+    ));
     let numbered = |number, offsets: &[_]| commit(Committer::Owner { number }, offsets);
     take(numbered(2, &[(0, 20, Some(5))]));
     take(numbered(1, &[(0, 10, Some(5)), (1, 11, Some(6))]));
@@ -122,7 +131,7 @@ fn a_commit_that_arrives_behind_a_later_one_of_the_same_owner_changes_nothing_th
     // Partition 0 has a new owner, which counts its commits by itself.
     take(fence(
         2,
-        GroupKind::Native,
+        MembershipKind::Native,
         &[("a", 0), ("b", 0)],
         &[(0, 7), (1, 6)],
     ));
@@ -139,7 +148,7 @@ fn commits_from_outside_need_an_empty_fence() {
     assert_eq!(apply(&mut state, outside()), Err(Refusal::NotFenced));
     apply(
         &mut state,
-        fence(1, GroupKind::Native, &[("a", 0)], &[(0, 1)]),
+        fence(1, MembershipKind::Native, &[("a", 0)], &[(0, 1)]),
     )
     .unwrap();
     assert_eq!(apply(&mut state, outside()), Err(Refusal::HasMembers));
@@ -148,7 +157,7 @@ fn commits_from_outside_need_an_empty_fence() {
         partitions: BTreeSet::from([id(0)]),
     };
     assert_eq!(apply(&mut state, delete.clone()), Err(Refusal::HasMembers));
-    apply(&mut state, fence(2, GroupKind::Native, &[], &[])).unwrap();
+    apply(&mut state, fence(2, MembershipKind::Native, &[], &[])).unwrap();
     assert_eq!(apply(&mut state, outside()), PASSED);
     apply(&mut state, delete).unwrap();
     assert_eq!(state.committed(&group(), &id(0)), None);

@@ -10,7 +10,7 @@ fn every_command() -> Vec<Command> {
         commit(classic("a", 2), &[]),
         commit(consumer("a", -1), &[]),
         commit(Committer::Native, &[(1, 5, Some(9))]),
-        fence(2, GroupKind::Native, &[("a", 0)], &[(1, 9)]),
+        fence(2, MembershipKind::Native, &[("a", 0)], &[(1, 9)]),
         Command::DeleteOffsets {
             group: group(),
             partitions: BTreeSet::from([id(1)]),
@@ -68,7 +68,7 @@ fn golden_bytes_of_a_snapshot() {
     let mut state = OffsetsState::new();
     apply(
         &mut state,
-        fence(2, GroupKind::Native, &[("a", 0)], &[(1, 9)]),
+        fence(2, MembershipKind::Native, &[("a", 0)], &[(1, 9)]),
     )
     .unwrap();
     apply(&mut state, commit(Committer::Native, &[(1, 300, Some(9))])).unwrap();

@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn offsets_of_a_deleted_topic_go_and_long_texts_are_refused() {
     let mut state = OffsetsState::new();
-    apply(&mut state, fence(1, GroupKind::Native, &[], &[])).unwrap();
+    apply(&mut state, fence(1, MembershipKind::Native, &[], &[])).unwrap();
     apply(&mut state, commit(Committer::Standalone, &[(0, 3, None)])).unwrap();
     apply(
         &mut state,
@@ -51,7 +51,11 @@ fn offsets_of_a_deleted_topic_go_and_long_texts_are_refused() {
 /// A group of one member that committed for two partitions.
 fn two_committed() -> OffsetsState {
     let mut state = OffsetsState::new();
-    apply(&mut state, fence(4, GroupKind::Classic, &[("a", 0)], &[])).unwrap();
+    apply(
+        &mut state,
+        fence(4, MembershipKind::Classic, &[("a", 0)], &[]),
+    )
+    .unwrap();
     let both = [(0, 3, None), (1, 3, None)];
     apply(&mut state, commit(classic("a", 4), &both)).unwrap();
     state
@@ -97,7 +101,7 @@ fn offsets_of_a_group_age_from_when_its_last_member_left() {
         apply(&mut state, expire(i64::MAX)),
         Err(Refusal::HasMembers)
     );
-    let empty = |generation| fence(generation, GroupKind::Classic, &[], &[]);
+    let empty = |generation| fence(generation, MembershipKind::Classic, &[], &[]);
     super::super::apply(&mut state, 1_000, empty(5)).unwrap();
     // The next coordinator fences again: the group is as empty as it was.
     super::super::apply(&mut state, 2_000, empty(5)).unwrap();
@@ -114,7 +118,12 @@ fn offsets_of_a_group_age_from_when_its_last_member_left() {
 #[test]
 fn offsets_of_simple_consumers_age_from_their_last_commit_each() {
     let mut state = OffsetsState::new();
-    super::super::apply(&mut state, 9_000, fence(1, GroupKind::Classic, &[], &[])).unwrap();
+    super::super::apply(
+        &mut state,
+        9_000,
+        fence(1, MembershipKind::Classic, &[], &[]),
+    )
+    .unwrap();
     let commit_at = |state: &mut OffsetsState, index, at_ms| {
         let Command::Commit {
             group,
@@ -150,7 +159,7 @@ fn a_group_goes_once_it_has_neither_members_nor_offsets() {
         generation: Generation(generation),
     };
     assert!(!is_unused(&state), "it has a member");
-    apply(&mut state, fence(5, GroupKind::Classic, &[], &[])).unwrap();
+    apply(&mut state, fence(5, MembershipKind::Classic, &[], &[])).unwrap();
     assert!(!is_unused(&state), "it has offsets");
     assert_eq!(apply(&mut state, delete(6)), Err(Refusal::HasOffsets));
     assert_eq!(state.committed_by(&group()).count(), 2);
@@ -159,10 +168,14 @@ fn a_group_goes_once_it_has_neither_members_nor_offsets() {
     assert!(is_unused(&state));
     apply(&mut state, delete(6)).unwrap();
     assert_eq!((state.fenced(&group()), is_unused(&state)), (None, false));
-    let stale = fence(5, GroupKind::Classic, &[("a", 0)], &[]);
+    let stale = fence(5, MembershipKind::Classic, &[("a", 0)], &[]);
     assert!(apply(&mut state, stale).is_err());
     // Whoever joined before the deletion came is of a later generation.
-    apply(&mut state, fence(7, GroupKind::Classic, &[("a", 0)], &[])).unwrap();
+    apply(
+        &mut state,
+        fence(7, MembershipKind::Classic, &[("a", 0)], &[]),
+    )
+    .unwrap();
     assert!(apply(&mut state, delete(6)).is_err());
     assert_eq!(apply(&mut state, delete(7)), Err(Refusal::HasMembers));
 }
@@ -193,7 +206,7 @@ proptest! {
         let names = ["a", "b"];
         let mut state = OffsetsState::new();
         let (mut generation, mut count, mut last_use_ms) = (1, 0, BTreeMap::new());
-        apply(&mut state, fence(generation, GroupKind::Classic, &[], &[])).unwrap();
+        apply(&mut state, fence(generation, MembershipKind::Classic, &[], &[])).unwrap();
         for (now_ms, happening) in (0..).zip(happenings) {
             match happening {
                 GroupEvent::Members(next) => {
@@ -202,7 +215,7 @@ proptest! {
                     }
                     (generation, count) = (generation + 1, next);
                     let members: Vec<_> = names[..count].iter().map(|&name| (name, 0)).collect();
-                    let fence = fence(generation, GroupKind::Classic, &members, &[]);
+                    let fence = fence(generation, MembershipKind::Classic, &members, &[]);
                     super::super::apply(&mut state, now_ms, fence).unwrap();
                 }
                 GroupEvent::Commit(index) => {

@@ -12,7 +12,7 @@ struct World {
     generation: i32,
     next_token: u64,
     /// The right that the last fence gave to each member, by kind.
-    kind: Option<GroupKind>,
+    kind: Option<MembershipKind>,
     members: BTreeMap<MemberId, i32>,
     tokens: BTreeMap<TopicIdPartition, FencingToken>,
     /// Everything that was ever granted: what zombies hold.
@@ -20,14 +20,14 @@ struct World {
 }
 
 impl World {
-    fn rebalance(&mut self, kind: GroupKind, count: usize, moved: &[bool]) {
+    fn rebalance(&mut self, kind: MembershipKind, count: usize, moved: &[bool]) {
         self.generation += 1;
         let generation = Generation(self.generation);
         self.kind = Some(kind);
         self.members = (0..count)
             .map(|place| (member(&format!("m{place}")), self.generation))
             .collect();
-        let native = kind == GroupKind::Native && count > 0;
+        let native = kind == MembershipKind::Native && count > 0;
         for (index, &moved) in (0..).zip(moved) {
             if native && (moved || !self.tokens.contains_key(&id(index))) {
                 self.next_token += 1;
@@ -84,16 +84,19 @@ impl World {
                 member_id,
                 generation,
             } => {
-                kind == GroupKind::Classic
+                kind == MembershipKind::Classic
                     && generation.0 == self.generation
                     && self.members.contains_key(member_id)
             }
             Committer::Consumer {
                 member_id,
                 member_epoch,
-            } => kind == GroupKind::Consumer && self.members.get(member_id) == Some(member_epoch),
+            } => {
+                kind == MembershipKind::Consumer
+                    && self.members.get(member_id) == Some(member_epoch)
+            }
             Committer::Native | Committer::Owner { .. } => {
-                kind == GroupKind::Native && right.2 == self.tokens.get(&right.1).copied()
+                kind == MembershipKind::Native && right.2 == self.tokens.get(&right.1).copied()
             }
         }
     }
@@ -125,7 +128,7 @@ proptest! {
         for step in steps {
             match step {
                 Step::Rebalance(kind, count, moved) => {
-                    let kinds = [GroupKind::Classic, GroupKind::Consumer, GroupKind::Native];
+                    let kinds = [MembershipKind::Classic, MembershipKind::Consumer, MembershipKind::Native];
                     world.rebalance(kinds[kind], count, &moved);
                     let fenced = world.state.fenced(&group()).unwrap().clone();
                     log.push(Command::Fence(fenced));
@@ -168,7 +171,7 @@ proptest! {
                     }
                 }
                 Step::StaleFence(behind) => {
-                    let stale = fence(world.generation - behind, GroupKind::Native, &[("z", 0)], &[(0, 0)]);
+                    let stale = fence(world.generation - behind, MembershipKind::Native, &[("z", 0)], &[(0, 0)]);
                     log.push(stale.clone());
                     prop_assert!(world.generation < 1 || apply(&mut world.state, stale).is_err());
                 }

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use floe_journal::GroupLog;
+use floe_journal::RaftGroupLog;
 use floe_model::LogIndex;
 
 use super::{World, read_log};
@@ -56,7 +56,7 @@ impl World {
 }
 
 /// Reads everything; rot in what was synced long ago is found only then.
-async fn can_be_read(log: &GroupLog) -> bool {
+async fn can_be_read(log: &RaftGroupLog) -> bool {
     let mut next = log.log_start().map_or(LogIndex(0), |id| id.index.next());
     let end = log.last_log_id().map_or(next, |id| id.index.next());
     while next < end {

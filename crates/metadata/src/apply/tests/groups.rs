@@ -92,7 +92,7 @@ fn a_rebalance_needs_the_newest_coordinator_and_the_generation() {
     };
     assert_eq!(complete(&mut state, stranger), Err(unknown));
     let classic = Rebalance {
-        kind: GroupKind::Classic,
+        kind: MembershipKind::Classic,
         ..rebalance(2, 4, &moved)
     };
     assert_eq!(complete(&mut state, classic), Err(Refusal::WrongKind));
@@ -159,7 +159,7 @@ fn classic_assignments_belong_to_one_generation() {
     );
     let members = BTreeMap::from([(member("a"), record())]);
     let classic = |expected| Rebalance {
-        kind: GroupKind::Classic,
+        kind: MembershipKind::Classic,
         members: members.clone(),
         ..rebalance(expected, 1, &[])
     };
@@ -183,7 +183,7 @@ fn a_static_member_takes_its_place_over_within_the_generation() {
     let mut state = formed(1);
     coordinate(&mut state, 1).unwrap();
     let classic = Rebalance {
-        kind: GroupKind::Classic,
+        kind: MembershipKind::Classic,
         members: BTreeMap::from([(member("a"), record()), (member("b"), record())]),
         ..rebalance(0, 1, &[])
     };

@@ -14,7 +14,7 @@ use std::future::ready;
 use std::pin::Pin;
 use std::time::Duration;
 
-use floe_journal::{GroupKind, ReadError};
+use floe_journal::{LogKind, ReadError};
 use floe_model::{LogId, LogIndex, Term};
 use floe_record::Entry;
 use floe_rpc::PeerLink;
@@ -151,7 +151,7 @@ where
             vote: request.vote,
         };
         let Some(last) = request.entries.last().map(LogEntry::id) else {
-            if client.store.log().kind() == GroupKind::Data && !is_alone {
+            if client.store.log().kind() == LogKind::Data && !is_alone {
                 let until = Box::pin(tokio::time::sleep(client.until_next(COMMIT_PERIOD)));
                 self.commit = Some((append, until));
             } else {

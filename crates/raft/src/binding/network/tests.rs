@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use floe_env::{Env, Rng, SimVfs};
-use floe_journal::{GroupLog, Journal};
+use floe_journal::{Journal, RaftGroupLog};
 use floe_model::{Incarnation, NodeId, NodeUuid};
 use floe_rpc::{
     Channel, Context, PeerApiRequest, PeerApiResponse, PeerIdentity, PeerTarget, ServerError,
@@ -98,7 +98,7 @@ struct Pair {
     _stopped: DropGuard,
 }
 
-async fn pair(outcome: AppendOutcome, (journal, log): (Journal, GroupLog)) -> Pair {
+async fn pair(outcome: AppendOutcome, (journal, log): (Journal, RaftGroupLog)) -> Pair {
     let (env, stop) = (Env::real().unwrap(), CancellationToken::new());
     let (addr, got) = voter(&env, stop.clone(), outcome).await;
     Pair {
@@ -109,14 +109,14 @@ async fn pair(outcome: AppendOutcome, (journal, log): (Journal, GroupLog)) -> Pa
     }
 }
 
-async fn log_of(entries: Range<u64>) -> (Journal, GroupLog) {
+async fn log_of(entries: Range<u64>) -> (Journal, RaftGroupLog) {
     let journal = sim_log::open(&sim_env(&SimVfs::new(Rng::from_seed(1), 1 << 30))).await;
     let log = sim_log::create(&journal).await;
     sim_log::append(&log, entries).await;
     (journal, log)
 }
 
-async fn client(env: &Env, addr: String, log: GroupLog) -> ReplicaClient {
+async fn client(env: &Env, addr: String, log: RaftGroupLog) -> ReplicaClient {
     let mut store = LogStore::new(log);
     store.save_vote(&leader()).await.unwrap();
     let links = Arc::new(Links::new(env.clone(), identity(1)));
@@ -127,7 +127,7 @@ async fn client(env: &Env, addr: String, log: GroupLog) -> ReplicaClient {
         node_uuid: None,
     };
     links.set(BTreeMap::from([(NodeId(2), target)]));
-    let mut network = GroupNetwork {
+    let mut network = RaftGroupNetwork {
         group: GROUP,
         replica_id: ReplicaId(1),
         links,

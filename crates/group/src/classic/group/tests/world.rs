@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use floe_model::{GroupKind, Offset, PartitionIndex, TopicId, TopicIdPartition};
+use floe_model::{MembershipKind, Offset, PartitionIndex, TopicId, TopicIdPartition};
 
 use super::*;
 use crate::classic::MemberMetadata;
@@ -383,7 +383,7 @@ impl World {
             );
         }
         if let Some(fence) = self.backend.log.fenced(&name()) {
-            assert_eq!(fence.kind, GroupKind::Classic);
+            assert_eq!(fence.kind, MembershipKind::Classic);
             assert!(fence.generation <= self.backend.record.generation);
         }
     }

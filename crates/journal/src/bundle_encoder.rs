@@ -1,4 +1,4 @@
-//! Turns queued frames into the bytes of one commit group.
+//! Turns queued frames into the bytes of one bundle.
 //!
 //! The body of a batch is copied exactly once, here, into the aligned write buffer. Payload CRCs
 //! are taken from the copy while it is warm in the cache.
@@ -7,36 +7,36 @@ use bytes::BufMut as _;
 use floe_model::{LogId, LogIndex, RaftGroupId, Term};
 
 use crate::aligned_buffer::AlignedBuffer;
-use crate::commit_group::{GROUP_HEADER_BYTES, GroupHeader};
+use crate::bundle::{BUNDLE_HEADER_BYTES, BundleHeader};
 use crate::frame::{
     FLAG_REAPPEND, FLAG_RESET, FRAME_HEADER_BYTES, FrameHeader, FrameKind, put_log_start,
 };
 use crate::journal_queue::{FrameBody, QueuedFrame};
 use crate::segment_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
 
-/// Where in the journal a group goes.
-pub(crate) struct GroupPlace {
-    /// Written before the group when it opens a segment.
+/// Where in the journal a bundle goes.
+pub(crate) struct BundlePlace {
+    /// Written before the bundle when it opens a segment.
     pub(crate) segment_header: Option<SegmentHeader>,
     pub(crate) seg_seq: u64,
     pub(crate) first_lsn: u64,
-    pub(crate) prev_group_crc: u32,
+    pub(crate) prev_bundle_crc: u32,
 }
 
-/// Bytes of a group of these frames, padding included, without a segment header.
+/// Bytes of a bundle of these frames, padding included, without a segment header.
 pub(crate) fn padded_bytes(frames: &[QueuedFrame]) -> usize {
     let body: u64 = frames
         .iter()
         .filter(|frame| !matches!(frame.body, FrameBody::Nothing))
         .map(|frame| frame.size_bytes)
         .sum();
-    GroupHeader::padded(usize::try_from(body).unwrap_or(usize::MAX / 2))
+    BundleHeader::padded(usize::try_from(body).unwrap_or(usize::MAX / 2))
 }
 
-/// Fills `buffer` with everything to write at `place` and returns the group's CRC.
-pub(crate) fn encode_group(
+/// Fills `buffer` with everything to write at `place` and returns the bundle's CRC.
+pub(crate) fn encode_bundle(
     frames: &[QueuedFrame],
-    place: &GroupPlace,
+    place: &BundlePlace,
     buffer: &mut AlignedBuffer,
 ) -> u32 {
     let padded_len = padded_bytes(frames);
@@ -44,8 +44,8 @@ pub(crate) fn encode_group(
     if let Some(header) = &place.segment_header {
         header.encode_into(buffer.tail());
     }
-    let group_at = buffer.len();
-    buffer.pad_to(group_at + GROUP_HEADER_BYTES);
+    let bundle_at = buffer.len();
+    buffer.pad_to(bundle_at + BUNDLE_HEADER_BYTES);
     let mut frame_count = 0;
     for frame in frames {
         if let Some((kind, flags, id)) = describe(&frame.body) {
@@ -60,18 +60,18 @@ pub(crate) fn encode_group(
             frame_count += 1;
         }
     }
-    let body_len = buffer.len() - group_at - GROUP_HEADER_BYTES;
-    buffer.pad_to(group_at + padded_len);
-    let fits = "a group is smaller than a segment, whose size is a u32";
-    let header = GroupHeader {
+    let body_len = buffer.len() - bundle_at - BUNDLE_HEADER_BYTES;
+    buffer.pad_to(bundle_at + padded_len);
+    let fits = "a bundle is smaller than a segment, whose size is a u32";
+    let header = BundleHeader {
         seg_seq: place.seg_seq,
         first_lsn: place.first_lsn,
         body_len: u32::try_from(body_len).expect(fits),
         padded_len: u32::try_from(padded_len).expect(fits),
         frame_count,
-        prev_group_crc: place.prev_group_crc,
+        prev_bundle_crc: place.prev_bundle_crc,
     };
-    header.write(buffer.bytes_from(group_at))
+    header.write(buffer.bytes_from(bundle_at))
 }
 
 struct Header {
