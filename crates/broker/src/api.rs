@@ -18,7 +18,7 @@ pub use floe_rpc::{
 };
 
 pub use crate::administration::{Intent, PlannedTopic, TopicPlan};
-pub use crate::coordinator::{ListedGroup, Readership};
+pub use crate::core::{ListedGroup, Readership};
 pub use crate::fetch::PartitionRead;
 pub use crate::group_members::{GroupFailure, JoinOutcome};
 pub use crate::group_offsets::Claimant;

@@ -7,6 +7,8 @@ mod access_log;
 mod answer_room;
 mod byte_budget;
 mod cluster_clock;
+mod coordinator_request;
+mod coordinators;
 mod counters;
 mod full_disk;
 mod gateway_metrics;
@@ -41,6 +43,10 @@ pub use self::access_log::LetThroughRequest;
 pub(crate) use self::answer_room::{AnswerRoom, hold};
 use self::byte_budget::ByteBudget;
 pub(crate) use self::cluster_clock::{ClockDifference, ClusterClock, DeletionTime};
+pub(crate) use self::coordinator_request::{CoordinatorRequest, MemberReply, Reply};
+pub use self::coordinator_request::{ListedGroup, Readership};
+use self::coordinators::Coordinators;
+pub(crate) use self::coordinators::OffsetsReplica;
 pub(crate) use self::counters::Counters;
 use self::full_disk::FullDisk;
 pub use self::gateway_metrics::GatewayMetrics;
@@ -53,13 +59,10 @@ use self::quota_meters::QuotaMeters;
 use self::relocations::Relocations;
 pub(crate) use self::stop_turn::{StopTurn, Turn};
 pub use self::warning_pace::WarningPace;
-use crate::coordinator::Coordinators;
+pub(crate) use crate::metadata::METADATA_TIMEOUT;
 use crate::metadata::{Confirmer, Controller, MetadataWatch};
 use crate::partition::DueQueue;
 use crate::{NodeConfig, NodeFailure};
-
-/// How long the node itself waits for a metadata change before it tries anew.
-pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time in which a cluster counts as just founded.
 const FOUNDING_LASTS: Duration = Duration::from_secs(60);

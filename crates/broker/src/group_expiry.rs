@@ -6,8 +6,7 @@
 use floe_group::offsets;
 use floe_model::GroupName;
 
-use crate::coordinator::OffsetsReplica;
-use crate::core::Core;
+use crate::core::{Core, OffsetsReplica};
 use crate::groups;
 use crate::retention::Moment;
 

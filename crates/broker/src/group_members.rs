@@ -15,7 +15,7 @@ use floe_rpc::{
 
 use crate::Broker;
 use crate::broker::{identity, wire_key};
-use crate::coordinator::{CoordinatorRequest, OffsetsReplica};
+use crate::core::{CoordinatorRequest, OffsetsReplica};
 
 /// Why a group did not do as it was asked.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]

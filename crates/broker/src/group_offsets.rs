@@ -10,7 +10,7 @@ use floe_rpc::{CommitOffsets, Failure, FetchOffsets};
 
 use crate::Broker;
 use crate::broker::{identity, wire_key};
-use crate::coordinator::{OffsetsReplica, Readership};
+use crate::core::{OffsetsReplica, Readership};
 use crate::group_members::{GroupFailure, ask, unexpected};
 use crate::groups::check_known;
 

@@ -15,8 +15,7 @@ use floe_rpc::{
 
 use crate::Broker;
 use crate::broker::wire_key;
-use crate::coordinator::{ListedGroup, OffsetsReplica};
-use crate::core::{Core, METADATA_TIMEOUT};
+use crate::core::{Core, ListedGroup, METADATA_TIMEOUT, OffsetsReplica};
 use crate::group_offsets::committed;
 
 /// Deletes a group without members: from metadata, then by `command` from the offsets log. The

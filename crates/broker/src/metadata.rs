@@ -5,7 +5,12 @@ mod controller;
 mod machine;
 mod view;
 
+use std::time::Duration;
+
 pub(crate) use confirmer::Confirmer;
 pub(crate) use controller::{Controller, ProposalError};
 pub(crate) use machine::{MetadataMachine, skip_or_stop};
 pub(crate) use view::{MetadataPublisher, MetadataWatch, publisher};
+
+/// How long the node itself waits for a metadata change before it tries anew.
+pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,15 +3,12 @@
 use std::collections::BTreeMap;
 
 use floe_group::offsets::{self, Fence};
-use floe_group::{Event, Failure as Unconfirmed, Proposal, Record};
+use floe_group::{Event, Failure, Proposal, Record};
 use floe_metadata::{Command, MetadataEffect, Rebalance, Refusal, State};
-use floe_model::{ErrorCode, GroupName, LeaderEpoch};
+use floe_model::{GroupName, LeaderEpoch};
 use floe_raft::ProposeError;
-use floe_rpc::Failure;
 
-use super::OffsetsReplica;
-use crate::core::{Core, METADATA_TIMEOUT};
-use crate::failure_facts::{offsets_refusal, proposal_refusal as refusal};
+use crate::core::{Core, METADATA_TIMEOUT, OffsetsReplica};
 use crate::metadata::ProposalError;
 
 /// Proposes what a group decided to metadata.
@@ -77,11 +74,11 @@ pub(super) async fn propose(
         // Within the generation.
         Ok(_) => Event::ProposalCommitted(former, BTreeMap::new()),
         Err(ProposalError::Refused(Refusal::CoordinatorFenced { .. })) => {
-            Event::ProposalFailed(Unconfirmed::NotCoordinator)
+            Event::ProposalFailed(Failure::NotCoordinator)
         }
         Err(rejected) => {
             tracing::info!(%rejected, "change of a group not confirmed");
-            Event::ProposalFailed(Unconfirmed::Unknown)
+            Event::ProposalFailed(Failure::Unknown)
         }
     }
 }
@@ -94,12 +91,12 @@ pub(super) async fn fence(replica: &OffsetsReplica, epoch: LeaderEpoch, fence: F
         Ok(Ok(_)) => Event::FenceApplied(generation),
         Ok(Err(refused)) => {
             tracing::warn!(%refused, "fence refused");
-            Event::FenceFailed(Unconfirmed::NotCoordinator)
+            Event::FenceFailed(Failure::NotCoordinator)
         }
-        Err(ProposeError::NotLeader { .. }) => Event::FenceFailed(Unconfirmed::NotCoordinator),
+        Err(ProposeError::NotLeader { .. }) => Event::FenceFailed(Failure::NotCoordinator),
         Err(error) => {
             tracing::info!(%error, "fence not confirmed");
-            Event::FenceFailed(Unconfirmed::Unknown)
+            Event::FenceFailed(Failure::Unknown)
         }
     }
 }
@@ -110,7 +107,7 @@ pub(super) async fn read(core: &Core, group: &GroupName) -> Event {
         Ok(view) => Event::RecordRead(record(&view.state, group)),
         Err(failure) => {
             tracing::info!(%failure, "record of a group not read");
-            Event::ProposalFailed(Unconfirmed::Unknown)
+            Event::ProposalFailed(Failure::Unknown)
         }
     }
 }
@@ -129,40 +126,5 @@ pub(super) fn record(state: &State, group: &GroupName) -> Record {
         members: record.members.clone(),
         assignments: record.assignments.clone(),
         owners: record.owners.clone(),
-    }
-}
-
-impl OffsetsReplica {
-    /// Proposes a command as the coordinator of `epoch`, for a client.
-    pub(crate) async fn command(
-        &self,
-        epoch: LeaderEpoch,
-        command: &offsets::Command,
-    ) -> Result<offsets::OffsetsEffect, Failure> {
-        match self.propose(epoch, command).await {
-            Ok(Ok(applied)) => Ok(applied),
-            Ok(Err(refused)) => Err(offsets_refusal(&refused)),
-            Err(ProposeError::NotLeader { .. }) => Err(ErrorCode::NotCoordinator.into()),
-            Err(error) => Err(refusal(&error)),
-        }
-    }
-
-    async fn propose(
-        &self,
-        epoch: LeaderEpoch,
-        command: &offsets::Command,
-    ) -> Result<offsets::Outcome, ProposeError> {
-        let bytes = offsets::encode(command).into();
-        let proposed = self
-            .raft
-            .propose(epoch, floe_raft::Proposal::Control(bytes));
-        let unknown = |_| Err(ProposeError::Unknown);
-        let applied = tokio::time::timeout(METADATA_TIMEOUT, proposed)
-            .await
-            .unwrap_or_else(unknown)?;
-        offsets::decode_outcome(&applied.outcome).map_err(|error| {
-            tracing::error!(%error, "unreadable outcome of an offsets command");
-            ProposeError::Unknown
-        })
     }
 }

@@ -23,10 +23,8 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 
 use self::members::Occupancy;
-use super::OffsetsReplica;
-use super::ask::{CoordinatorRequest, MemberReply, Reply};
 use super::proposal;
-use crate::core::{Core, METADATA_TIMEOUT};
+use crate::core::{CoordinatorRequest, Core, METADATA_TIMEOUT, MemberReply, OffsetsReplica, Reply};
 use crate::metadata::ProposalError;
 
 /// Runs one tenure after the other. Runs until it is dropped.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use floe_env::Clock;
 use parking_lot::Mutex;
 
-use super::PeerFacts;
+use super::peer_facts::PeerFacts;
 
 /// Clocks that are closer count as equal. Nobody is hurt by seconds, and the way of a message takes
 /// some time.

@@ -14,7 +14,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::GatewayMetrics;
+use super::gateway_metrics::GatewayMetrics;
 
 /// Upper ends of the latency buckets, seconds.
 const LATENCY_BUCKETS: [f64; 14] = [

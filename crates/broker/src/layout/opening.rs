@@ -10,7 +10,7 @@ use floe_raft::{OpenRaftGroupError, RaftGroup, RaftGroupSpec, StateMachine, Vote
 use parking_lot::Mutex;
 
 use super::Roll;
-use crate::coordinator::OffsetsMachine;
+use crate::coordinator::{self, OffsetsMachine};
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::partition::{Partition, PartitionMachine};
 
@@ -74,7 +74,7 @@ pub(super) async fn open(
             let applied = Arc::new(Mutex::default());
             let machine = OffsetsMachine::new(Arc::clone(&applied), core.metadata.clone());
             let raft = run(core, place, spec, Box::new(machine)).await?;
-            core.coordinators.open(core, index, raft, applied);
+            coordinator::start(core, index, raft, applied);
             Ok(())
         }
         Some(RaftGroupOwner::Metadata) | None => Ok(()),

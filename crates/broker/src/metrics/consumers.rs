@@ -12,8 +12,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::value;
-use crate::coordinator::OffsetsReplica;
-use crate::core::Core;
+use crate::core::{Core, OffsetsReplica};
 
 /// Groups with series of their own.
 const GROUPS_MAX: usize = 2_000;

@@ -10,8 +10,8 @@ use floe_metadata::State;
 use floe_model::{GroupName, MembershipKind};
 
 use super::{Tenure, now_ms};
-use crate::coordinator::ask::MemberReply;
 use crate::coordinator::proposal;
+use crate::core::MemberReply;
 
 /// Why a group cannot be taken up as one of the wanted kind.
 pub(super) enum Occupancy {

@@ -8,7 +8,7 @@ use floe_model::{ErrorCode, GroupName, MembershipKind};
 use floe_rpc::Failure;
 
 use super::Tenure;
-use crate::coordinator::ask::{ListedGroup, Readership};
+use crate::core::{ListedGroup, Readership};
 
 impl Tenure {
     pub(super) fn describe(&mut self, name: &GroupName) -> Result<Description, Failure> {

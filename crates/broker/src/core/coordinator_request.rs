@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Failure>>;
 
 /// Where the answer to a member goes.
-pub(super) type MemberReply = Reply<Result<Answer, Refusal>>;
+pub(crate) type MemberReply = Reply<Result<Answer, Refusal>>;
 
 /// A question to a coordinator.
 pub(crate) enum CoordinatorRequest {
@@ -63,7 +63,7 @@ pub struct ListedGroup {
 
 impl CoordinatorRequest {
     /// Answers that this node cannot, for now.
-    pub(super) fn refuse(self, code: floe_model::ErrorCode) {
+    pub(crate) fn refuse(self, code: floe_model::ErrorCode) {
         let failure = Failure::from(code);
         match self {
             Self::Member { reply, .. } => drop(reply.send(Err(failure))),
