@@ -5,7 +5,7 @@ use floe_model::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicNa
 use floe_rpc::{Failure, PartitionKey};
 
 use crate::Broker;
-use crate::broker::{identity, wire_key};
+use crate::broker::identity;
 use crate::failure_facts::out_of_range;
 use crate::partition::{ActiveProducer, Control};
 
@@ -189,22 +189,6 @@ impl Broker {
         let found = state.topic_named(topic)?.partition(partition)?;
         let node = found.replica_set.preferred_leader()?;
         Some((node, self.core.is_alive(node)))
-    }
-
-    /// The keys of all partitions of a topic that this node knows, by name.
-    #[must_use]
-    pub fn partition_keys(&self, topic: &TopicName) -> Vec<PartitionKey> {
-        let state = self.core.metadata.state();
-        let Some(topic) = state.topic_named(topic) else {
-            return Vec::new();
-        };
-        let keys = topic.partitions.iter().map(|partition| {
-            wire_key(&floe_model::TopicIdPartition {
-                topic_id: topic.topic_id,
-                partition: partition.index,
-            })
-        });
-        keys.collect()
     }
 }
 

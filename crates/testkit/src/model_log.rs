@@ -135,12 +135,6 @@ impl ModelLog {
         self.entries.back().map_or(self.start, after)
     }
 
-    /// End of the committed entries.
-    #[must_use]
-    pub fn committed_before(&self) -> LogIndex {
-        self.committed
-    }
-
     /// First offset not yet committed.
     #[must_use]
     pub fn high_watermark(&self) -> Offset {

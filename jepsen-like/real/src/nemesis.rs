@@ -11,7 +11,7 @@ mod process;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_client::{ChaosFault, ChaosHits, ChaosState};
+use floe_client::{ChaosFault, ChaosState};
 use floe_env::Rng;
 use floe_jepsen::live::{Book, Pulse};
 use floe_jepsen::{Action, Stage};
@@ -218,14 +218,5 @@ fn all(strike: &Strike) -> u64 {
 
 fn is_hit(fault: &ChaosFault, before: &ChaosState, after: &ChaosState) -> bool {
     let is_same_life = before.incarnation == after.incarnation;
-    is_same_life && hits_of(fault, after.hits) > hits_of(fault, before.hits)
-}
-
-fn hits_of(fault: &ChaosFault, hits: ChaosHits) -> u64 {
-    match fault {
-        ChaosFault::Cut { .. } => hits.cut,
-        ChaosFault::DiskSyncFails | ChaosFault::DiskFull | ChaosFault::DiskSlow { .. } => hits.disk,
-        ChaosFault::ClockOffset { .. } => hits.clock,
-        ChaosFault::Kill | ChaosFault::Pause => 0,
-    }
+    is_same_life && after.hits.of(fault) > before.hits.of(fault)
 }

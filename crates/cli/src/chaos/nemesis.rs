@@ -11,7 +11,7 @@ mod rotation;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_client::{ChaosFault, ChaosHits, ChaosState};
+use floe_client::{ChaosFault, ChaosState};
 use floe_env::{Clock, Env, Rng};
 use floe_jepsen::live::{Book, Pulse};
 use floe_jepsen::report::SkippedFault;
@@ -205,18 +205,9 @@ impl Nemesis {
     async fn left_trace(&self, node: &TestedNode, fault: &ChaosFault, before: &ChaosState) -> bool {
         match self.nodes.look(node, PAUSE_LAG * 10).await {
             Some(now) if now.incarnation == before.incarnation => {
-                hits_of(fault, now.hits) > hits_of(fault, before.hits)
+                now.hits.of(fault) > before.hits.of(fault)
             }
             Some(_) | None => matches!(fault, ChaosFault::DiskSyncFails | ChaosFault::Kill),
         }
-    }
-}
-
-fn hits_of(fault: &ChaosFault, hits: ChaosHits) -> u64 {
-    match fault {
-        ChaosFault::Cut { .. } => hits.cut,
-        ChaosFault::DiskSyncFails | ChaosFault::DiskFull | ChaosFault::DiskSlow { .. } => hits.disk,
-        ChaosFault::ClockOffset { .. } => hits.clock,
-        ChaosFault::Kill | ChaosFault::Pause => 0,
     }
 }

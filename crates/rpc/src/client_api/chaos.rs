@@ -74,3 +74,18 @@ pub struct ChaosHits {
     /// Readings of the wall clock that were off.
     pub clock: u64,
 }
+
+impl ChaosHits {
+    /// The count that grows when `fault` takes effect; 0 for a fault that changes no call.
+    #[must_use]
+    pub fn of(self, fault: &ChaosFault) -> u64 {
+        match fault {
+            ChaosFault::Cut { .. } => self.cut,
+            ChaosFault::DiskSyncFails | ChaosFault::DiskFull | ChaosFault::DiskSlow { .. } => {
+                self.disk
+            }
+            ChaosFault::ClockOffset { .. } => self.clock,
+            ChaosFault::Kill | ChaosFault::Pause => 0,
+        }
+    }
+}
