@@ -12,8 +12,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::api::{Api, no_such_path, parameter};
+use crate::api::{Api, no_such_path};
 use crate::documents::TopicDocument;
+use crate::query::parameter;
 use crate::refusal::Refusal;
 use crate::{Place, find_offsets};
 

@@ -17,6 +17,7 @@ mod look;
 mod memory;
 mod offsets;
 mod place;
+mod query;
 mod records;
 mod refusal;
 mod search;

@@ -13,9 +13,10 @@ use memchr::memmem::Finder;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::api::{Api, number};
+use crate::api::Api;
 use crate::cursor::Cursor;
 use crate::documents::RecordRow;
+use crate::query::number;
 use crate::refusal::Refusal;
 use crate::search::{Direction, Filter, Search};
 use crate::{Place, find_offsets};

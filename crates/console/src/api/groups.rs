@@ -1,0 +1,134 @@
+//! The list of consumer groups, and the document about one.
+
+use std::time::Duration;
+
+use floe_client::GroupDescription;
+use floe_web::{Document, Request};
+use serde::Serialize;
+use serde_json::json;
+
+use super::list::{Page, contains};
+use super::{Api, alive};
+use crate::behind::GroupLag;
+use crate::documents::{GroupDocument, GroupRow, oldest_unread, phase_name};
+use crate::look::{GroupLook, ask_ends};
+use crate::refusal::Refusal;
+
+impl Api {
+    pub(super) async fn groups(&self, request: &Request) -> Result<Document, Refusal> {
+        let look = self.look().await?;
+        let search = request.parameter("search").unwrap_or_default();
+        let found = look.groups.iter();
+        let mut found: Vec<_> = found
+            .filter(|group| contains(group.group.as_str(), &search))
+            .collect();
+        let sort = request.parameter("sort").unwrap_or_default();
+        match sort.as_str() {
+            "" | "lag" => found.sort_by_key(|group| rank(group)),
+            "name" => {}
+            _ => return Err(Refusal::invalid("sort is lag or name")),
+        }
+        let page = Page::of(request, &found, |group| group.group.to_string())?;
+        let rows: Vec<_> = page
+            .rows
+            .iter()
+            .map(|group| GroupView::new(group))
+            .collect();
+        Ok(self.document(
+            &look,
+            json!({
+                "groups": rows,
+                "total": found.len(),
+                "next": page.next,
+                "groups_missing": look.groups_missing,
+            }),
+        ))
+    }
+
+    pub(super) async fn group(&self, name: &str) -> Result<Document, Refusal> {
+        let admin = self.admin().await?;
+        let look = self.look().await?;
+        let seen = look
+            .groups
+            .iter()
+            .find(|group| group.group.as_str() == name);
+        let admin = admin.timeout(Duration::from_secs(2));
+        let group: GroupDescription = match (admin.describe_group(name).await, seen) {
+            (Ok(group), _) => group,
+            (Err(error), Some(seen)) if error.is_retriable() => {
+                // Known, but nobody can tell now where it is: that is worth showing.
+                let mut view = GroupView::new(seen);
+                view.behind =
+                    GroupLag::unknown(format!("its coordinator does not answer: {error}"));
+                let document = json!({ "group": null, "behind": view, "history": [] });
+                return Ok(self.document(&look, document));
+            }
+            (Err(error), _) => return Err(Refusal::from(error)),
+        };
+        let ends = ask_ends(&admin, &alive(&look), &look.topics).await;
+        let mut document = GroupDocument::new(&group, &look.topics, &ends);
+        let now_ms = self.looker.env.clock.wall_ms();
+        oldest_unread(
+            &admin,
+            &look.cluster.nodes,
+            &look.topics,
+            &mut document,
+            now_ms,
+        )
+        .await;
+        let history = {
+            let memory = self.looker.memory.lock();
+            let past = memory.groups.get(&group.group);
+            let points = past.map(|past| past.points.history.clone());
+            points.unwrap_or_default()
+        };
+        let history = history
+            .into_iter()
+            .map(|(at, point)| (at, point.lag as f64));
+        Ok(self.document(
+            &look,
+            json!({
+                "group": document,
+                "behind": seen.map(GroupView::new),
+                "history": self.chart(history),
+            }),
+        ))
+    }
+}
+
+/// Groups that are behind by the most time come first, then unknown ones, and unused ones at the end.
+pub(super) fn rank(group: &GroupLook) -> (u8, i64, i64) {
+    let GroupLag { lag, lag_ms, .. } = &group.behind;
+    let (lag, lag_ms) = (lag.unwrap_or(0), lag_ms.unwrap_or(0));
+    let class = match group.behind.lag {
+        _ if group.is_unused => 3,
+        None => 1,
+        Some(0) => 2,
+        Some(_) => 0,
+    };
+    (class, -lag_ms, -lag)
+}
+
+/// A group in a list, with how far it is behind.
+#[derive(Serialize)]
+pub(super) struct GroupView {
+    #[serde(flatten)]
+    row: GroupRow,
+    #[serde(flatten)]
+    pub(super) behind: GroupLag,
+    unused: bool,
+}
+
+impl GroupView {
+    pub(super) fn new(group: &GroupLook) -> Self {
+        Self {
+            row: GroupRow {
+                group: group.group.to_string(),
+                phase: phase_name(group.phase),
+                members: group.members,
+            },
+            behind: group.behind.clone(),
+            unused: group.is_unused,
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Searching and paging of the lists of topics and groups.
+
+use floe_web::Request;
+
+use crate::query::number;
+use crate::refusal::Refusal;
+
+/// Rows of a list, unless told otherwise, and at most.
+const ROWS: usize = 50;
+const ROWS_MAX: usize = 200;
+
+pub(super) fn contains(name: &str, search: &str) -> bool {
+    name.to_lowercase().contains(&search.to_lowercase())
+}
+
+/// One page of a list. It goes on behind the last row that was shown, wherever that stands by now.
+pub(super) struct Page<T> {
+    pub(super) rows: Vec<T>,
+    pub(super) next: Option<String>,
+}
+
+impl<T: Copy> Page<T> {
+    pub(super) fn of(
+        request: &Request,
+        all: &[T],
+        name: fn(&T) -> String,
+    ) -> Result<Self, Refusal> {
+        let limit = number(request, "limit")?.unwrap_or(ROWS).clamp(1, ROWS_MAX);
+        let begin = match request.parameter("after") {
+            None => 0,
+            Some(after) => {
+                let place = all.iter().position(|row| name(row) == after);
+                let gone = || Refusal::invalid("'after' names no row any more: begin again");
+                place.ok_or_else(gone)? + 1
+            }
+        };
+        let rows: Vec<_> = all[begin..].iter().take(limit).copied().collect();
+        let has_more = begin + rows.len() < all.len();
+        let next = rows.last().filter(|_| has_more).map(name);
+        Ok(Self { rows, next })
+    }
+}

@@ -1,0 +1,110 @@
+//! The list of topics, and the document about one.
+
+use floe_client::{PartitionInfo, PartitionKey, TopicInfo};
+use floe_web::{Document, Request};
+use serde::Serialize;
+use serde_json::json;
+
+use super::groups::GroupView;
+use super::list::{Page, contains};
+use super::{Api, alive};
+use crate::documents::{PartitionRow, TopicDocument, TopicRow};
+use crate::look::{Look, ask_ends};
+use crate::refusal::Refusal;
+
+impl Api {
+    pub(super) async fn topics(&self, request: &Request) -> Result<Document, Refusal> {
+        let look = self.look().await?;
+        let search = request.parameter("search").unwrap_or_default();
+        let found = look.topics.iter();
+        let mut found: Vec<_> = found
+            .filter(|topic| contains(topic.name.as_str(), &search))
+            .collect();
+        let sort = request.parameter("sort").unwrap_or_default();
+        match sort.as_str() {
+            "" | "name" => {}
+            "rate" => found.sort_by(|a, b| rate(&look, b).total_cmp(&rate(&look, a))),
+            "partitions" => found.sort_by_key(|topic| usize::MAX - topic.partitions.len()),
+            _ => return Err(Refusal::invalid("sort is name, rate or partitions")),
+        }
+        let page = Page::of(request, &found, |topic| topic.name.to_string())?;
+        let rows = page.rows.iter().map(|topic| TopicView::new(&look, topic));
+        let rows: Vec<_> = rows.collect();
+        Ok(self.document(
+            &look,
+            json!({ "topics": rows, "total": found.len(), "next": page.next }),
+        ))
+    }
+
+    pub(super) async fn topic(&self, name: &str) -> Result<Document, Refusal> {
+        let admin = self.admin().await?;
+        let info = admin.describe_topic(name).await?;
+        let look = self.look().await?;
+        let ends = ask_ends(&admin, &alive(&look), std::slice::from_ref(&info)).await;
+        let mut document = TopicDocument::new(&info);
+        for row in &mut document.partitions {
+            let partition = floe_client::PartitionIndex(row.partition);
+            let topic_id = info.topic_id;
+            let end = ends.get(&PartitionKey {
+                topic_id,
+                partition,
+            });
+            row.high_watermark = end.copied().or(row.high_watermark);
+        }
+        let groups = look.groups.iter().filter_map(|group| {
+            let (lag, lag_ms) = *group.topics.get(&info.topic_id)?;
+            let mut view = GroupView::new(group);
+            (view.behind.lag, view.behind.lag_ms) = (lag, lag_ms);
+            Some(view)
+        });
+        let history = self.looker.memory.lock().rates(&info.topic_id);
+        Ok(self.document(
+            &look,
+            json!({
+                "topic": document,
+                "records": records(&document.partitions),
+                "records_per_s": look.rates.get(&info.topic_id),
+                "history": self.chart(history.into_iter()),
+                "groups": groups.collect::<Vec<_>>(),
+            }),
+        ))
+    }
+}
+
+pub(super) fn rate(look: &Look, topic: &TopicInfo) -> f64 {
+    look.rates.get(&topic.topic_id).copied().unwrap_or(-1.0)
+}
+
+/// Records that are there now; `None` where an end is not known.
+fn records(partitions: &[PartitionRow]) -> Option<i64> {
+    let kept = partitions
+        .iter()
+        .map(|row| Some(row.high_watermark? - row.log_start_offset.unwrap_or(0)));
+    kept.sum()
+}
+
+/// A topic in a list, with what is going on in it.
+#[derive(Serialize)]
+pub(super) struct TopicView {
+    #[serde(flatten)]
+    row: TopicRow,
+    records: Option<i64>,
+    records_per_s: Option<f64>,
+}
+
+impl TopicView {
+    pub(super) fn new(look: &Look, topic: &TopicInfo) -> Self {
+        let kept = |info: &PartitionInfo| {
+            let end = look.ends.get(&PartitionKey {
+                topic_id: topic.topic_id,
+                partition: info.partition,
+            })?;
+            Some(end - info.log_start_offset.map_or(0, |start| start.0))
+        };
+        Self {
+            row: TopicRow::new(topic),
+            records: topic.partitions.iter().map(kept).sum(),
+            records_per_s: look.rates.get(&topic.topic_id).copied(),
+        }
+    }
+}
