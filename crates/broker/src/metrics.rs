@@ -6,6 +6,7 @@
 
 mod consumers;
 mod findings;
+mod gauges;
 mod partitions;
 mod replication;
 mod storage;
@@ -17,10 +18,10 @@ use floe_env::Vfs;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::ConstCounter;
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
+use self::gauges::{family, seconds, value};
 use crate::core::Core;
 use crate::findings::Survey;
 use crate::process_usage::{cpu_us, rss_bytes};
@@ -93,24 +94,4 @@ fn add_process(vfs: &dyn Vfs, to: &mut Registry) {
         Unit::Bytes,
         ConstGauge::new(rss_bytes(vfs).unwrap_or(0)),
     );
-}
-
-/// A gauge with a value for each label.
-fn family<L: Clone + Eq + std::hash::Hash>(
-    values: impl IntoIterator<Item = (L, i64)>,
-) -> Family<L, Gauge> {
-    let family = Family::<L, Gauge>::default();
-    for (label, value) in values {
-        family.get_or_create(&label).set(value);
-    }
-    family
-}
-
-/// A count as the value of a gauge with labels.
-fn value(count: usize) -> i64 {
-    i64::try_from(count).unwrap_or(i64::MAX)
-}
-
-fn seconds(time: Duration) -> ConstGauge<f64> {
-    ConstGauge::new(time.as_secs_f64())
 }

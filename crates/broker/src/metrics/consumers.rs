@@ -11,7 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::value;
+use super::gauges::value;
 use crate::core::{Core, OffsetsReplica};
 
 /// Groups with series of their own.

@@ -6,7 +6,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::{family, value};
+use super::gauges::{family, value};
 use crate::core::Core;
 use crate::findings::{MetadataVotes, Survey};
 

@@ -5,7 +5,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
-use super::{family, value};
+use super::gauges::{family, value};
 use crate::core::Core;
 use crate::findings::Survey;
 

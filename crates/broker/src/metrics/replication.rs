@@ -7,7 +7,7 @@ use floe_raft::RaftGroup;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::family;
+use super::gauges::family;
 use crate::core::Core;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -9,7 +9,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::seconds;
+use super::gauges::seconds;
 use crate::core::Core;
 
 pub(super) fn add(core: &Core, to: &mut Registry) {

@@ -1,0 +1,26 @@
+//! Gauges for figures that are read when the page is rendered.
+
+use std::time::Duration;
+
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+
+/// A gauge with a value for each label.
+pub(super) fn family<L: Clone + Eq + std::hash::Hash>(
+    values: impl IntoIterator<Item = (L, i64)>,
+) -> Family<L, Gauge> {
+    let family = Family::<L, Gauge>::default();
+    for (label, value) in values {
+        family.get_or_create(&label).set(value);
+    }
+    family
+}
+
+/// A count as the value of a gauge with labels.
+pub(super) fn value(count: usize) -> i64 {
+    i64::try_from(count).unwrap_or(i64::MAX)
+}
+
+pub(super) fn seconds(time: Duration) -> ConstGauge<f64> {
+    ConstGauge::new(time.as_secs_f64())
+}
