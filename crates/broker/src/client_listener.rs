@@ -69,8 +69,8 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
     }
 }
 
-/// Works on one request and takes its time. Who is not admitted any more is cut off by `hang_up`, and learns
-/// why when he comes again.
+/// Serves one request and measures how long it takes. `hang_up` disconnects a client that is no longer
+/// admitted; it learns why when it connects again.
 fn answer(
     core: &Arc<Core>,
     service: &ClientService,

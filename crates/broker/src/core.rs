@@ -72,7 +72,7 @@ pub(crate) struct Core {
     pub(crate) config: NodeConfig,
     /// The machine, with its own clock: what other nodes are told.
     pub(crate) env: Env,
-    /// What data are stamped and judged by.
+    /// The cluster's time, by which data are stamped and their age is judged.
     pub(crate) clock: Arc<ClusterClock>,
     pub(crate) journal: Journal,
     pub(crate) raft: RaftNode,
@@ -83,11 +83,11 @@ pub(crate) struct Core {
     pub(crate) seeds: Vec<(NodeId, String)>,
     /// Nodes that are no seeds and knew this one before it belonged to a cluster, with their addresses.
     pub(crate) callers: Mutex<BTreeMap<NodeId, String>>,
-    /// What this node knows of the founding, for those who ask. Held for one look or change.
+    /// What this node knows of the founding, for those who ask. Locked only for one read or change.
     pub(crate) founding: Mutex<Option<FoundingRecord>>,
     pub(crate) objections: Objections,
     pub(crate) relocations: Relocations,
-    /// What was on the nodes when they were last asked, and when that was. Held for one look or change.
+    /// What was on the nodes when they were last asked, and when that was. Locked only for one read or change.
     pub(crate) last_inventory: Mutex<Option<(Duration, Arc<Inventory>)>>,
     pub(crate) metadata: MetadataWatch,
     pub(crate) controller: Controller,
@@ -107,7 +107,7 @@ pub(crate) struct Core {
     pub(crate) quota_meters: QuotaMeters,
     pub(crate) peer_facts: PeerFacts,
     pub(crate) full_disk: FullDisk,
-    /// Groups that this node leads because somebody chose it. Held for one look or change.
+    /// Groups that this node leads because somebody chose it. Locked only for one read or change.
     pub(crate) chosen_groups: Mutex<BTreeSet<RaftGroupId>>,
     /// How long it took to open the store.
     pub(crate) recovered_in: Duration,
@@ -121,7 +121,7 @@ pub(crate) struct Core {
     pub(crate) look_again: Notify,
     /// Changes when this node begins to lead a group.
     pub(crate) led: watch::Sender<()>,
-    /// Why the node must stop, once it must.
+    /// Set to the reason when the node must stop.
     pub(crate) failure: watch::Sender<Option<NodeFailure>>,
     /// Cancelled when the node takes no new work.
     pub(crate) draining: CancellationToken,

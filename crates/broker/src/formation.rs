@@ -75,8 +75,8 @@ async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
     Ok(None)
 }
 
-/// A node that is configured alone may have been one of many, on a disk that is lost. Who knows it calls at
-/// least every second: then it joins them, and founds no second cluster.
+/// A node that is configured alone may have been in a cluster before its disk was lost. Nodes that know it
+/// call at least every second, so it waits and joins them instead of founding a second cluster.
 async fn wait_for_caller(core: &Core) {
     let mut caller = core.raft.caller();
     let called = caller.wait_for(Option::is_some);

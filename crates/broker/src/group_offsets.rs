@@ -183,7 +183,7 @@ impl Broker {
     /// Forgets offsets of a group, of partitions that by its readership no member reads.
     ///
     /// # Errors
-    /// Who reads what changed meanwhile, or another node coordinates.
+    /// The members' subscriptions changed meanwhile, or another node coordinates.
     pub async fn delete_offsets(
         &self,
         group: GroupName,

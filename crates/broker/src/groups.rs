@@ -36,7 +36,7 @@ pub(crate) async fn delete(
     let generation = core.metadata.state().generation_of(&group);
     let command = command(group.clone(), generation);
     let applied = replica.command(epoch, &command).await;
-    // Whatever became of the offsets, the membership is of a generation that is over.
+    // The membership's generation is over, whether or not the offsets were deleted.
     replica.forget(group).await;
     let offsets::OffsetsEffect::Done = applied?;
     Ok(())

@@ -50,8 +50,8 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Spreads the moves over the time of one look: producers wait for one group at a time. Who cannot write any
-/// more has to look again at once.
+/// Spreads the moves over the time until the next check, so that producers wait for one Raft group at a
+/// time. A node that can no longer write must check again at once.
 async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
     let pause = LOOK / u32::try_from(moves.len()).unwrap_or(u32::MAX);
     let mut moved = 0;

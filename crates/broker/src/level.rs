@@ -172,7 +172,7 @@ fn node_level(core: &Core, node: NodeId) -> NodeLevel {
 /// Raises the cluster's level, without the nodes named: they may never come back with an older build.
 ///
 /// # Errors
-/// Who is in the way. Disks that were marked stay so.
+/// Names the nodes that prevent it. Disks that were marked stay marked.
 pub(crate) async fn raise(
     core: &Core,
     level: Level,

@@ -1,4 +1,4 @@
-//! Nodes as their operator looks at them, and what he orders: to leave, to stay, to spread replicas
+//! The states of nodes for an operator, and the operator's orders: to leave, to stay, to spread replicas
 //! evenly.
 //!
 //! An order is checked on a copy of confirmed metadata before it is given: what could not be carried out

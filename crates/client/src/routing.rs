@@ -122,8 +122,8 @@ impl Connections {
     }
 }
 
-/// Whether nobody was asked. Who answers at the address may be no node of the cluster any more, which
-/// says nothing about the others.
+/// Whether the request reached no node. The process at the address may have left the cluster, which says
+/// nothing about the other nodes.
 fn is_unreachable(error: &Error) -> bool {
     matches!(error.cause(), Cause::Unreachable { .. })
 }

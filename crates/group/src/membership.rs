@@ -34,7 +34,7 @@ pub enum Event {
     FenceFailed(Failure),
 }
 
-/// Why something that a group asked for did not come true.
+/// Why a proposal or a fence of a group was not confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// Another node coordinates: metadata knows a newer coordinator epoch, the offsets log has
@@ -84,7 +84,7 @@ pub trait Membership: Send {
     /// When to send `Tick` at the latest, if nothing else happens.
     fn next_deadline_ms(&self) -> Option<u64>;
 
-    /// How far its decisions have come true.
+    /// How far its decisions are replicated.
     fn replication(&self) -> &Replication;
 
     /// Whether nothing would be lost by dropping this: no members, and none on their way.

@@ -9,7 +9,7 @@ use crate::{Refusal, classic, consumer};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
-/// Who somebody says to be.
+/// The identity that a request claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// The member.

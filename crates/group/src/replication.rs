@@ -134,7 +134,7 @@ enum Step {
     Closed,
 }
 
-/// What has come true of a group.
+/// A stage that the replication of a decision has reached.
 #[derive(Clone, Debug)]
 pub(crate) enum Milestone {
     /// The fence of a restored group is in force.
@@ -145,7 +145,7 @@ pub(crate) enum Milestone {
     Closed,
 }
 
-/// How far the decisions of a group have come true.
+/// How far the decisions of a group are replicated.
 #[derive(Clone, Debug)]
 pub struct Replication {
     /// In metadata and, but for a group that loads, in the offsets log.
@@ -187,7 +187,7 @@ impl Replication {
         Action::Fence(self.fence.clone())
     }
 
-    /// Sets out to make a decision come true.
+    /// Starts to replicate a decision.
     pub(crate) fn propose(&mut self, proposal: Proposal, actions: &mut Vec<Action>) {
         let fence = match &proposal {
             Proposal::Rebalance {
@@ -212,7 +212,7 @@ impl Replication {
         self.step = Step::Proposed { proposal, fence };
     }
 
-    /// Takes in what became of the step on its way; tells what has come true by it.
+    /// Handles the outcome of the step in flight and returns the milestone that it reaches.
     pub(crate) fn on_event(
         &mut self,
         now_ms: u64,

@@ -103,7 +103,7 @@ struct Cache {
 /// All sessions of a gateway.
 #[derive(Default)]
 pub(crate) struct FetchSessions {
-    /// Held for one look or change.
+    /// Locked only for one read or change.
     cache: Mutex<Cache>,
 }
 

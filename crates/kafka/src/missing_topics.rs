@@ -13,7 +13,7 @@ const TOPICS_MAX: usize = 1_000;
 /// The topics that were asked for and missing.
 #[derive(Default)]
 pub(crate) struct MissingTopics {
-    /// Held for one look.
+    /// Locked only for one read.
     told: Mutex<BTreeSet<TopicName>>,
 }
 

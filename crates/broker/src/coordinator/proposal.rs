@@ -71,7 +71,7 @@ pub(super) async fn propose(
             core.metrics.group_rebalances.inc();
             Event::ProposalCommitted(generation, tokens)
         }
-        // Within the generation.
+        // The other commands leave the generation as it is.
         Ok(_) => Event::ProposalCommitted(former, BTreeMap::new()),
         Err(ProposalError::Refused(Refusal::CoordinatorFenced { .. })) => {
             Event::ProposalFailed(Failure::NotCoordinator)
@@ -101,7 +101,7 @@ pub(super) async fn fence(replica: &OffsetsReplica, epoch: LeaderEpoch, fence: F
     }
 }
 
-/// Reads a group's record as it is for certain.
+/// Reads a group's record from metadata that is confirmed to be current.
 pub(super) async fn read(core: &Core, group: &GroupName) -> Event {
     match core.controller.confirm(METADATA_TIMEOUT).await {
         Ok(view) => Event::RecordRead(record(&view.state, group)),

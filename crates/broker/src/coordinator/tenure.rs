@@ -208,9 +208,8 @@ impl Tenure {
         tenure
     }
 
-    /// Drops the offsets of topics that are deleted. Whoever could commit for a topic saw its
-    /// creation, which was then in metadata before this tenure began: a topic that is missing
-    /// here never comes.
+    /// Drops the offsets of deleted topics. A client that committed for a topic saw it created, so metadata
+    /// had it before this tenure began: a topic that is missing here will not appear later.
     fn forget_topics(&self, topic_ids: BTreeSet<TopicId>) {
         if topic_ids.is_empty() {
             return;

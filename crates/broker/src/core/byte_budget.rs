@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// One permit is this many bytes, so that a large bound fits a semaphore.
 const BYTES_PER_PERMIT: usize = 64;
 
-/// The bytes. Who asks for more than there are gets all of them.
+/// A budget of bytes. A request larger than the whole budget takes all of it.
 pub(crate) struct ByteBudget {
     permits: Arc<Semaphore>,
     permits_max: usize,

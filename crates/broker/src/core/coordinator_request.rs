@@ -5,7 +5,7 @@ use floe_model::{Generation, GroupName, MembershipKind};
 use floe_rpc::Failure;
 use tokio::sync::oneshot;
 
-/// Where an answer goes. Whoever left does not get it.
+/// Where an answer goes. It is dropped if the caller has stopped waiting.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Failure>>;
 
 /// Where the answer to a member goes.
@@ -13,7 +13,7 @@ pub(crate) type MemberReply = Reply<Result<Answer, Refusal>>;
 
 /// A question to a coordinator.
 pub(crate) enum CoordinatorRequest {
-    /// Something of a member.
+    /// A request of a member, for its group to answer.
     Member {
         group: GroupName,
         question: Box<Question>,
@@ -42,7 +42,7 @@ pub(crate) enum CoordinatorRequest {
 pub struct Readership {
     /// In which generation; none while the group has no members.
     pub(crate) generation: Option<Generation>,
-    /// Of each topic asked about, by place, whether a member reads it.
+    /// For each topic asked about, in that order, whether a member reads it.
     pub is_read: Vec<bool>,
 }
 
@@ -51,7 +51,7 @@ pub struct Readership {
 pub struct ListedGroup {
     /// The group.
     pub group: GroupName,
-    /// How it coordinates; of an empty one, how it did last.
+    /// How it coordinates. An empty group shows the kind that it had last.
     pub kind: MembershipKind,
     /// What it is for; empty where nobody said so.
     pub protocol_type: String,
@@ -62,7 +62,7 @@ pub struct ListedGroup {
 }
 
 impl CoordinatorRequest {
-    /// Answers that this node cannot, for now.
+    /// Answers with `code`, because this node cannot coordinate at the moment.
     pub(crate) fn refuse(self, code: floe_model::ErrorCode) {
         let failure = Failure::from(code);
         match self {

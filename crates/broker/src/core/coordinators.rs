@@ -24,7 +24,7 @@ const MAILBOX: usize = 4096;
 pub(crate) struct OffsetsReplica {
     pub(crate) index: u32,
     pub(crate) raft: RaftGroup,
-    /// Changed by apply only. Held for a look.
+    /// Changed by apply only. Locked only for one read.
     pub(crate) state: Arc<Mutex<OffsetsState>>,
     mailbox: mpsc::Sender<CoordinatorRequest>,
     /// Cancelled when another replica takes its place.
@@ -34,7 +34,7 @@ pub(crate) struct OffsetsReplica {
 /// The offsets partitions with a replica here.
 #[derive(Default)]
 pub(crate) struct Coordinators {
-    /// Held for one lookup or change.
+    /// Locked only for one read or change.
     open: RwLock<BTreeMap<u32, Arc<OffsetsReplica>>>,
 }
 
@@ -106,7 +106,7 @@ impl OffsetsReplica {
         self.mailbox
             .try_send(question(answer))
             .map_err(|_| ErrorCode::Busy)?;
-        // The coordinator ended with the question in its hands.
+        // The channel closes when the coordinator ends before it has answered.
         answered
             .await
             .unwrap_or_else(|_| Err(ErrorCode::NotCoordinator.into()))
@@ -160,7 +160,7 @@ impl OffsetsReplica {
         }
     }
 
-    /// Topics that offsets are stored of and that metadata does not have.
+    /// Topics that have stored offsets but are missing from metadata.
     pub(crate) fn topics_gone_from(&self, state: &State) -> BTreeSet<TopicId> {
         let stored = self.state.lock();
         let ids = stored.groups().flat_map(|group| stored.committed_by(group));

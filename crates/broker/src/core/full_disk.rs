@@ -10,7 +10,7 @@ const ROOM_LASTS: Duration = Duration::from_secs(300);
 /// When the disk was last seen without enough room, since it was full.
 #[derive(Default)]
 pub(crate) struct FullDisk {
-    /// Held for one look or change.
+    /// Locked only for one read or change.
     seen_at: Mutex<Option<Duration>>,
 }
 

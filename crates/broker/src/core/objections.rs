@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 /// What the seeds said when they were last asked.
 #[derive(Default)]
 pub(crate) struct Objections {
-    /// Held for one look or change.
+    /// Locked only for one read or change.
     by_seed: Mutex<BTreeMap<NodeId, Objection>>,
 }
 

@@ -11,7 +11,7 @@ use crate::partition::Partition;
 /// The open partitions. Written by the reconciler only.
 #[derive(Default)]
 pub(crate) struct Partitions {
-    /// Held for one lookup or change.
+    /// Locked only for one read or change.
     open: RwLock<OpenPartitions>,
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct HeardFacts {
 /// What the other nodes said last.
 #[derive(Default)]
 pub(crate) struct PeerFacts {
-    /// Held for one look or change.
+    /// Locked only for one read or change.
     heard: Mutex<BTreeMap<NodeId, HeardFacts>>,
     /// Since when each node that is taken for dead is; those that never were heard, since the start.
     silent_since: Mutex<BTreeMap<NodeId, Duration>>,

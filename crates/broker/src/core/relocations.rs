@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 /// Where nodes say that their peers reach them.
 #[derive(Default)]
 pub(crate) struct Relocations {
-    /// Held for one look or change.
+    /// Locked only for one read or change.
     by_node: Mutex<BTreeMap<NodeId, String>>,
 }
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 use floe_model::{Incarnation, NodeId};
 use parking_lot::Mutex;
 
-/// Who has the turn and does not stop within this has lost it.
+/// A node loses its turn if it does not stop within this time.
 const STOPS_WITHIN: Duration = Duration::from_secs(60);
 
 /// The turn to stop.
 #[derive(Default)]
 pub(crate) struct StopTurn {
-    /// Held for one look or change.
+    /// Locked only for one read or change.
     taken: Mutex<Option<Turn>>,
 }
 

@@ -15,7 +15,7 @@ use crate::level;
 /// What the steward remembers between two looks.
 #[derive(Default)]
 pub(super) struct Rise {
-    /// Who was in the way last: told once.
+    /// The obstacles that were reported last, so that they are not reported again.
     told: level::Obstacles,
 }
 

@@ -24,7 +24,7 @@ const OLDER_FOR: Duration = Duration::from_secs(30);
 /// What a client needs for such questions.
 pub(crate) struct NewerQuestions {
     connections: Connections,
-    /// Nodes that did not know one, and until when they are not asked again. Held for one look.
+    /// Nodes that did not know one, and until when they are not asked again. Locked only for one read.
     older_until: Mutex<BTreeMap<(String, &'static str), Duration>>,
 }
 

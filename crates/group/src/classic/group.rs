@@ -1,7 +1,7 @@
 //! The membership of one classic group: events in, actions out.
 //!
 //! Joins are in `join`, what members do within a generation in `sync`, the phases in
-//! `rebalance`, and what follows when a decision has come true in `milestones`.
+//! `rebalance`, and what follows when a decision is replicated in `milestones`.
 //!
 //! Invariant: while a step is on its way the members are as it described them. What would
 //! change them waits in `deferred`, in order.

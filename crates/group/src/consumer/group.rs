@@ -158,7 +158,7 @@ impl ConsumerGroup {
             match deferred {
                 Request::Heartbeat(beat) => match self.admit(now_ms, &beat) {
                     Ok(stay) => admitted.push((ticket, beat, stay)),
-                    // Nothing of it has to come true first.
+                    // A refusal changes nothing, so it need not wait for replication.
                     Err(refusal) => actions.push(Action::Answer(ticket, Err(refusal))),
                 },
                 Request::Leave(departures) => {
@@ -231,7 +231,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whoever waited for an answer could not heartbeat meanwhile.
+    /// Sends the answers that were held back. Their members could not heartbeat while they waited.
     fn answer_held(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         for (ticket, member_id, answer) in std::mem::take(&mut self.held) {
             if let Some(member) = member_id.and_then(|id| self.members.get_mut(&id)) {

@@ -58,7 +58,7 @@ pub(crate) async fn handle(
         });
         let elections: Vec<_> = elections.collect();
         let outcomes = stream::iter(elections).buffered(CONCURRENT);
-        // Who asks for all wants to hear of those that had to move.
+        // A request for all partitions is answered only with those that needed an election.
         let told = outcomes.filter(|(_, outcome)| {
             let needless =
                 matches!(outcome, Err(error) if error.code == KafkaError::ELECTION_NOT_NEEDED);

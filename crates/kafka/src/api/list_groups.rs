@@ -1,7 +1,6 @@
 //! ListGroups: the groups that this node coordinates, of every kind; clients ask all nodes.
 
 use floe_access::{Operation, Resource};
-use floe_broker::api::ListedGroup as Listed;
 use floe_kafka_codec::messages::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 use floe_model::MembershipKind;
 
@@ -36,7 +35,7 @@ pub(crate) async fn handle(
     }
 }
 
-fn listed(group: Listed) -> ListedGroup {
+fn listed(group: floe_broker::api::ListedGroup) -> ListedGroup {
     let group_type = match group.kind {
         MembershipKind::Classic | MembershipKind::Native => "classic",
         MembershipKind::Consumer => "consumer",

@@ -109,8 +109,8 @@ fn said_in(version: i16, error: KafkaError) -> KafkaError {
     }
 }
 
-/// Whoever assigns itself its partitions commits without a generation, but under the ids that its
-/// client has anyhow.
+/// A consumer that assigns its own partitions commits without a generation, but still sends the ids that
+/// its client has.
 fn claimant(request: &OffsetCommitRequest) -> Result<(GroupName, Claimant), KafkaError> {
     let group = group_name(&request.group_id)?;
     let generation = request.generation_id_or_member_epoch;

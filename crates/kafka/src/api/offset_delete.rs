@@ -1,6 +1,6 @@
 //! OffsetDelete: forgets stored offsets of a group, of topics that none of its members reads.
 //!
-//! Who reads what may change on the way: the offsets log judges, not this node.
+//! Subscriptions may change while the request is under way, so the offsets log decides, not this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -118,7 +118,7 @@ pub struct FetchOffsets {
     pub partitions: Option<Vec<PartitionKey>>,
 }
 
-/// How far a group is in a partition.
+/// How far a group is in a partition, as the native protocol carries it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedOffset {
     /// The partition.
