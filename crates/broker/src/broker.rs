@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use floe_metadata::State;
-use floe_model::{ErrorCode, LeaderEpoch, Offset, TopicIdPartition};
+use floe_model::{ErrorCode, LeaderEpoch, Offset};
 use floe_raft::RaftGroup;
 use floe_rpc::{Failure, LeaderHint, PartitionKey, StoreHealth};
 
@@ -126,7 +126,6 @@ impl Broker {
     }
 
     pub(crate) fn locate(&self, key: PartitionKey) -> Location {
-        let key = identity(key);
         if let Some(partition) = self.core.partitions.get(&key) {
             return Location::Here(partition);
         }
@@ -192,20 +191,6 @@ impl Broker {
             return Err(ErrorCode::NotLeader.into());
         }
         Ok((partition, epoch))
-    }
-}
-
-pub(crate) fn identity(key: PartitionKey) -> TopicIdPartition {
-    TopicIdPartition {
-        topic_id: key.topic_id,
-        partition: key.partition,
-    }
-}
-
-pub(crate) fn wire_key(key: &TopicIdPartition) -> PartitionKey {
-    PartitionKey {
-        topic_id: key.topic_id,
-        partition: key.partition,
     }
 }
 

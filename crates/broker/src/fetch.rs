@@ -19,7 +19,6 @@ use futures::future::Either;
 use futures::stream::FuturesUnordered;
 
 use crate::Broker;
-use crate::broker::identity;
 use crate::failure_facts::fenced_token;
 use crate::partition::Partition;
 use look::Look;
@@ -105,7 +104,7 @@ impl Broker {
             return Ok(());
         };
         let state = self.core.metadata.state();
-        match state.token(&owner.group, &identity(part.key)) {
+        match state.token(&owner.group, &part.key) {
             Some(token) if token > owner.token => Err(fenced_token(owner.token, Some(token))),
             Some(_) | None => Ok(()),
         }
@@ -129,7 +128,7 @@ impl Broker {
             };
             let token = confirmed
                 .as_ref()
-                .map(|state| state.token(&owner.group, &identity(part.key)));
+                .map(|state| state.token(&owner.group, &part.key));
             match token {
                 Ok(Some(token)) if token == owner.token => {}
                 Ok(current) => reply.outcome = Err(fenced_token(owner.token, current)),

@@ -14,7 +14,6 @@ use floe_rpc::{
 };
 
 use crate::Broker;
-use crate::broker::{identity, wire_key};
 use crate::core::{CoordinatorRequest, OffsetsReplica};
 
 /// Why a group did not do as it was asked.
@@ -182,7 +181,7 @@ impl Broker {
         let question = Question::NativeHeartbeat(NativeHeartbeat {
             member_id: member_id(request.member_id)?,
             generation: request.generation,
-            held: request.held.into_iter().map(identity).collect(),
+            held: request.held.into_iter().collect(),
         });
         match self.ask_group(request.group, question).await? {
             Answer::NativeHeartbeat(NativeHeartbeatReply {
@@ -227,7 +226,7 @@ impl Broker {
             // A topic that was deleted meanwhile is taken out of the group by its coordinator.
             let topic = state.topic(&id.topic_id)?.name.clone();
             Some(AssignedPartition {
-                key: wire_key(&id),
+                key: id,
                 topic,
                 token,
             })

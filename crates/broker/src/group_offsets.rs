@@ -9,7 +9,6 @@ use floe_model::{ErrorCode, GroupName, LeaderEpoch, Offset, TopicIdPartition};
 use floe_rpc::{CommitOffsets, Failure, FetchOffsets};
 
 use crate::Broker;
-use crate::broker::{identity, wire_key};
 use crate::core::{OffsetsReplica, Readership};
 use crate::group_members::{GroupFailure, ask, unexpected};
 use crate::groups::check_known;
@@ -45,7 +44,7 @@ impl Broker {
             Committer::Owner { number }
         };
         let commit = |(one, token): (floe_rpc::CommittedOffset, _)| OffsetCommit {
-            partition: identity(one.key),
+            partition: one.key,
             committed: CommittedOffset {
                 offset: one.offset,
                 leader_epoch: Some(one.leader_epoch).filter(|epoch| epoch.0 >= 0),
@@ -122,15 +121,10 @@ impl Broker {
         self.check_serving()?;
         let (replica, _) = self.core.coordinators.of(&request.group)?;
         replica.read_index().await?;
-        let wanted: Option<BTreeSet<TopicIdPartition>> = request
-            .partitions
-            .map(|keys| keys.into_iter().map(identity).collect());
+        let wanted: Option<BTreeSet<TopicIdPartition>> =
+            request.partitions.map(|keys| keys.into_iter().collect());
         let mut committed = committed(&replica, &request.group);
-        committed.retain(|one| {
-            wanted
-                .as_ref()
-                .is_none_or(|ids| ids.contains(&identity(one.key)))
-        });
+        committed.retain(|one| wanted.as_ref().is_none_or(|ids| ids.contains(&one.key)));
         Ok(committed)
     }
 
@@ -259,7 +253,7 @@ pub(crate) fn committed(
     let places = state.committed_by(group);
     let places = places.filter(|(_, stored)| stored.offset >= Offset::ZERO);
     let listed = places.map(|(id, stored)| floe_rpc::CommittedOffset {
-        key: wire_key(id),
+        key: *id,
         offset: stored.offset,
         leader_epoch: stored.leader_epoch.unwrap_or(NO_EPOCH),
     });

@@ -14,7 +14,6 @@ use floe_rpc::{
 };
 
 use crate::Broker;
-use crate::broker::wire_key;
 use crate::core::{Core, ListedGroup, METADATA_TIMEOUT, OffsetsReplica};
 use crate::group_offsets::committed;
 
@@ -162,7 +161,7 @@ impl Broker {
             };
             Some(partitions.into_iter().map(key))
         });
-        let assigned = member.assigned.iter().map(wire_key);
+        let assigned = member.assigned.iter().copied();
         GroupMember {
             member_id: member.member_id,
             instance_id: member.client.instance_id,

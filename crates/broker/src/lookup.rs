@@ -8,7 +8,6 @@ use floe_model::{ClusterId, LeaderEpoch, NodeId, Offset, TopicId, TopicName};
 use floe_rpc::{PartitionKey, TopicInfo};
 
 use crate::Broker;
-use crate::broker::identity;
 
 /// The ends of a partition's log as its replica here has them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,7 +141,7 @@ impl Broker {
     /// The ends of a partition's log, if a replica of it is here.
     #[must_use]
     pub fn log_ends(&self, key: PartitionKey) -> Option<LogEnds> {
-        let partition = self.core.partitions.get(&identity(key))?;
+        let partition = self.core.partitions.get(&key)?;
         Some(LogEnds {
             log_start_offset: partition.log_start_offset(),
             high_watermark: partition.log().high_watermark(),

@@ -5,7 +5,6 @@ use floe_model::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicNa
 use floe_rpc::{Failure, PartitionKey};
 
 use crate::Broker;
-use crate::broker::identity;
 use crate::failure_facts::out_of_range;
 use crate::partition::{ActiveProducer, Control};
 
@@ -91,7 +90,7 @@ impl Broker {
     /// This node has no replica of the partition.
     pub async fn producers(&self, key: PartitionKey) -> Result<Vec<ActiveProducer>, Failure> {
         self.check_serving()?;
-        if let Some(partition) = self.core.partitions.get(&identity(key)) {
+        if let Some(partition) = self.core.partitions.get(&key) {
             return Ok(partition.active_producers());
         }
         let (partition, _) = self.led(key).await?;
@@ -151,10 +150,10 @@ impl Broker {
         self.check_serving()?;
         let topic_id = self.known_topic(topic).await?;
         let state = self.core.metadata.state();
-        let key = crate::broker::identity(PartitionKey {
+        let key = PartitionKey {
             topic_id,
             partition,
-        });
+        };
         let found = state
             .partition(&key)
             .ok_or(ErrorCode::UnknownTopicOrPartition)?;

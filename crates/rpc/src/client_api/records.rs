@@ -1,23 +1,14 @@
 //! Messages that carry or locate records.
 
 use floe_model::FencingToken;
-use floe_model::{
-    Acks, Generation, GroupName, LeaderEpoch, Offset, PartitionIndex, ProducerEpoch, ProducerId,
-    TopicId,
-};
+use floe_model::{Acks, Generation, GroupName, LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use serde::{Deserialize, Serialize};
 
 use super::Failure;
 use crate::Payload;
 
 /// A partition by identity, so that a topic made again under its name is another one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct PartitionKey {
-    /// The topic.
-    pub topic_id: TopicId,
-    /// The partition.
-    pub partition: PartitionIndex,
-}
+pub type PartitionKey = floe_model::TopicIdPartition;
 
 /// A record batch (Kafka v2) as stored: prefix by value, body shared.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
