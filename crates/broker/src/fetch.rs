@@ -69,7 +69,7 @@ impl Broker {
                 break look;
             }
             let lacking_bytes = look.lacking_bytes;
-            // It is read again with what comes; until then others use its room.
+            // These records are read again after the wait, so other fetches can use their room meanwhile.
             drop(look);
             let lacking_room = async {
                 match lacking_bytes {
@@ -80,7 +80,7 @@ impl Broker {
             tokio::select! {
                 biased;
                 found_room = lacking_room => room = Some(found_room),
-                // Whoever waits for room keeps its turn.
+                // A fetch that waits for room keeps its place in the queue.
                 () = changes, if lacking_bytes.is_none() => {}
                 () = &mut end => expired = true,
                 () = self.core.draining.cancelled() => expired = true,

@@ -22,7 +22,7 @@ pub enum GroupFailure {
     /// The group says no.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The node cannot, or not now.
+    /// The node cannot serve the request, at least for now.
     #[error(transparent)]
     Failed(#[from] Failure),
 }
@@ -39,9 +39,9 @@ impl From<GroupFailure> for Failure {
 /// What became of a join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinOutcome {
-    /// In the generation.
+    /// The member is part of the generation.
     Joined(JoinReply),
-    /// To be repeated under this id.
+    /// The member must join again with this id.
     MemberIdRequired(MemberId),
 }
 

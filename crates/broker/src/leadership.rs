@@ -99,7 +99,7 @@ fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
     }
 }
 
-/// What is to be said of a group: that this node leads it and metadata does not know.
+/// The report for a Raft group, if this node leads it and metadata does not know that yet.
 fn report(core: &Core, state: &State, group: RaftGroupId) -> Option<LeaderReport> {
     if group == RaftGroupId::METADATA {
         return None;

@@ -68,7 +68,7 @@ impl Broker {
     /// first.
     pub async fn produce_room(&self, bytes: usize, limit: Duration) {
         let begun = self.core.env.clock.now();
-        // Running out is no failure: the produce itself is told.
+        // A timeout is no error here: the produce itself reports a lack of room.
         drop(tokio::time::timeout(limit, self.core.produce_room.wait(bytes)).await);
         let waited = self.core.env.clock.now().saturating_sub(begun);
         self.core.metrics.throttled.inc_by(waited.as_secs_f64());
@@ -225,7 +225,7 @@ impl Broker {
         for offered in judged.offered {
             let BatchPlace { base_offset, epoch } = match offered {
                 OfferOutcome::Placed(placed) => {
-                    // It keeps the time it got when it was first sent.
+                    // A repeated batch keeps the time that it got when it was first sent.
                     append_time_ms = None;
                     placed
                 }
@@ -244,7 +244,7 @@ impl Broker {
                 append_time_ms,
             }),
             Some(PartRefusal::Final(failure)) => Err(confirm(part.partition, failure).await),
-            // Found by now, it is one to ask again about: the batches were not kept.
+            // If the partition is known by now, the client must retry: the batches were not kept.
             Some(PartRefusal::Unknown) => Err(match self.resolve(part.key).await {
                 Ok(_) => ErrorCode::NotLeader.into(),
                 Err(failure) => failure,

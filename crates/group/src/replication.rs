@@ -1,7 +1,7 @@
-//! How a decision of a group comes true: a proposal to metadata, then the fence of what metadata has
-//! in the offsets log, and only then members hear of it.
+//! Replicates a group's decision: first a proposal to metadata, then a fence with the result in the
+//! offsets log. Only then do members hear of it.
 //!
-//! What is not known to have happened is tried again after a pause.
+//! A step whose outcome is unknown is tried again after a pause.
 //!
 //! Invariant: at most one proposal or fence is on its way, so that an unknown outcome can be found
 //! out by reading. The fence in force changes here only, after metadata and the offsets log have it.
@@ -28,7 +28,7 @@ pub struct Record {
     pub protocol: String,
     /// Its members.
     pub members: BTreeMap<MemberId, MemberRecord>,
-    /// Classic: of everybody once the leader brought them, else none.
+    /// Classic: every member's assignment; empty until the leader has sent them.
     pub assignments: BTreeMap<MemberId, Vec<u8>>,
     /// Native: who owns what.
     pub owners: BTreeMap<TopicIdPartition, PartitionOwner>,
@@ -97,7 +97,7 @@ impl Record {
         }
     }
 
-    /// Whether the proposal may still pass. The same again is then safe: it cannot pass twice.
+    /// Whether the proposal may still pass. Repeating it is then safe: it cannot pass twice.
     fn awaits(&self, proposal: &Proposal) -> bool {
         match proposal {
             Proposal::Rebalance { expected, .. } => self.generation == *expected,
@@ -139,7 +139,7 @@ enum Step {
 pub(crate) enum Milestone {
     /// The fence of a restored group is in force.
     Loaded,
-    /// Metadata, and where it changes who may commit the offsets log, have the proposal.
+    /// Metadata has the proposal. So does the offsets log, if it changes who may commit.
     Done(Proposal),
     /// Another node coordinates.
     Closed,
@@ -159,7 +159,7 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Of a group without members. `generation` is where its counter stands: 0 if it never was, or
+    /// Starts a group without members. `generation` is 0 for a group that never existed, or
     /// the last one of a deleted group.
     pub(crate) fn new(group: GroupName, kind: MembershipKind, generation: Generation) -> Self {
         let fence = Fence {
@@ -259,8 +259,8 @@ impl Replication {
         }
     }
 
-    /// Metadata may have the proposal: it is read. The offsets log may have the fence: it changes
-    /// nothing a second time.
+    /// After a proposal, reads metadata to see whether it passed. A fence is simply sent again, because
+    /// applying it twice changes nothing.
     fn retry(&mut self, now_ms: u64) -> Option<Action> {
         self.retry_at_ms.take_if(|at_ms| *at_ms <= now_ms)?;
         match &self.step {

@@ -53,7 +53,7 @@ pub(super) async fn run(
         tokio::select! {
             () = over => {}
             end = serve(&core, &replica, epoch, &mut asks) => match end {
-                // This replica will hear of it, too.
+                // Wait until this replica learns that it no longer leads.
                 End::Fenced => {
                     let over = role.wait_for(|role| role.serving_epoch() != Some(epoch));
                     refuse_until(over, &mut asks).await;
@@ -82,9 +82,9 @@ async fn refuse_until<T>(
 enum End {
     /// Metadata knows a newer coordinator.
     Fenced,
-    /// Something of it was found superseded: whether all is, taking office again will tell.
+    /// One of its proposals was superseded. Taking office again shows whether the whole tenure is.
     Again,
-    /// Nobody can ask any more.
+    /// The mailbox is closed.
     Closed,
 }
 
@@ -118,7 +118,7 @@ async fn serve(
     }
 }
 
-/// Commits the coordinator's epoch to metadata; tells whether the office is its.
+/// Commits the coordinator's epoch to metadata, and returns whether metadata accepted it.
 async fn take_office(
     core: &Core,
     offsets_partition: u32,
@@ -244,7 +244,7 @@ impl Tenure {
         }
     }
 
-    /// Tells a group what happened and does what it wants. It may be forgotten meanwhile.
+    /// Passes an event to a group and carries out its actions. The group may have been forgotten meanwhile.
     fn tell(&mut self, name: &GroupName, event: Event) {
         let Some(group) = self.groups.get_mut(name) else {
             return;
@@ -261,7 +261,7 @@ impl Tenure {
             match action {
                 Action::Answer(ticket, answer) => {
                     if let Some(reply) = self.waiting.remove(&ticket) {
-                        // Whoever left does not get it.
+                        // The member may have stopped waiting.
                         drop(reply.send(Ok(answer)));
                     }
                 }
@@ -325,7 +325,7 @@ impl Tenure {
             } => drop(reply.send(self.readership(&group, &topics))),
             CoordinatorRequest::List { reply } => drop(reply.send(Ok(self.list()))),
             CoordinatorRequest::Forget { group } => {
-                // Who joined meanwhile learns the new generation when it is refused.
+                // A member that joined meanwhile learns the new generation when it is refused.
                 if self.is_vacant(&group) {
                     self.groups.remove(&group);
                 }
@@ -338,8 +338,8 @@ impl Tenure {
         group.is_some_and(|group| group.is_vacant())
     }
 
-    /// Forgets a group that nobody but this tenure has heard of, when nobody is left in it: of a
-    /// join that was refused nothing stays.
+    /// Forgets an empty group that only this tenure knows, so that a refused join
+    /// leaves nothing behind.
     fn let_go(&mut self, name: &GroupName) {
         if self.is_vacant(name) && !self.standalone.contains_key(name) && !self.is_recorded(name) {
             self.groups.remove(name);
@@ -356,13 +356,13 @@ impl Tenure {
             || self.replica.state.lock().fenced(name).is_some()
     }
 
-    /// Takes the group up, if that is still to be done, as what it was last.
+    /// Loads the group with the kind that it had last, unless it is loaded already.
     fn find_as_it_is(&mut self, name: &GroupName) -> Result<(), Failure> {
         if self.groups.contains_key(name) {
             return Ok(());
         }
         let state = self.core.metadata.state();
-        // Whoever only stores offsets is to Kafka a classic group of no type.
+        // Kafka treats a group that only stores offsets as a classic group without a type.
         let kind = state
             .group(name)
             .map_or(MembershipKind::Classic, |record| record.kind);

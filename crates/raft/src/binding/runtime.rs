@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 
 use super::group_tasks::{self, TaskFailure, TaskHandle};
 
-/// Tokio, with [`RaftGroupTasks`](super::group_tasks::GroupTasks) for the tasks of a group.
+/// Tokio, with [`RaftGroupTasks`](super::group_tasks::RaftGroupTasks) for the tasks of a group.
 #[derive(Debug)]
 pub(crate) struct RaftGroupRuntime(TokioRuntime);
 

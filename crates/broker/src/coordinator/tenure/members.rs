@@ -1,7 +1,7 @@
 //! Members of a tenure's groups: their questions in, answers out when the group has them.
 //!
-//! Only who joins makes a group. What a group may become is decided here: one with members keeps its
-//! kind, an empty one becomes what joins it.
+//! Only a join creates a group. This file decides a group's kind: one with members keeps its kind,
+//! and an empty one takes the kind of the member that joins it.
 
 use floe_group::classic::ClassicGroup;
 use floe_group::consumer::{ConsumerGroup, JOIN_EPOCH};
@@ -73,7 +73,7 @@ impl Tenure {
         })
     }
 
-    /// Refuses members of a group that has none of theirs.
+    /// Refuses a request to a group that has no members of the request's kind.
     fn check_members(&self, name: &GroupName, kind: MembershipKind) -> Result<(), Refusal> {
         let state = self.core.metadata.state();
         let record = state.group(name);
