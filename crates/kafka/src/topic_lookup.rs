@@ -86,13 +86,9 @@ impl TopicExtent {
 
     /// The partition by the index that a request has for it, if there is one.
     pub(crate) fn partition(self, index: i32) -> Result<TopicIdPartition, KafkaError> {
-        let topic_id = self.topic_id;
-        let partition = partition_key(topic_id, index)?.partition;
-        match (partition.0 as usize) < self.partitions {
-            true => Ok(TopicIdPartition {
-                topic_id,
-                partition,
-            }),
+        let key = partition_key(self.topic_id, index)?;
+        match (key.partition.0 as usize) < self.partitions {
+            true => Ok(key),
             false => Err(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
         }
     }

@@ -12,7 +12,7 @@ use floe_kafka_codec::messages::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
-use floe_model::{Generation, PartitionIndex, TopicIdPartition, TopicName};
+use floe_model::{Generation, TopicIdPartition, TopicName};
 
 use crate::context::RequestContext;
 use crate::errors::{RequestFamily, kafka_error};
@@ -148,14 +148,7 @@ async fn some(
     }
     let answer = |topic: OffsetFetchRequestTopic| {
         let topic_id = topic_ids.get(&topic.name).copied();
-        let of = |index: i32| {
-            let partition = PartitionIndex(u32::try_from(index).ok()?);
-            let topic_id = topic_id?;
-            stored.get(&TopicIdPartition {
-                topic_id,
-                partition,
-            })
-        };
+        let of = |index| stored.get(&topic_lookup::partition_key(topic_id?, index).ok()?);
         let indexes = topic.partition_indexes.into_iter();
         let error_code = allowed.check(&topic.name).err().unwrap_or(KafkaError::NONE);
         let found = |index| OffsetFetchResponsePartition {

@@ -16,13 +16,14 @@ use floe_kafka_codec::messages::{
     ProduceResponse, ProduceTopicResponse,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
-use floe_model::{Acks, PartitionIndex, TopicName};
+use floe_model::{Acks, TopicName};
 
 use crate::context::RequestContext;
 use crate::errors::{NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT, RequestFamily, kafka_error};
 use crate::leader_hints::LeaderHints;
 use crate::needs::AllowedTopics;
 use crate::produced_batch::{Refusal, check};
+use crate::topic_lookup::partition_key;
 
 /// A batch that takes less than this share of its frame is copied: it must not hold the frame.
 const FRAME_SHARE: usize = 4;
@@ -88,7 +89,8 @@ pub(crate) fn begin(
                 }
                 (Ok(_), Ok(name), None) => BegunPartition::Unknown(name.clone()),
                 (Ok(_), Ok(_), Some(topic_id)) => {
-                    match part_of(version, key_of(topic_id, index), partition, all_bytes) {
+                    let key = partition_key(topic_id, index).ok();
+                    match part_of(version, key, partition, all_bytes) {
                         Ok(part) => {
                             let key = part.key;
                             parts.push(part);
@@ -117,14 +119,6 @@ pub(crate) fn begin(
         };
         settle(cx, topics, replies, silent, throttle_ms).await
     }
-}
-
-fn key_of(topic_id: floe_model::TopicId, index: i32) -> Option<PartitionKey> {
-    let partition = PartitionIndex(u32::try_from(index).ok()?);
-    Some(PartitionKey {
-        topic_id,
-        partition,
-    })
 }
 
 fn acks_of(request: &ProduceRequest) -> Result<Acks, Refusal> {

@@ -73,7 +73,7 @@ impl Tenure {
         })
     }
 
-    /// Refuses a request to a group that has no members of the request's kind.
+    /// Refuses a member's request if the group cannot have that member.
     fn check_members(&self, name: &GroupName, kind: MembershipKind) -> Result<(), Refusal> {
         let state = self.core.metadata.state();
         let record = state.group(name);
