@@ -76,7 +76,7 @@ impl ClusterHandler for ClusterDesk {
                 ClusterRequest::Seal { level } => match level::seal(&core, level).await {
                     Ok(()) => Ok(ClusterReply::Done),
                     Err(failure) => {
-                        tracing::warn!(%level, %failure, "disk not marked for a level");
+                        tracing::warn!(cluster_level = %level, %failure, "disk not marked for a level");
                         Err(ErrorCode::InvalidRequest.into())
                     }
                 },

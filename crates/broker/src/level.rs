@@ -47,7 +47,7 @@ pub(crate) async fn seal(core: &Core, level: Level) -> Result<(), NodeFailure> {
     }
     if core.journal.level() < level {
         core.journal.seal(level).await?;
-        tracing::info!(%level, "the disk is marked for this level: older builds refuse it from now on");
+        tracing::info!(cluster_level = %level, "the disk is marked for this level: older builds refuse it from now on");
     }
     core.raft.set_level(level);
     Ok(())
@@ -199,8 +199,8 @@ pub(crate) async fn raise(
     let at_ms = core.env.clock.wall_ms();
     let command = Command::RaiseLevel { level, at_ms };
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
-        Ok(_) => tracing::info!(%level, "the cluster has risen to this level"),
-        Err(error) => tracing::warn!(%level, %error, "level not raised yet"),
+        Ok(_) => tracing::info!(cluster_level = %level, "the cluster has risen to this level"),
+        Err(error) => tracing::warn!(cluster_level = %level, %error, "level not raised yet"),
     }
     Ok(())
 }

@@ -29,7 +29,7 @@ impl Rise {
             return;
         };
         if obstacles != self.told {
-            tracing::info!(level = %next, %obstacles, "the cluster's level does not rise yet");
+            tracing::info!(cluster_level = %next, %obstacles, "the cluster's level does not rise yet");
             self.told = obstacles;
         }
     }

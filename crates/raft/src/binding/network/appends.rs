@@ -225,7 +225,7 @@ where
     /// Reads on. Metadata and offsets wait for no turn: they are small, and all else depends on them.
     fn read_next(&mut self, client: &ReplicaClient, append: Append, last: LogId) {
         let log = client.store.log();
-        let is_paced = log.kind() == GroupKind::Data && !self.growth.covers_piece(log.size_bytes());
+        let is_paced = log.kind() == LogKind::Data && !self.growth.covers_piece(log.size_bytes());
         self.reading = Some(AppendRead::new(client, append, last, is_paced));
     }
 
