@@ -97,6 +97,8 @@ pub struct ScramServer {
     header: String,
     /// The client's part and the server's.
     nonce: String,
+    /// The same with the client's part twice, as librdkafka before 2.6.1 says it. It is as new as the other.
+    doubled_nonce: String,
     /// Both first messages, as they are signed.
     spoken: String,
 }
@@ -152,6 +154,7 @@ impl ScramServer {
             user,
             found,
             header: format!("{binding},{authorization},"),
+            doubled_nonce: format!("{theirs}{nonce}"),
             nonce,
             spoken: format!("{bare},{answer}"),
         };
@@ -188,7 +191,8 @@ impl ScramServer {
         let mut attributes = unproven.split(',');
         let header = decoded(attribute(attributes.next(), "c=")?)?;
         let nonce = attribute(attributes.next(), "r=")?;
-        if header != self.header.as_bytes() || nonce != self.nonce {
+        let is_ours = nonce == self.nonce || nonce == self.doubled_nonce;
+        if header != self.header.as_bytes() || !is_ours {
             return Err(ScramError::OtherLogin);
         }
         let mut key = decoded(proof)?;

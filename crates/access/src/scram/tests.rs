@@ -224,3 +224,17 @@ fn bytes_that_are_no_login_make_an_error() {
     let other = server.last(b"c=eSws,r=abcx,p=AAAA").unwrap_err();
     assert_eq!(other, ScramError::OtherLogin);
 }
+
+/// The proof was computed with Python's hashlib.
+#[test]
+fn older_librdkafka_logs_in_though_it_says_its_nonce_twice() {
+    let mechanism = Mechanism::ScramSha256;
+    let (server, ..) = log_in(mechanism, "user", "pencil", found(mechanism, "pencil"));
+    let proof = "1Y75+q7XaCGJj/r6vyQWwoNxSzV5ksS8xhp5Lqyriec=";
+    let last = |before: &str| {
+        let said = format!("c=biws,r={before}{CLIENT_NONCE}{SERVER_NONCE},p={proof}");
+        server.last(said.as_bytes()).map(drop)
+    };
+    assert_eq!(last(CLIENT_NONCE), Ok(()));
+    assert_eq!(last("other"), Err(ScramError::OtherLogin));
+}
