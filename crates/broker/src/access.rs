@@ -263,9 +263,18 @@ impl Broker {
     /// most when there is no controller. What was known last counts then.
     #[must_use]
     pub fn is_open_to_looks(&self) -> bool {
-        let was_closed =
-            || self.core.config.starts_closed || self.access().phase() == Phase::Closed;
-        self.access_phase().is_none() && !was_closed()
+        self.access_phase().is_none() && !self.was_closed()
+    }
+
+    /// Whether the cluster is closed, or was when this node last knew.
+    #[must_use]
+    pub fn seems_closed(&self) -> bool {
+        self.access_phase()
+            .map_or_else(|| self.was_closed(), |phase| phase == Phase::Closed)
+    }
+
+    fn was_closed(&self) -> bool {
+        self.core.config.starts_closed || self.access().phase() == Phase::Closed
     }
 
     /// Whether something is allowed by what this node knows. Before it hears the controller, a user may have been

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use floe_env::{Listener, Port};
+use floe_env::{Listener, Port, Strangers};
 use floe_rpc::{
     ClientApi as _, ClientApiRequest, ClientApiResponse, ClientPort, Context, Failure, Serve as _,
     ServerError, ServerLimits, serve_client,
@@ -18,10 +18,14 @@ use crate::Broker;
 use crate::client_rights::ClientService;
 use crate::core::Core;
 
+/// Connections whose handshake is not over.
+const STRANGERS_MAX: usize = 1024;
+
 /// Accepts until the node drains.
 pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
     let draining = core.draining.clone();
     let places = Arc::new(Semaphore::new(core.config.client_connections_max));
+    let strangers = Strangers::new(STRANGERS_MAX);
     while let Some(accepted) = draining.run_until_cancelled(listener.accept()).await {
         let connection = match accepted {
             Ok(connection) => connection,
@@ -38,12 +42,13 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
             core.metrics.connections_refused.inc();
             continue;
         };
+        let stop = core.stop.child_token();
+        let stranger = strangers.enter(stop.clone());
         let served = Arc::clone(&core);
         core.spawn(async move {
             let _place = place;
             let broker = Broker::new(Arc::clone(&served));
             let peer_addr = connection.peer_addr;
-            let stop = served.stop.child_token();
             served.metrics.connections.inc();
             let limits = ServerLimits::default();
             let room = &served.answer_room;
@@ -55,6 +60,7 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
                 gate: Some(&broker),
             };
             let make_handler = |caller| {
+                drop(stranger);
                 let service = ClientService::new(broker.clone(), caller, peer_addr.ip());
                 let (core, hang_up) = (Arc::clone(&served), stop.clone());
                 move |context, request| answer(&core, &service, &hang_up, context, request)

@@ -139,6 +139,13 @@ impl Pages {
 }
 
 impl Handler for Pages {
+    async fn admit(&self, head: &Request) -> Result<(), Document> {
+        match self.broker.seems_closed() {
+            true => self.viewers.api(head).await.map(drop),
+            false => Ok(()),
+        }
+    }
+
     async fn answer(&self, request: Request) -> Answer {
         if HEALTH.contains(&request.path()) {
             let answer = self.health(&request).await;

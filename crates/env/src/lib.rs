@@ -17,6 +17,7 @@ mod process;
 mod rng;
 mod sim;
 mod spawn;
+mod strangers;
 mod tls;
 mod vfs;
 
@@ -30,6 +31,7 @@ pub use process::{end_with_parent, is_hangup_ignored, lift_open_files_limit};
 pub use rng::Rng;
 pub use sim::{CrashPlan, Gate, SimVfs};
 pub use spawn::{IoThread, Spawn};
+pub use strangers::{StrangerPlace, Strangers};
 pub use tls::{
     AcceptedConnection, CertificateFault, CertificateState, Port, SecuredStream, Tls, TlsError,
     node_uri,

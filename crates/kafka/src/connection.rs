@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Asker, Phase, UserName};
+use floe_access::{Asker, UserName};
 use floe_env::{AcceptedConnection, Connection, Port, SecuredStream, TlsError};
 use floe_kafka_codec::ApiKey;
 use futures::future::BoxFuture;
@@ -57,8 +57,8 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     // Also when another stranger takes the place of this one.
     let end = setting.draining.child_token();
     let now = shared.env.clock.now();
-    let is_closed = shared.broker.access_phase() == Some(Phase::Closed);
-    let place = is_closed.then(|| shared.strangers.enter(now, end.clone()));
+    let is_closed = shared.broker.seems_closed();
+    let place = is_closed.then(|| shared.strangers.enter(end.clone()));
     let securing = secure(&shared, connection, limits);
     let Some(Some(secured)) = end.run_until_cancelled(securing).await else {
         return;
@@ -66,14 +66,13 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     let mut cx = RequestContext::new(Arc::clone(&shared), peer_addr);
     // The user of its certificate, until it logs in.
     let user = secured.user.and_then(|name| UserName::new(name).ok());
-    let place = place.filter(|_| user.is_none());
     if let Some(user) = user {
         cx.asker = Arc::new(Asker::user(user, peer_addr.ip()));
     }
     let login = Login::new(secured.uris.is_some(), place, now + limits.login_limit);
     let (from, to) = split(secured.stream);
     let (queue, pending) = mpsc::channel(limits.pipeline_max);
-    let reading = end.run_until_cancelled_owned(read_requests(from, queue, cx, login, setting));
+    let reading = end.run_until_cancelled(read_requests(from, queue, cx, login, setting, &end));
     let writing = write_answers(to, pending, limits, &shared);
     tokio::pin!(reading, writing);
     tokio::select! {
@@ -182,6 +181,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     mut cx: RequestContext,
     mut login: Login,
     setting: ConnectionSetting,
+    end: &CancellationToken,
 ) -> ReadEnd {
     let limits = setting.limits;
     let places = Arc::new(Semaphore::new(limits.pipeline_max));
@@ -190,7 +190,9 @@ async fn read_requests<R: AsyncRead + Unpin>(
     loop {
         let place = Arc::clone(&places).acquire_owned().await;
         let place = place.expect("nobody closes the pipeline");
+        login.follow_closing(&cx, end, limits.login_limit);
         let stranger_has = login.time_left(cx.env().clock.now());
+        reader.keep_apart(stranger_has.is_some());
         let read = match stranger_has {
             None => next_frame(&mut reader, wait, size_max).await,
             Some(left) => {

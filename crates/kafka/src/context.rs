@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use floe_access::Asker;
 use floe_broker::{Broker, WarningPace};
-use floe_env::Env;
+use floe_env::{Env, Strangers};
 
 use crate::addresses::Addresses;
 use crate::endpoints::Endpoints;
 use crate::fetch_sessions::FetchSessions;
 use crate::missing_topics::MissingTopics;
 use crate::pattern_subscription::PatternSubscription;
-use crate::strangers::Strangers;
 use crate::throttle::Pause;
 
 /// What all connections of a gateway share.
@@ -22,7 +21,7 @@ pub(crate) struct GatewayCore {
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) missing_topics: MissingTopics,
     pub(crate) warnings: WarningPace,
-    pub(crate) strangers: Arc<Strangers>,
+    pub(crate) strangers: Strangers,
     pub(crate) addresses: Addresses,
 }
 

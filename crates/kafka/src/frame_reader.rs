@@ -55,6 +55,8 @@ pub(crate) struct RequestFrame {
 pub(crate) struct FrameReader<R> {
     stream: R,
     room: RequestRoom,
+    /// Counts instead while the peer is a stranger.
+    own_room: Option<RequestRoom>,
     limits: GatewayLimits,
 }
 
@@ -63,7 +65,15 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Self {
             stream,
             room,
+            own_room: None,
             limits,
+        }
+    }
+
+    /// Keeps the frames of a stranger out of the room that users share: he could hold it by never ending them.
+    pub(crate) fn keep_apart(&mut self, is_stranger: bool) {
+        if is_stranger != self.own_room.is_some() {
+            self.own_room = is_stranger.then(|| RequestRoom::of_stranger(&self.limits));
         }
     }
 
@@ -101,7 +111,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     pub(crate) async fn body(&mut self, size: usize) -> Result<RequestFrame, ReadEnd> {
         let mut frame = BytesMut::with_capacity(size.min(TRUSTED_BYTES));
         self.fill(&mut frame, size.min(TRUSTED_BYTES), size).await?;
-        let room = self.room.acquire(size, &frame).await;
+        let room = self.own_room.as_ref().unwrap_or(&self.room);
+        let room = room.acquire(size, &frame).await;
         self.fill(&mut frame, size, size).await?;
         Ok(RequestFrame {
             bytes: frame.freeze(),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use floe_broker::{Broker, WarningPace};
-use floe_env::{Env, Listener};
+use floe_env::{Env, Listener, Strangers};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -16,6 +16,8 @@ use crate::fetch_sessions::FetchSessions;
 use crate::missing_topics::MissingTopics;
 use crate::request_room::RequestRoom;
 
+/// Connections that have not logged in to a closed cluster.
+const STRANGERS_MAX: usize = 1024;
 /// Pause after a failed accept, so that running out of descriptors does not spin.
 const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
@@ -43,7 +45,7 @@ impl Gateway {
             fetch_sessions: FetchSessions::default(),
             missing_topics: MissingTopics::default(),
             warnings: WarningPace::default(),
-            strangers: Arc::default(),
+            strangers: Strangers::new(STRANGERS_MAX),
             addresses: Addresses::default(),
         });
         let setting = ConnectionSetting {

@@ -37,7 +37,6 @@ mod pattern_subscription;
 mod produced_batch;
 mod quota_entity;
 mod request_room;
-mod strangers;
 mod throttle;
 mod topic_lookup;
 

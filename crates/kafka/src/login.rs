@@ -10,14 +10,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_access::{Access, Asker, Mechanism, Phase, ScramServer, Secret, UserName};
 use floe_broker::LoginRefusal;
+use floe_env::StrangerPlace;
 use floe_kafka_codec::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use floe_kafka_codec::{ApiKey, Frame, KafkaError, RequestHeader};
+use tokio_util::sync::CancellationToken;
 
 use crate::context::RequestContext;
 use crate::dispatch::{self, Answer, RawRequest};
-use crate::strangers::StrangerPlace;
 
 const PLAIN: &str = "PLAIN";
 /// From this version on the exchange is in requests of its own.
@@ -92,7 +93,7 @@ pub(crate) struct Login {
     /// The last that succeeded. A further one is of the same user.
     session: Option<Session>,
     is_encrypted: bool,
-    /// Where the cluster was closed when the connection came, until it logs in.
+    /// While the cluster is closed, until the connection logs in.
     place: Option<StrangerPlace>,
     /// When a stranger's time is up.
     deadline: Duration,
@@ -116,6 +117,22 @@ impl Login {
         }
     }
 
+    /// Makes a stranger of whoever is nobody while the cluster is closed, whenever he came: he has `limit` to log
+    /// in, and `end` is cancelled when he must make way.
+    pub(crate) fn follow_closing(
+        &mut self,
+        cx: &RequestContext,
+        end: &CancellationToken,
+        limit: Duration,
+    ) {
+        if cx.asker.user.is_some() || !cx.broker().seems_closed() {
+            self.place = None;
+        } else if self.place.is_none() {
+            self.place = Some(cx.shared.strangers.enter(end.clone()));
+            self.deadline = cx.env().clock.now() + limit;
+        }
+    }
+
     /// How long a stranger at a closed cluster still has; nobody else is pressed.
     pub(crate) fn time_left(&self, now: Duration) -> Option<Duration> {
         let left = || self.deadline.saturating_sub(now);
@@ -125,7 +142,7 @@ impl Login {
     /// Looks at a frame before anything is done with it.
     pub(crate) async fn admit(&mut self, cx: &mut RequestContext, frame: &Bytes) -> Admission {
         if let Some(place) = &mut self.place {
-            place.heard(cx.env().clock.now());
+            place.heard();
         }
         if let Some(exchange) = self.unframed() {
             return Admission::Answered(self.take_token(cx, exchange, frame).await);

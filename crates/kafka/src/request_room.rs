@@ -34,6 +34,17 @@ impl RequestRoom {
         }
     }
 
+    /// That of one connection that has yet to log in: as much as its largest frame.
+    pub(crate) fn of_stranger(limits: &GatewayLimits) -> Self {
+        let all = Arc::new(Semaphore::new(limits.login_frame_bytes_max));
+        Self {
+            small: Arc::clone(&all),
+            ordinary: Arc::clone(&all),
+            large: all,
+            ordinary_bytes_max: limits.login_frame_bytes_max,
+        }
+    }
+
     /// Waits for room for a frame of `size` bytes that begins with `begun`.
     pub(crate) async fn acquire(&self, size: usize, begun: &[u8]) -> OwnedSemaphorePermit {
         let has_records = begun.starts_with(&ApiKey::Produce.number().to_be_bytes());

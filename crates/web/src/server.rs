@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{
-    AcceptedConnection, Connection, Env, Listener, Net, Port, SecuredStream, Stream, Vfs,
+    AcceptedConnection, Connection, Env, Listener, Net, Port, SecuredStream, StrangerPlace,
+    Strangers, Stream, Vfs,
 };
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -28,14 +29,16 @@ use crate::timed_writes::TimedWrites;
 use crate::{Answer, Assets, Document, Guards, Peer, Request};
 
 /// Connections at a time; the next one waits until another ends.
-const CONNECTIONS_MAX: usize = 256;
+const CONNECTIONS_MAX: usize = 512;
+/// Those among them that were not admitted to anything under `/api`; for one more the oldest goes.
+const STRANGERS_MAX: usize = 256;
 /// Requests under `/api` that are answered at a time. Event streams count only until they begin.
 const API_REQUESTS_MAX: usize = 32;
 /// The next request's head must arrive within this, so an idle connection ends as well.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of one connection's read buffer, and so the largest request head.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// Largest body of a request.
+/// Largest body of a request. Only those under `/api` are read.
 const BODY_BYTES_MAX: usize = 4 << 20;
 /// How long a request's body and its answer may take, each.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,6 +53,12 @@ const TLS_ONLY: &[u8] =
 
 /// Answers the requests of a server. Several run at the same time.
 pub trait Handler: Send + Sync + 'static {
+    /// Whether a request under `/api` is heard, by its head: whoever is refused here takes neither a turn nor
+    /// memory for a body.
+    fn admit(&self, _head: &Request) -> impl Future<Output = Result<(), Document>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// The answer to one request that has passed the guards and limits.
     fn answer(&self, request: Request) -> impl Future<Output = Answer> + Send;
 }
@@ -119,6 +128,7 @@ async fn accept<H: Handler>(
     stop: CancellationToken,
 ) {
     let mut connections = JoinSet::new();
+    let strangers = Strangers::new(STRANGERS_MAX);
     loop {
         while connections.try_join_next().is_some() {}
         let full = connections.len() >= CONNECTIONS_MAX;
@@ -127,7 +137,10 @@ async fn accept<H: Handler>(
             _ = connections.join_next(), if full => {}
             accepted = listener.accept(), if !full => match accepted {
                 Ok(connection) => {
-                    connections.spawn(serve(connection, Arc::clone(&site), stop.clone()));
+                    let end = CancellationToken::new();
+                    let place = strangers.enter(end.clone());
+                    let serving = serve(connection, place, Arc::clone(&site), stop.clone());
+                    connections.spawn(end.run_until_cancelled_owned(serving));
                 }
                 Err(error) => {
                     tracing::debug!(%error, "an HTTP connection was not accepted");
@@ -141,7 +154,12 @@ async fn accept<H: Handler>(
 }
 
 /// How a connection ends concerns its client only.
-async fn serve<H: Handler>(connection: Connection, site: Arc<Site<H>>, stop: CancellationToken) {
+async fn serve<H: Handler>(
+    connection: Connection,
+    place: StrangerPlace,
+    site: Arc<Site<H>>,
+    stop: CancellationToken,
+) {
     let address = connection.peer_addr.ip();
     let securing = secure(&*site.net, connection.stream);
     let Some(Some(SecuredStream { stream, uris, user })) = stop.run_until_cancelled(securing).await
@@ -153,9 +171,10 @@ async fn serve<H: Handler>(connection: Connection, site: Arc<Site<H>>, stop: Can
         is_encrypted: uris.is_some(),
         user,
     };
+    let place = Arc::new(place);
     let service = service_fn(move |request| {
-        let (site, peer) = (Arc::clone(&site), peer.clone());
-        async move { Ok::<_, Infallible>(site.respond(request, peer).await) }
+        let (site, peer, place) = (Arc::clone(&site), peer.clone(), Arc::clone(&place));
+        async move { Ok::<_, Infallible>(site.respond(request, peer, &place).await) }
     });
     let stream = TokioIo::new(TimedWrites::new(stream));
     let connection = http1::Builder::new()
@@ -208,12 +227,17 @@ struct Site<H> {
 }
 
 impl<H: Handler> Site<H> {
-    async fn respond(&self, request: hyper::Request<Incoming>, peer: Peer) -> Response<Body> {
+    async fn respond(
+        &self,
+        request: hyper::Request<Incoming>,
+        peer: Peer,
+        place: &StrangerPlace,
+    ) -> Response<Body> {
         let encodings = request.headers().get(ACCEPT_ENCODING);
         let encodings = encodings.and_then(|value| value.to_str().ok());
         let takes_gzip = encodings.is_some_and(|names| names.contains("gzip"));
         let path = request.uri().path().to_owned();
-        let mut response = match self.answer(request, peer).await {
+        let mut response = match self.answer(request, peer, place).await {
             Err(refusal) => refusal.into_response(),
             Ok(None) => {
                 let file = self.assets.file(&path, takes_gzip, &*self.vfs);
@@ -239,16 +263,24 @@ impl<H: Handler> Site<H> {
         &self,
         request: hyper::Request<Incoming>,
         peer: Peer,
+        place: &StrangerPlace,
     ) -> Result<Option<Answer>, Document> {
         let (head, body) = request.into_parts();
         let request = Request::new(head, peer)?;
         self.guards.check(&request)?;
-        let _turn = match request.parts().first() {
+        let turn = match request.parts().first() {
             Some(&"assets") => return Ok(None),
-            Some(&"api") => Some(self.api_requests.try_acquire().map_err(|_| busy())?),
+            Some(&"api") => {
+                self.handler.admit(&request).await?;
+                place.leave();
+                Some(self.api_requests.try_acquire().map_err(|_| busy())?)
+            }
             _ => None,
         };
-        let request = request.with_body(read(body).await?);
+        let request = match turn.is_some() {
+            true => request.with_body(read(body).await?),
+            false => request,
+        };
         let answer = self.handler.answer(request);
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, answer).await;
         answer.map(Some).map_err(|_| {

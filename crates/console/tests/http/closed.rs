@@ -122,6 +122,11 @@ async fn a_closed_cluster_shows_each_user_what_he_may_see_and_strangers_nothing(
             assert!(status.contains("401"), "{user} {path}: {status}");
         }
     }
+    // A body that never comes is not waited for.
+    let mut stranger = served.connect().await;
+    let head = b"GET /api/v1/topics HTTP/1.0\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n";
+    stranger.write_all(head).await.unwrap();
+    assert!(answer(&mut stranger).await.1.contains("tls_required"));
     let (_, body) = served.send("GET", "/readyz", "Accept: */*", "").await;
     assert_eq!(body, r#"{"ready":true}"#);
 

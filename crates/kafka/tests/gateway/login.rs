@@ -7,7 +7,7 @@ use floe_kafka::GatewayLimits;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{ApiVersionsRequest, MetadataRequest};
 
-use crate::access::{password, user};
+use crate::access::{ADMIN, password, user};
 use crate::server::{Client, Server, batch};
 
 /// The answer to the first message, and to the last.
@@ -264,5 +264,43 @@ async fn a_login_ends_and_is_made_anew_by_the_same_user_in_the_same_way() {
     client.call(12, &MetadataRequest::default()).await;
     idle.send(12, &MetadataRequest::default()).await;
     assert!(idle.is_closed().await);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn half_frames_of_strangers_take_no_room_from_producers() {
+    let limits = GatewayLimits {
+        in_progress_bytes_max: 64 << 10,
+        login_limit: Duration::from_secs(3600),
+        stall_limit: Duration::from_secs(3600),
+        ..GatewayLimits::default()
+    };
+    let server = Server::with(limits).await;
+    server.topic("t", 1, &[]).await;
+    server.close(&[]).await;
+    let mut stranger = server.connect().await;
+    stranger.send_bytes(&i32::to_be_bytes(64 << 10)).await;
+    stranger.send_bytes(&vec![0; 32 << 10]).await;
+    let mut admin = server.connect_as(ADMIN).await;
+    assert_eq!(
+        admin.produce("t", batch(&["x"])).await,
+        (KafkaError::NONE, 0)
+    );
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_stranger_who_came_before_the_closing_does_not_stay_by_asking_for_versions() {
+    let limits = GatewayLimits {
+        login_limit: Duration::from_millis(50),
+        ..GatewayLimits::default()
+    };
+    let server = Server::with(limits).await;
+    server.topic("t", 1, &[]).await;
+    let mut stranger = server.connect().await;
+    stranger.call(0, &ApiVersionsRequest::default()).await;
+    server.close(&[]).await;
+    stranger.call(0, &ApiVersionsRequest::default()).await;
+    assert!(stranger.is_closed().await);
     server.stop().await;
 }
