@@ -11,6 +11,7 @@ mod arguments;
 mod bench;
 mod cert;
 mod chaos;
+mod closed_ports;
 mod cluster;
 mod commands;
 mod completions;

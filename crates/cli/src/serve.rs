@@ -22,6 +22,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::refusal::Home;
+use crate::closed_ports::ClosedPorts;
 use crate::config::first_user::first_user;
 use crate::config::tls::{ConfiguredTls, node_tls};
 use crate::config::{SettingArgs, Settings, keys, load, node::node_config};
@@ -195,6 +196,9 @@ impl RunningNode {
         let env = &tls
             .as_ref()
             .map_or_else(|| env.clone(), |tls| tls.around(env));
+        let ports = tls
+            .clone()
+            .map(|tls| ClosedPorts::recall(tls, &home.dir, config.starts_closed));
         config.first_user = edges.first_user;
         let http = match &edges.http {
             Some(addr) => Some(bound(env.net.listen(addr).await, addr, home)?),
@@ -213,8 +217,8 @@ impl RunningNode {
             .await
             .map_err(|error| refusal::explain(&error, home))?;
         tasks.extend(admit_owner(&node, home, tls.as_ref(), env));
-        if let Some(tls) = tls {
-            let following = env.spawn.task(follow_closing(node.broker(), tls));
+        if let Some(ports) = ports {
+            let following = env.spawn.task(ports.follow(node.broker()));
             tasks.push(AbortOnDropHandle::new(following));
         }
         let limits = GatewayLimits::default();
@@ -304,15 +308,6 @@ async fn warn_if_open(broker: Broker) {
         tracing::warn!(
             "whoever reaches this node can read and change everything: the cluster is open. See: floe access status"
         );
-    }
-}
-
-/// Has the ports take nothing without TLS while the cluster is closed, where they are configured so. Runs
-/// until it is dropped.
-async fn follow_closing(broker: Broker, tls: NodeTls) {
-    for is_closed in [true, false].into_iter().cycle() {
-        broker.until_closed(is_closed).await;
-        tls.set_closed(is_closed);
     }
 }
 

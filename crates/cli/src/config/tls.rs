@@ -159,6 +159,8 @@ fn mode(
     let mode = match settings.text(key) {
         "off" => return Ok(None),
         "required" => Mode::Required,
+        // Nodes may do everything: a cluster that takes them without a certificate would not be closed.
+        "optional" if key == &keys::TLS_PEER => Mode::UntilClosed,
         "optional" => Mode::Optional,
         // Probes speak plain HTTP.
         _ if key == &keys::TLS_HTTP => return Ok(has_files.then_some(Mode::Optional)),

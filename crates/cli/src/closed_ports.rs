@@ -1,0 +1,66 @@
+//! Has ports take nothing without TLS while the cluster is closed, where they are configured so.
+//!
+//! A node listens for other nodes before it knows its metadata, and nodes may do everything. So it writes down that
+//! the cluster is closed, and keeps to that from its next start until the controller says otherwise.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use floe_broker::Broker;
+use floe_tls::NodeTls;
+
+use crate::whole_file::replace;
+
+/// In the data directory, once the cluster was closed.
+const NAME: &str = "access.state";
+const OPEN: &[u8] = b"open\n";
+const CLOSED: &[u8] = b"closed\n";
+/// Between two questions to the controller.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// The ports of a node, and what they were told last.
+pub(crate) struct ClosedPorts {
+    tls: NodeTls,
+    file: PathBuf,
+    is_closed: bool,
+}
+
+impl ClosedPorts {
+    /// Tells the ports, before they listen, what the node with the data directory `dir` knew last.
+    pub(crate) fn recall(tls: NodeTls, dir: &Path, starts_closed: bool) -> Self {
+        let file = dir.join(NAME);
+        let is_closed = std::fs::read(&file).map_or(starts_closed, |said| said != OPEN);
+        tls.set_closed(is_closed);
+        Self {
+            tls,
+            file,
+            is_closed,
+        }
+    }
+
+    /// Tells them every change. Runs until it is dropped.
+    pub(crate) async fn follow(mut self, broker: Broker) {
+        if self.is_closed {
+            // Until then the metadata here may be those of before the closing.
+            broker.known_access_phase().await;
+            while broker.newest_access().await.is_err() {
+                tokio::time::sleep(RETRY).await;
+            }
+            self.write();
+        }
+        loop {
+            broker.until_closed(!self.is_closed).await;
+            self.is_closed = !self.is_closed;
+            self.tls.set_closed(self.is_closed);
+            self.write();
+        }
+    }
+
+    fn write(&self) {
+        let said = if self.is_closed { CLOSED } else { OPEN };
+        if let Err(error) = replace(&self.file, said, 0o600) {
+            let file = self.file.display();
+            tracing::warn!(%error, %file, "not written: the next start learns late whether the cluster is closed");
+        }
+    }
+}
