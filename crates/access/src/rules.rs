@@ -100,6 +100,18 @@ impl Rules {
         })
     }
 
+    /// Whether one that denies names the asker's address, whatever it is about.
+    pub(crate) fn denies_by_address(&self, asker: &Asker) -> bool {
+        let all = self.by_kind.values().flat_map(|of_kind| {
+            let named = of_kind.exactly.values().chain(of_kind.prefixes.values());
+            named.chain([&of_kind.any])
+        });
+        let his = all.flat_map(|grants| [grants.get(&None), grants.get(&asker.user)]);
+        his.flatten().flatten().any(|grant| {
+            grant.permission == Permission::Deny && grant.address == Some(asker.address)
+        })
+    }
+
     /// A rule that denies counts before those that allow, whatever they are about.
     pub(crate) fn judge(
         &self,

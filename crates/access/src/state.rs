@@ -140,6 +140,12 @@ impl Access {
         asker.is_local_administrator || user.is_some_and(|user| user.is_superuser)
     }
 
+    /// Whether a rule denies somebody anything because of the address that he comes from.
+    #[must_use]
+    pub fn denies_by_address(&self, asker: &Asker) -> bool {
+        !self.is_superuser(asker) && self.rules.denies_by_address(asker)
+    }
+
     /// What the rules say about a need, however far the cluster has come. A stranger may do nothing.
     #[must_use]
     pub fn meets(&self, asker: &Asker, need: Need<'_>) -> bool {
@@ -200,8 +206,8 @@ impl Access {
             }
             AccessEdit::SetSuperuser { .. }
             | AccessEdit::SetClosed { .. }
-            | AccessEdit::SetWithoutRules { .. } => false,
-            AccessEdit::OnlyFirst => true,
+            | AccessEdit::SetWithoutRules { .. }
+            | AccessEdit::OnlyFirst => false,
         }
     }
 

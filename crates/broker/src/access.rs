@@ -220,6 +220,10 @@ impl Broker {
         if let Some(edit) = edits.iter().find(|edit| !access.may_edit(asker, edit)) {
             return Err(not_his(&access, asker, edit));
         }
+        // No edit takes no right, and so must not reach the log of the metadata.
+        if edits.is_empty() {
+            return Ok(());
+        }
         let rng = &self.core.env.rng;
         let mut seed = [0; 32];
         seed[..16].copy_from_slice(&rng.bytes16());

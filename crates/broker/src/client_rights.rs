@@ -261,8 +261,12 @@ impl ClientService {
     }
 
     pub(crate) fn sees_group(&self, name: &GroupName) -> bool {
-        self.sees(Operation::Describe, Resource::Cluster)
-            || self.sees(Operation::Describe, Resource::Group(name.as_str()))
+        self.sees(Operation::Describe, Resource::Cluster) || self.sees_into_group(name)
+    }
+
+    /// Whether the client sees more of a group than a list tells.
+    pub(crate) fn sees_into_group(&self, name: &GroupName) -> bool {
+        self.sees(Operation::Describe, Resource::Group(name.as_str()))
     }
 
     /// The topic without settings that the client may not see.

@@ -288,8 +288,8 @@ impl ClientApi for ClientService {
         _: Context,
         request: PositionsRequest,
     ) -> Result<PositionsPage, Failure> {
-        let mut page = self.for_all().group_positions(request).await?;
-        page.groups.retain(|group| self.sees_group(&group.group));
+        let is_shown = |group: &GroupName| self.sees_into_group(group);
+        let page = self.for_all().group_positions(request, is_shown).await?;
         let groups = page
             .groups
             .into_iter()

@@ -15,18 +15,21 @@ use crate::offset_search::time_of;
 const POSITIONS_MAX: usize = 50_000;
 
 impl Broker {
-    /// Positions of groups that this node coordinates.
+    /// Positions of groups that this node coordinates, as far as they are shown: no page is empty for hidden ones.
     ///
     /// # Errors
     /// The node is stopping or takes a coordinator over.
     pub async fn group_positions(
         &self,
         request: PositionsRequest,
+        is_shown: impl Fn(&GroupName) -> bool + Send + Sync,
     ) -> Result<PositionsPage, Failure> {
         let PositionsRequest { groups, after } = request;
         let is_wanted = |group: &GroupName| {
             let is_behind = after.as_ref().is_none_or(|after| group > after);
-            is_behind && groups.as_ref().is_none_or(|groups| groups.contains(group))
+            is_behind
+                && groups.as_ref().is_none_or(|groups| groups.contains(group))
+                && is_shown(group)
         };
         let listed = self.listed_groups().await?;
         let mut wanted = listed.into_iter().filter(|one| is_wanted(&one.group));

@@ -74,7 +74,17 @@ impl Viewers {
             return Ok(Arc::clone(&self.strangers));
         }
         let (name, password) = credentials(request)?;
-        Ok(self.log_in(&name, password).await?.1)
+        let (user, api) = self.log_in(&name, password).await?;
+        // His client comes from this node's address, so the cluster would never see his own.
+        let asker = Asker::user(user, request.peer().address);
+        if self.broker.access().denies_by_address(&asker) {
+            let error = format!(
+                "a rule denies {asker} something from {}, which the console cannot keep to: use floe",
+                asker.address
+            );
+            return Err(refused(StatusCode::FORBIDDEN, "denied", &error));
+        }
+        Ok(api)
     }
 
     /// Whether whoever sent a request may do something with the cluster.

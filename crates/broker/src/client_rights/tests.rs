@@ -416,3 +416,64 @@ async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
     assert!(!alice.is_admitted());
     node.shutdown(Duration::from_secs(5)).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_may_only_describe_the_cluster_sees_no_positions_and_writes_no_metadata() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path()).await;
+    let broker = node.broker();
+    let topic = broker.create_topic(a_topic()).await.unwrap();
+    let is_commit = |request: &Request| matches!(request, Request::CommitOffsets { .. });
+    let commit = || {
+        requests(&topic.name, topic.topic_id)
+            .into_iter()
+            .find(is_commit)
+            .unwrap()
+    };
+    let stranger = client(&broker, Caller::Stranger);
+    let committing = async {
+        while !matches!(
+            ask(&stranger, commit()).await,
+            Response::CommitOffsets(Ok(()))
+        ) {
+            drop(
+                broker
+                    .find_coordinator(GroupName::new("billing").unwrap())
+                    .await,
+            );
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), committing)
+        .await
+        .unwrap();
+    let describe = AccessEdit::AddRule(Rule {
+        kind: ResourceKind::Cluster,
+        name: NamePattern::Any,
+        user: None,
+        grant: Grant {
+            permission: Permission::Allow,
+            operation: Some(Operation::Describe),
+            address: None,
+        },
+    });
+    let close = AccessEdit::SetClosed { is_closed: true };
+    broker
+        .alter_access(&owner(), vec![AccessEdit::OnlyFirst, describe, close])
+        .await
+        .unwrap();
+
+    let alice = client(&broker, Caller::Certified(UserName::new("alice").unwrap()));
+    let listed = ask(&alice, Request::ListGroups {}).await;
+    assert_eq!(answer_of(&listed), Answer::Anything);
+    let request = PositionsRequest::default();
+    let positions = ask(&alice, Request::GroupPositions { request }).await;
+    assert_eq!(answer_of(&positions), Answer::Nothing);
+
+    let version = broker.access().version();
+    for edits in [Vec::new(), vec![AccessEdit::OnlyFirst]] {
+        drop(broker.alter_access(&user("alice"), edits).await);
+    }
+    assert_eq!(broker.newest_access().await.unwrap().version(), version);
+    node.shutdown(Duration::from_secs(5)).await.unwrap();
+}

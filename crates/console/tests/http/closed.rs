@@ -149,5 +149,22 @@ async fn a_closed_cluster_shows_each_user_what_he_may_see_and_strangers_nothing(
     assert!(status.contains("403"), "{status}");
     let (status, _) = ask_as(&served, &browser, "admin:a:b", "/metrics").await;
     assert!(status.contains("200"), "{status}");
+
+    // The console is no way around a denial by address.
+    for (address, expected) in [([192, 0, 2, 1], "200"), ([127, 0, 0, 1], "403")] {
+        let rule = AccessEdit::AddRule(Rule {
+            kind: ResourceKind::Topic,
+            name: NamePattern::Any,
+            user: None,
+            grant: Grant {
+                permission: Permission::Deny,
+                operation: Some(Operation::Write),
+                address: Some(address.into()),
+            },
+        });
+        broker.alter_access(&owner, vec![rule]).await.unwrap();
+        let (status, _) = ask_as(&served, &browser, "ann:a:b", "/api/v1").await;
+        assert!(status.contains(expected), "{status}");
+    }
     served.stop().await;
 }
