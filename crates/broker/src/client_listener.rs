@@ -14,9 +14,9 @@ use tarpc::RequestName as _;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use crate::Broker;
 use crate::client_rights::ClientService;
 use crate::core::Core;
+use crate::{Broker, client_quotas};
 
 /// Connections whose handshake is not over.
 const STRANGERS_MAX: usize = 1024;
@@ -92,7 +92,14 @@ fn answer(
     let api = request.name().trim_start_matches("ClientApi.").to_owned();
     let is_produce = matches!(request, ClientApiRequest::Produce { .. });
     // Polled at once, and so queues records in the order in which requests arrive.
-    let answered = service.clone().serve().serve(context, request);
+    let answered = match core.metadata.has_quotas() {
+        true => client_quotas::answer(service.clone(), context, request).left_future(),
+        false => service
+            .clone()
+            .serve()
+            .serve(context, request)
+            .right_future(),
+    };
     async move {
         let answer = answered.await;
         // Produce counts its failures itself, for callers of every protocol.

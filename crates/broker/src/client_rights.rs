@@ -53,6 +53,11 @@ impl ClientService {
         }
     }
 
+    /// Whose quotas count.
+    pub(crate) fn user_name(&self) -> &str {
+        self.asker.name()
+    }
+
     /// For what everybody may do who is let in.
     pub(crate) fn for_all(&self) -> &Broker {
         &self.broker

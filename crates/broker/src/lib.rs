@@ -13,6 +13,7 @@ mod bootstrap;
 mod broker;
 mod chaos;
 mod client_listener;
+mod client_quotas;
 mod client_rights;
 mod client_service;
 mod closing;

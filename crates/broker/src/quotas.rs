@@ -1,6 +1,7 @@
 //! Counts what clients take of this node against their quotas.
 
 use std::net::IpAddr;
+use std::pin::pin;
 use std::time::Duration;
 
 use floe_access::{QuotaKey, QuotaRate, QuotaShare};
@@ -22,6 +23,35 @@ impl Broker {
             Some(quota) => self.count(key, quota.share, amount, quota.rate),
             None => Duration::ZERO,
         }
+    }
+
+    /// How much of `bytes_max` one fetch gets: a second's worth of the quota. Waits are short, so that a large
+    /// answer would never be paid for.
+    #[must_use]
+    pub fn fetch_bytes_max(&self, user: &str, client_id: &str, bytes_max: u32) -> u32 {
+        if !self.has_quotas() {
+            return bytes_max;
+        }
+        let quota = self
+            .access()
+            .client_quota(QuotaKey::ConsumerByteRate, user, client_id);
+        quota.map_or(bytes_max, |quota| {
+            bytes_max.min(quota.rate.get().ceil() as u32)
+        })
+    }
+
+    /// Carries something out, and tells for how long its own code ran.
+    pub async fn timed<R>(&self, work: impl Future<Output = R>) -> (R, Duration) {
+        let clock = &self.core.env.clock;
+        let (mut work, mut busy) = (pin!(work), Duration::ZERO);
+        let outcome = std::future::poll_fn(|task| {
+            let began = clock.now();
+            let polled = work.as_mut().poll(task);
+            busy += clock.now().saturating_sub(began);
+            polled
+        })
+        .await;
+        (outcome, busy)
     }
 
     /// Counts a connection that an address made. Tells how long it is to wait for its first answer.

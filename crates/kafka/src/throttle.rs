@@ -1,7 +1,6 @@
 //! Clients that take more than their quota: the answer tells them at once how long to wait, and their
 //! connection is not read for that time, since some go on all the same.
 
-use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -48,16 +47,7 @@ impl RequestContext {
         if !self.broker().has_quotas() {
             return handling.await;
         }
-        let clock = &self.env().clock;
-        let mut handling = pin!(handling);
-        let mut busy = Duration::ZERO;
-        let mut response = std::future::poll_fn(|task| {
-            let began = clock.now();
-            let polled = handling.as_mut().poll(task);
-            busy += clock.now().saturating_sub(began);
-            polled
-        })
-        .await;
+        let (mut response, busy) = self.broker().timed(handling).await;
         response.throttle(self.charge_time(busy));
         response
     }

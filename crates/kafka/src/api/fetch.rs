@@ -230,6 +230,8 @@ async fn read(
         .collect();
     // What failed already must not wait for what did not; and nothing comes of nothing.
     let at_once = parts.len() < wanted.len() || parts.is_empty();
+    let (user, client_id) = (cx.asker.name(), cx.client_id.as_deref().unwrap_or_default());
+    let bytes_max = unsigned(request.max_bytes);
     let fetch = Fetch {
         wait_ms_max: if at_once {
             0
@@ -237,7 +239,7 @@ async fn read(
             unsigned(request.max_wait_ms)
         },
         min_bytes: unsigned(request.min_bytes),
-        bytes_max: unsigned(request.max_bytes),
+        bytes_max: cx.broker().fetch_bytes_max(user, client_id, bytes_max),
         parts,
     };
     let (mut replies, refused) = match cx.broker().fetch(fetch).await {

@@ -170,3 +170,20 @@ async fn an_address_has_no_more_connections_than_it_may() {
     assert!(server.connect().await.is_closed().await);
     server.stop().await;
 }
+
+#[tokio::test]
+async fn one_fetch_does_not_bring_minutes_of_a_quota() {
+    let server = start().await;
+    server.topic("t", 1, &[]).await;
+    let mut client = server.connect().await;
+    let one = batch(&[&"x".repeat(5_000)]);
+    for _ in 0..3 {
+        client.produce("t", one.clone()).await;
+    }
+    let whom = entity("client-id", Some("test"));
+    limit(&mut client, whom, "consumer_byte_rate", 100.0).await;
+    let answer = client.call(12, &fetch_request("t", 0)).await;
+    let records = answer.responses[0].partitions[0].records.as_ref();
+    assert_eq!(records.unwrap().size_bytes(), one.len());
+    server.stop().await;
+}
