@@ -4,6 +4,8 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"os"
 	"runtime/debug"
 	"sort"
@@ -14,6 +16,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
 type driver struct {
@@ -56,6 +59,19 @@ func version() string {
 
 func (d *driver) client(options ...kgo.Opt) (*kgo.Client, error) {
 	base := []kgo.Opt{kgo.SeedBrokers(d.seeds...), kgo.MetadataMaxAge(2 * time.Second), kgo.MetadataMinAge(100 * time.Millisecond)}
+	if ca := os.Getenv("FLOE_CLIENT_CA"); ca != "" {
+		pem, err := os.ReadFile(ca)
+		if err != nil {
+			return nil, err
+		}
+		authorities := x509.NewCertPool()
+		authorities.AppendCertsFromPEM(pem)
+		base = append(base, kgo.DialTLSConfig(&tls.Config{RootCAs: authorities}))
+	}
+	if user := os.Getenv("FLOE_CLIENT_USER"); user != "" {
+		login := scram.Auth{User: user, Pass: os.Getenv("FLOE_CLIENT_PASSWORD")}
+		base = append(base, kgo.SASL(login.AsSha512Mechanism()))
+	}
 	return kgo.NewClient(append(base, options...)...)
 }
 

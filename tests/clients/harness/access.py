@@ -3,9 +3,15 @@
 import os
 import subprocess
 import uuid
+from typing import TYPE_CHECKING
 
+from .clients import Layout
+from .floe import FloeCluster
 from .scenarios import check, eventually
 from .wire import Wire, WireError
+
+if TYPE_CHECKING:
+    from .run import Run
 
 # kafka-python cannot log in users whose names have a comma or an equals sign.
 USER, PASSWORD, ADMIN = "app", "s3cret,=", "admin"
@@ -13,10 +19,10 @@ CONFIGS, ACLS = "kafka.admin.ConfigCommand", "org.apache.kafka.tools.AclCommand"
 TOPIC_DENIED, LOGIN_FAILED = 29, 58
 
 
-def close(cluster):
+def close(cluster: FloeCluster) -> None:
     """Makes a superuser and a user who may do what the scenarios do, and closes the cluster."""
 
-    def floe(*arguments, **environment):
+    def floe(*arguments: str, **environment: str) -> None:
         settings = {**os.environ, "FLOE_CA": cluster.ca, **environment}
         command = [cluster.binary, *arguments, "--server", cluster.native]
         done = subprocess.run(command, env=settings, input=PASSWORD, capture_output=True, text=True, timeout=60)
@@ -39,7 +45,7 @@ def close(cluster):
 class Tools:
     """Kafka's command-line classes as the superuser."""
 
-    def __init__(self, layout, cluster):
+    def __init__(self, layout: Layout, cluster: FloeCluster) -> None:
         self.classpath, self.bootstrap = layout.cached("java", "jars", "*"), cluster.bootstrap
         self.settings = os.path.join(cluster.certificates, "admin.properties")
         module = "org.apache.kafka.common.security.scram.ScramLoginModule"
@@ -50,7 +56,7 @@ class Tools:
                 f'sasl.jaas.config={module} required username="{ADMIN}" password="{PASSWORD}";\n'
             )
 
-    def run(self, tool, *arguments):
+    def run(self, tool: str, *arguments: str) -> str:
         java = ["java", "-Xmx192m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", self.classpath, tool]
         command = [*java, "--bootstrap-server", self.bootstrap, "--command-config", self.settings, *arguments]
         done = subprocess.run(command, capture_output=True, text=True, timeout=120)
@@ -59,7 +65,7 @@ class Tools:
         return done.stdout
 
 
-def managed_by_tools(run):
+def managed_by_tools(run: "Run") -> None:
     """A user who is made, allowed, limited, refused and deleted by kafka-configs and kafka-acls."""
     tools = Tools(run.layout, run.cluster)
     name, password = f"carol-{uuid.uuid4().hex[:6]}", "pencil"
@@ -69,14 +75,14 @@ def managed_by_tools(run):
     tools.run(CONFIGS, "--alter", *carol, "--add-config", scram)
     check("SCRAM-SHA-512=iterations=4096" in tools.run(CONFIGS, "--describe", *carol), "kafka-configs lists no user")
 
-    def write(patience_s=10):
+    def write(patience_s: float = 10) -> int:
         wire = Wire(run.cluster.bootstrap, patience_s, (name, password))
         try:
             return wire.produce(topic, 0, [b"x"])
         finally:
             wire.close()
 
-    def refused(code):
+    def refused(code: int) -> None:
         try:
             write()
         except WireError as error:

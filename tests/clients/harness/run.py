@@ -23,7 +23,7 @@ from .wire import Wire
 
 BASE_PORTS = range(21000, 24000, 100)
 AT_ONCE = 3
-OVER_TLS = ("kcat", "confluent-kafka", "kafka-python", "aiokafka", "java")
+OVER_TLS = ("kcat", "confluent-kafka", "kafka-python", "aiokafka", "kafkajs", "java", "franz-go")
 
 
 class Run:

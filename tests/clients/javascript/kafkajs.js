@@ -1,6 +1,7 @@
 // Driver of KafkaJS (see protocol.js).
 'use strict';
 
+const fs = require('fs');
 const { Kafka, CompressionTypes, CompressionCodecs, ConfigResourceTypes, Partitioners, logLevel } = require('kafkajs');
 const { version } = require('kafkajs/package.json');
 const SnappyCodec = require('kafkajs-snappy');
@@ -27,6 +28,9 @@ const oneValue = Number(version.split('.')[0]) < 2 && 'keeps one value for each 
 class Driver {
   constructor(bootstrap) {
     this.options = { clientId: 'kafkajs', brokers: bootstrap.split(','), logLevel: logLevel.NOTHING };
+    const { FLOE_CLIENT_CA: ca, FLOE_CLIENT_USER: username, FLOE_CLIENT_PASSWORD: password } = process.env;
+    if (ca) this.options.ssl = { ca: [fs.readFileSync(ca, 'utf-8')] };
+    if (username) this.options.sasl = { mechanism: 'scram-sha-512', username, password };
     this.kafka = new Kafka(this.options);
   }
 
