@@ -20,6 +20,7 @@ mod bad_input;
 mod bad_start;
 mod chaos;
 mod chaos_ends;
+mod closed_node;
 mod closing;
 mod cluster;
 mod cluster_script;

@@ -7,7 +7,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::mpsc;
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ pub(crate) const SMALL: &str = "journal_size = \"64 MiB\"\njournal_segment_size 
 pub(crate) struct Node {
     child: Child,
     client_addr: String,
+    logged: Arc<Mutex<Vec<String>>>,
 }
 
 impl Node {
@@ -72,9 +73,12 @@ impl Node {
             .unwrap();
         let log = BufReader::new(child.stderr.take().unwrap());
         let (sender, lines) = mpsc::sync_channel(1024);
+        let logged = Arc::new(Mutex::new(Vec::new()));
+        let kept = Arc::clone(&logged);
         // Reads on to the end: a node must never wait for the reader of its log.
         thread::spawn(move || {
             for line in log.lines().map_while(Result::ok) {
+                kept.lock().unwrap().push(line.clone());
                 drop(sender.try_send(line));
             }
         });
@@ -90,7 +94,16 @@ impl Node {
             }
             said.push(line);
         };
-        Self { child, client_addr }
+        Self {
+            child,
+            client_addr,
+            logged,
+        }
+    }
+
+    /// What it has logged so far.
+    pub(crate) fn log(&self) -> String {
+        self.logged.lock().unwrap().join("\n")
     }
 
     /// Where it really listens.

@@ -17,7 +17,7 @@ use crate::process::{Node, floe, refused, stdout};
 /// A request for the versions of Kafka's APIs, as a client without TLS begins.
 const API_VERSIONS: &[u8] = &[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0];
 
-fn cert(dir: &Path, arguments: &[&str]) -> Output {
+pub(crate) fn cert(dir: &Path, arguments: &[&str]) -> Output {
     let output = floe(
         "",
         &[&["cert"], arguments, &["--dir", dir.to_str().unwrap()]].concat(),
@@ -28,7 +28,7 @@ fn cert(dir: &Path, arguments: &[&str]) -> Output {
 }
 
 /// What `floe cert node` prints, as settings of a command line.
-fn settings(printed: &Output) -> Vec<String> {
+pub(crate) fn settings(printed: &Output) -> Vec<String> {
     let text = stdout(printed);
     let lines = text.lines().filter_map(|line| line.split_once(" = "));
     lines
@@ -36,7 +36,7 @@ fn settings(printed: &Output) -> Vec<String> {
         .collect()
 }
 
-fn ca(dir: &Path) -> String {
+pub(crate) fn ca(dir: &Path) -> String {
     dir.join("ca.pem").to_str().unwrap().to_owned()
 }
 
@@ -128,7 +128,7 @@ fn floe_writes_and_reads_over_tls_and_says_what_is_wrong_with_a_certificate() {
     refused(&output, 1, &["tls.client", "--ca"]);
 }
 
-fn flags(set: &[String]) -> Vec<&str> {
+pub(crate) fn flags(set: &[String]) -> Vec<&str> {
     set.iter().flat_map(|pair| ["--set", pair]).collect()
 }
 

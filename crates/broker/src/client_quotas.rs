@@ -34,7 +34,9 @@ pub(crate) async fn answer(
         ClientApiRequest::Produce { request } => {
             if charge(QuotaKey::ProducerByteRate, 0.0) > HOLD_MAX {
                 hold(HOLD_MAX).await;
-                return Ok(ClientApiResponse::Produce(Err(ErrorCode::Busy.into())));
+                let busy = ErrorCode::Busy.into();
+                broker.core.metrics.failed("produce", &busy);
+                return Ok(ClientApiResponse::Produce(Err(busy)));
             }
             answer_at += charge(QuotaKey::ProducerByteRate, written_bytes(request) as f64);
         }

@@ -308,3 +308,22 @@ async fn a_producer_begins_with_the_layout_of_who_answered_last() {
     let record = Record::new("first").partition(1);
     assert_eq!(producer.send(record).await.unwrap().offset, Offset(0));
 }
+
+/// Programs that were written against the first release match without a wildcard: this must go on compiling.
+#[test]
+fn errors_have_the_kinds_of_the_first_release_and_no_more() {
+    use ErrorKind as K;
+    let (K::NotFound
+    | K::AlreadyExists
+    | K::InvalidInput
+    | K::TooLarge
+    | K::Unavailable
+    | K::TimedOut
+    | K::Fenced
+    | K::OutOfRange
+    | K::Corrupt
+    | K::GroupNotEmpty
+    | K::Closed
+    | K::Incompatible
+    | K::Internal) = K::Internal;
+}

@@ -12,7 +12,7 @@ use floe_tls::{
 };
 use tempfile::TempDir;
 
-use crate::links::{answer, is_up, link_in, state};
+use crate::links::{answer, append, is_up, link_in, state};
 use crate::support::{env, identity, peer_node_in};
 
 /// An authority, and the machines of those whom it signed.
@@ -72,6 +72,10 @@ impl Authority {
 }
 
 fn machine(node: u32, files: TlsFiles, mode: Mode) -> Env {
+    ports(node, files, mode).around(&env())
+}
+
+fn ports(node: u32, files: TlsFiles, mode: Mode) -> NodeTls {
     let settings = NodeTlsSettings {
         clients: Some(ClientPorts {
             files: files.clone(),
@@ -85,8 +89,7 @@ fn machine(node: u32, files: TlsFiles, mode: Mode) -> Env {
             node_uri: node_uri("test", NodeId(node)),
         }),
     };
-    let env = env();
-    NodeTls::load(&settings, &env).unwrap().around(&env)
+    NodeTls::load(&settings, &env()).unwrap()
 }
 
 /// How the link of node 1 on the machine `ours` to the node `theirs` goes.
@@ -195,4 +198,22 @@ async fn foreign_and_outdated_certificates_are_refused_and_not_gone_around() {
     let optional = machine(2, old, Mode::Optional);
     assert!(optional.net.tls(Port::Peer).is_none());
     assert!(is_up(&met(&one, &optional, identity(2)).await));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_passed_for_a_node_without_a_certificate_is_cut_off_by_the_closing() {
+    let authority = Authority::new();
+    let files = authority.files("two", &authority.signed_for(2, 0));
+    let tls = ports(2, files, Mode::UntilClosed);
+    let node = peer_node_in(&tls.around(&env()), "127.0.0.1:0", identity(2), answer).await;
+    let link = |from: Env| link_in(&from, &node.addr.to_string(), 2, LinkLimits::default());
+    let (unproven, proven) = (link(env()), link(authority.node(1, Mode::UntilClosed)));
+    unproven.append(append(5, 0)).await.unwrap();
+    proven.append(append(5, 0)).await.unwrap();
+    tls.set_closed(true);
+    unproven.append(append(5, 1)).await.unwrap_err();
+    proven.append(append(5, 1)).await.unwrap();
+    unproven.shutdown().await;
+    proven.shutdown().await;
+    node.stop().await;
 }

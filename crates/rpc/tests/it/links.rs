@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use crate::support::{PATIENCE, env, eventually, identity, peer_node};
 
-fn append(group: u64, index: u64) -> AppendEntries {
+pub(crate) fn append(group: u64, index: u64) -> AppendEntries {
     AppendEntries {
         route: Route {
             group: RaftGroupId(group),

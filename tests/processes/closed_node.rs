@@ -1,0 +1,300 @@
+//! One closed node with TLS, met at each of its ports: by users, by certificates and by crowds of strangers.
+
+use std::fs;
+use std::process::Output;
+use std::time::Duration;
+
+use floe_client::{AccessFault, Client, ErrorKind};
+use floe_env::{Env, Port, ReservedPort, Stream, lift_open_files_limit};
+use floe_tls::{TlsFiles, certified_env, client_env};
+use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::closing::files;
+use crate::ledger::Workload;
+use crate::process::{Node, floe, refused, stdout};
+use crate::tls::{ca, cert, flags, settings};
+
+const PASSWORD: &str = "correct-horse-battery";
+/// `root:` and the password, as a browser sends them.
+const BASIC: &str = "cm9vdDpjb3JyZWN0LWhvcnNlLWJhdHRlcnk=";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// A node whose superuser is `root`, with the topics `ledger` and `hidden`.
+struct ClosedNode {
+    node: Node,
+    set: Vec<String>,
+    home: TempDir,
+    secrets: TempDir,
+    kafka: ReservedPort,
+    http: ReservedPort,
+}
+
+impl ClosedNode {
+    fn start(more: &[&str]) -> Self {
+        let [home, secrets] = [(); 2].map(|()| TempDir::new().unwrap());
+        let [kafka, http] = [(); 2].map(|()| ReservedPort::any().unwrap());
+        let first = secrets.path().join("first");
+        fs::write(&first, format!("root:{PASSWORD}")).unwrap();
+        fs::write(secrets.path().join("password"), PASSWORD).unwrap();
+        cert(secrets.path(), &["ca"]);
+        let mut set = settings(&cert(secrets.path(), &["node"]));
+        set.extend([
+            "access.closed=true".to_owned(),
+            format!("access.first_user_file={}", first.display()),
+            format!("listeners.kafka={}", kafka.addr()),
+            format!("listeners.http={}", http.addr()),
+        ]);
+        set.extend(more.iter().map(|&pair| pair.to_owned()));
+        let node = Node::start_set(home.path(), &set);
+        let closed = Self {
+            node,
+            set,
+            home,
+            secrets,
+            kafka,
+            http,
+        };
+        closed.as_root("topic create ledger", b"");
+        closed.as_root("topic create hidden", b"");
+        closed
+    }
+
+    fn as_root(&self, command: &str, input: &[u8]) -> Output {
+        let (ca, file) = (
+            ca(self.secrets.path()),
+            self.secrets.path().join("password"),
+        );
+        let mut arguments: Vec<_> = command.split(' ').collect();
+        arguments.extend(["--ca", &ca, "--user", "root"]);
+        arguments.extend(["--password-file", file.to_str().unwrap()]);
+        let output = self.node.floe(&arguments, input);
+        assert!(output.status.success(), "{command}: {output:?}");
+        output
+    }
+
+    /// The machine of a client that trusts the node.
+    fn machine(&self) -> Env {
+        client_env(&Env::real().unwrap(), &self.secrets.path().join("ca.pem")).unwrap()
+    }
+
+    async fn native_login(&self) -> Client {
+        let client = Client::builder()
+            .from_env(self.machine())
+            .login("root", PASSWORD);
+        client.connect(self.node.client_addr()).await.unwrap()
+    }
+
+    /// A Kafka connection of `root`, if the password is his.
+    async fn kafka_login(&self, password: &str) -> Option<Stream> {
+        let mut stream = over_tls(&self.machine(), &self.kafka).await;
+        kafka_call(&mut stream, SASL_HANDSHAKE, b"\0\x05PLAIN").await;
+        let token = sized(format!("\0root\0{password}").as_bytes());
+        let answer = kafka_call(&mut stream, SASL_AUTHENTICATE, &token).await;
+        answer.starts_with(&[0, 0]).then_some(stream)
+    }
+
+    async fn page(&self, path: &str) -> String {
+        let mut stream = over_tls(&self.machine(), &self.http).await;
+        let head = format!(
+            "GET {path} HTTP/1.0\r\nHost: localhost\r\nAuthorization: Basic {BASIC}\r\n\r\n"
+        );
+        stream.write_all(head.as_bytes()).await.unwrap();
+        stream.flush().await.unwrap();
+        let mut answer = Vec::new();
+        // Servers end TLS as they like.
+        drop(timeout(PATIENCE, stream.read_to_end(&mut answer)).await);
+        let answer = String::from_utf8(answer).unwrap();
+        assert!(answer.contains(" 200 OK"), "{answer}");
+        answer
+    }
+}
+
+async fn over_tls(machine: &Env, port: &ReservedPort) -> Stream {
+    let addr = port.addr().to_string();
+    let stream = machine.net.connect(&addr).await.unwrap().stream;
+    let tls = machine.net.tls(Port::Client).unwrap();
+    let secured = timeout(PATIENCE, tls.connect(&addr, stream)).await;
+    secured.unwrap().unwrap().stream
+}
+
+const METADATA: u8 = 3;
+const SASL_HANDSHAKE: u8 = 17;
+const SASL_AUTHENTICATE: u8 = 36;
+
+fn sized(bytes: &[u8]) -> Vec<u8> {
+    [&u32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat()
+}
+
+/// The body of the answer to a request in version 1.
+async fn kafka_call(stream: &mut Stream, api: u8, body: &[u8]) -> Vec<u8> {
+    let request = [&[0, api, 0, 1, 0, 0, 0, 0, 0, 0], body].concat();
+    stream.write_all(&sized(&request)).await.unwrap();
+    stream.flush().await.unwrap();
+    let size = timeout(PATIENCE, stream.read_u32()).await.unwrap();
+    let mut answer = vec![0; size.unwrap() as usize];
+    stream.read_exact(&mut answer).await.unwrap();
+    answer.split_off(4)
+}
+
+/// What a Kafka client is told of all topics, as far as it is text.
+async fn kafka_topics(stream: &mut Stream) -> String {
+    String::from_utf8_lossy(&kafka_call(stream, METADATA, &[0xff; 4]).await).into_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ten_thousand_strangers_at_any_port_hurt_neither_users_nor_new_logins() {
+    lift_open_files_limit().unwrap();
+    // So that strangers get as far as the protocols.
+    let closed = ClosedNode::start(&["tls.kafka=optional", "tls.client=optional"]);
+    let users = Workload::start_as(closed.native_login().await, "ledger", 1).await;
+    let mut kafka_user = closed.kafka_login(PASSWORD).await.unwrap();
+    let no_body = b"GET /api/v1 HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n";
+    let halves: [(String, &[u8]); 3] = [
+        (closed.kafka.addr().to_string(), &[0, 1, 0, 0, 0, 18]),
+        (closed.node.client_addr().to_owned(), b"FLOE\0\x02\0\0"),
+        (closed.http.addr().to_string(), no_body),
+    ];
+    for (addr, half_request) in halves {
+        let mut strangers = Vec::new();
+        for number in 1..=10_000 {
+            let stranger = timeout(PATIENCE, TcpStream::connect(&addr)).await;
+            let mut stranger = stranger.unwrap().expect("this takes 10,000 open files");
+            // Nothing, half of a TLS handshake, or half of a request. He may have had to make way already.
+            let begun = [&[][..], &[0x16, 3, 1, 2], half_request][number % 3];
+            drop(stranger.write_all(begun).await);
+            strangers.push(stranger);
+            if number % 5_000 == 0 {
+                closed.native_login().await;
+                assert!(closed.kafka_login(PASSWORD).await.is_some());
+                assert!(closed.page("/api/v1/topics").await.contains("ledger"));
+                assert!(kafka_topics(&mut kafka_user).await.contains("ledger"));
+                users.progress(100).await;
+            }
+        }
+    }
+    users.verify().await;
+    assert!(!closed.node.log().contains("too many"), "a port was full");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_is_a_user_with_his_rules_at_both_ports() {
+    let closed = ClosedNode::start(&["tls.principal=CN"]);
+    let dir = closed.secrets.path();
+    cert(dir, &["client", "billing"]);
+    closed.as_root("acl add --allow billing --producer --topic ledger", b"");
+    let files = TlsFiles {
+        cert: dir.join("client-billing.pem"),
+        key: dir.join("client-billing.key"),
+        ca: Some(dir.join("ca.pem")),
+    };
+    let machine = certified_env(&Env::real().unwrap(), &files).unwrap();
+    let told = kafka_topics(&mut over_tls(&machine, &closed.kafka).await).await;
+    assert!(
+        told.contains("ledger") && !told.contains("hidden"),
+        "{told}"
+    );
+
+    let client = Client::builder().certificate_files(ca(dir), files.cert, files.key);
+    let admin = client
+        .unwrap()
+        .connect(closed.node.client_addr())
+        .await
+        .unwrap()
+        .admin();
+    admin.describe_topic("ledger").await.unwrap();
+    let error = admin.describe_topic("hidden").await.unwrap_err();
+    assert_eq!(error.access(), Some(AccessFault::Denied), "{error}");
+    assert_eq!(error.kind(), ErrorKind::InvalidInput);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn passwords_and_keys_are_in_no_debug_log_metric_setting_or_data() {
+    let closed = ClosedNode::start(&["log.level=debug"]);
+    closed.as_root(
+        "user create other --new-password-file -",
+        PASSWORD.as_bytes(),
+    );
+    assert!(closed.kafka_login(PASSWORD).await.is_some());
+    assert!(closed.kafka_login(&format!("{PASSWORD}?")).await.is_none());
+    let shown = floe(
+        "",
+        &[&["config", "show"], &flags(&closed.set)[..]].concat(),
+        b"",
+    );
+    assert!(stdout(&shown).contains("first_user_file"), "{shown:?}");
+    let mut places = vec![
+        ("config show".into(), shown.stdout),
+        (
+            "console".into(),
+            closed.page("/api/v1/cluster").await.into_bytes(),
+        ),
+        ("metrics".into(), closed.page("/metrics").await.into_bytes()),
+        ("log".into(), closed.node.log().into_bytes()),
+    ];
+    assert!(closed.node.log().contains("a Kafka client logged in"));
+    places.extend(files(closed.home.path()));
+
+    let key = fs::read_to_string(closed.secrets.path().join("node-1.key")).unwrap();
+    let local = fs::read_to_string(closed.home.path().join("data/local.key")).unwrap();
+    let local = local
+        .lines()
+        .find_map(|line| line.strip_prefix("password = "));
+    let as_numbers = format!("{:?}", PASSWORD.as_bytes());
+    let secrets = [
+        PASSWORD,
+        BASIC,
+        as_numbers.trim_matches(['[', ']']),
+        key.lines().nth(1).unwrap(),
+        local.unwrap().trim_matches('"'),
+    ];
+    for (place, bytes) in places
+        .iter()
+        .filter(|(place, _)| !place.ends_with("local.key"))
+    {
+        let text = String::from_utf8_lossy(bytes);
+        for secret in secrets {
+            assert!(!text.contains(secret), "{secret} in {place:?}");
+        }
+    }
+}
+
+#[test]
+fn a_closed_node_asks_nodes_for_certificates_from_its_start_though_that_was_optional() {
+    let peer = ReservedPort::any().unwrap();
+    let listener = format!("listeners.peer={}", peer.addr());
+    let mut closed = ClosedNode::start(&["tls.peer=optional", &listener]);
+    let knock = || floe(&peer.addr().to_string(), &["topic", "list"], b"");
+    refused(&knock(), 1, &["TLS only"]);
+    drop(closed.node);
+    let state = fs::read_to_string(closed.home.path().join("data/access.state"));
+    assert_eq!(state.unwrap(), "closed\n");
+    closed.set.retain(|pair| pair != "access.closed=true");
+    closed.node = Node::start_set(closed.home.path(), &closed.set);
+    refused(&knock(), 1, &["TLS only"]);
+    closed.as_root("access open", b"");
+    assert!(closed.node.floe(&["topic", "list"], b"").status.success());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_native_client_above_its_quota_is_held_back_and_loses_nothing() {
+    let closed = ClosedNode::start(&[]);
+    closed.as_root(
+        "quota set --for-user root producer_byte_rate=1000 consumer_byte_rate=1000",
+        b"",
+    );
+    // Each is more than the quota allows in the time over which it is counted.
+    let lines = ["a", "b"].map(|letter| letter.repeat(20_000) + "\n");
+    for line in &lines {
+        closed.as_root("produce ledger --partition 0", line.as_bytes());
+    }
+    let read = closed.as_root("consume ledger --until-end", b"");
+    assert_eq!(stdout(&read), lines.concat());
+    let metrics = closed.page("/metrics").await;
+    for api in ["produce", "fetch"] {
+        let was_busy = |line: &str| line.contains(api) && line.to_lowercase().contains("busy");
+        assert!(metrics.lines().any(was_busy), "{api}: {metrics}");
+    }
+}
