@@ -71,7 +71,7 @@ def all_clients(layout, floe_binary):
         Client("confluent-kafka", "confluent-kafka", ("python",), python("confluent_kafka")),
         Client("kafka-python", "kafka-python", ("python",), python("kafka_python"), **classic_only),
         Client("aiokafka", "aiokafka", ("python",), python("aiokafka"), **classic_only),
-        Client("kafkajs", "KafkaJS", ("javascript",), node("kafkajs"), **classic_only),
+        Client("kafkajs", "KafkaJS", ("kafkajs",), node("kafkajs"), **classic_only),
         Client("confluent-javascript", "@confluentinc/kafka-javascript", ("javascript", "librdkafka"), node("confluent")),
         Client("java", "Java client", ("java",), java("Driver")),
         Client("console", "Kafka tools", ("java",), python("console", sys.executable), classpath),

@@ -22,6 +22,7 @@ SYSTEM = {
     "kcat": [("kcat", "kcat")],
     "python": [("python3", "python3"), ("ensurepip", "python3-venv")],
     "javascript-packages": [("node", "nodejs"), ("npm", "npm")],
+    "kafkajs": [("g++", "g++"), ("make", "make")],
     "javascript": [("g++", "g++"), ("make", "make")],
     "librdkafka": [("g++", "g++"), ("make", "make"), ("pkg-config", "pkg-config"), ("zstd.h", "libzstd-dev"), ("zlib.h", "zlib1g-dev")],
     "java": [("javac", "default-jdk-headless"), ("mvn", "maven")],
@@ -32,7 +33,7 @@ SYSTEM = {
 TRIES, RETRY_S = 3, 20
 # Of one command, where two others use the machine.
 LIMIT_S = 2700
-AFTER = {"librdkafka": ("javascript-packages",), "rust": ("librdkafka",), "javascript": ("javascript-packages", "librdkafka")}
+AFTER = {"librdkafka": ("javascript-packages",), "rust": ("librdkafka",), "kafkajs": ("javascript-packages",), "javascript": ("kafkajs", "librdkafka")}
 
 
 def provide(layout, clients, may_install):
@@ -120,7 +121,8 @@ class Installation:
     def _once(self, part):
         sources = {
             "python": ["python/requirements.txt"], "javascript-packages": ["javascript/package.json", "javascript/package-lock.json"],
-            "librdkafka": ["javascript/package.json"], "javascript": ["javascript/*.js*"], "java": ["java/*"], "go": ["go/*"],
+            "librdkafka": ["javascript/package.json"], "kafkajs": ["javascript/*.js*"], "javascript": ["javascript/*.json"],
+            "java": ["java/*"], "go": ["go/*"],
             "rust": ["rust/Cargo.*", "rust/src/*.rs", "rust/examples/*.rs", "javascript/package.json"],
         }[part]
         digest = hashlib.sha256()
@@ -168,18 +170,24 @@ class Installation:
         self.command("make", "-j2", "libs", cwd=build)
         self.command("make", "install-subdirs", cwd=build)
 
-    def _javascript(self):
+    def _kafkajs(self):
         home = self.layout.cached("javascript")
         for path in glob.glob(self.layout.source("javascript", "*.js")):
             shutil.copy(path, home)
-        library = self.layout.cached("librdkafka")
+        self._rebuild("lz4")
+
+    def _rebuild(self, package, **environment):
+        """Compiles the native part of a package of Node.js."""
         gyp = os.path.join(os.path.dirname(os.path.realpath(shutil.which("npm"))), "..", "node_modules", "node-gyp", "bin", "node-gyp.js")
         command = ["node", gyp] if os.path.exists(gyp) else ["node-gyp"]
         # Debian and the usual images keep the headers of Node.js beside it.
         headers = [f"--nodedir={os.path.dirname(os.path.dirname(os.path.realpath(shutil.which('node'))))}"]
-        self.command(*command, "rebuild", *headers, cwd=os.path.join(home, "node_modules", "lz4"))
-        self.command(
-            *command, "rebuild", *headers, cwd=os.path.join(home, "node_modules", "@confluentinc", "kafka-javascript"),
+        self.command(*command, "rebuild", *headers, cwd=self.layout.cached("javascript", "node_modules", package), **environment)
+
+    def _javascript(self):
+        library = self.layout.cached("librdkafka")
+        self._rebuild(
+            "@confluentinc/kafka-javascript",
             BUILD_LIBRDKAFKA="0", CPATH=f"{library}/include:{library}/include/librdkafka",
             LDFLAGS=f"-L{library}/lib -Wl,-rpath,{library}/lib", CXXFLAGS="-O1", JOBS="2",
         )
