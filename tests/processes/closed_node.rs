@@ -57,6 +57,7 @@ impl ClosedNode {
             kafka,
             http,
         };
+        // At once: the user of the file is not refused for coming before he is made.
         closed.as_root("topic create ledger", b"");
         closed.as_root("topic create hidden", b"");
         closed

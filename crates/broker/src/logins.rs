@@ -4,6 +4,7 @@
 //! there is nothing newer to check it against, and after a pause, so that guessing takes time. Nobody is ever
 //! locked out. Passwords are hashed beside the event loop, few at a time.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{
@@ -68,7 +69,7 @@ impl Broker {
         used: &FoundRecord,
         find: impl Fn(&Access) -> FoundRecord + Send,
     ) -> bool {
-        let Ok(newest) = self.newest_access().await else {
+        let Some(newest) = self.settled_access().await else {
             return false;
         };
         let now = find(&newest);
@@ -77,6 +78,12 @@ impl Broker {
             self.pause().await;
         }
         !is_newer
+    }
+
+    /// The users that a refusal can rest on: none while this node has yet to make the first one, who may come at once.
+    async fn settled_access(&self) -> Option<Arc<Access>> {
+        let newest = self.newest_access().await.ok()?;
+        (newest.had_users() || self.core.config.first_user.is_empty()).then_some(newest)
     }
 
     /// Logs in whoever sends the password itself.
@@ -92,8 +99,7 @@ impl Broker {
         if self.fits(known.clone(), password.clone()).await {
             return UserName::new(user).map_err(|_| LoginRefusal::Wrong);
         }
-        let newest = self.newest_access().await;
-        let newest = newest.map_err(|_| LoginRefusal::Unsure)?;
+        let newest = self.settled_access().await.ok_or(LoginRefusal::Unsure)?;
         let newest = found(&newest, user);
         let is_newer = newest.1.is_known && newest.1.record != known.1.record;
         if is_newer && self.fits(newest, password).await {
