@@ -50,7 +50,7 @@ public final class Driver {
   }
 
   /** Where the cluster is, and who signed the certificates of its brokers if it is reached over TLS. */
-  private Map<String, Object> where() {
+  static Map<String, Object> where(String bootstrap) {
     Map<String, Object> where = new HashMap<>(Map.of("bootstrap.servers", bootstrap));
     String ca = System.getenv("FLOE_CLIENT_CA");
     if (ca != null) {
@@ -69,7 +69,7 @@ public final class Driver {
 
   private KafkaProducer<byte[], byte[]> producer(Map<String, Object> more) {
     Properties settings = new Properties();
-    settings.putAll(where());
+    settings.putAll(where(bootstrap));
     settings.put("linger.ms", "2");
     settings.putAll(more);
     return new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
@@ -134,7 +134,7 @@ public final class Driver {
 
   private KafkaConsumer<byte[], byte[]> consumer(Map<String, Object> more) {
     Properties settings = new Properties();
-    settings.putAll(where());
+    settings.putAll(where(bootstrap));
     settings.put("auto.offset.reset", "earliest");
     settings.put("enable.auto.commit", "false");
     settings.put("metadata.max.age.ms", "2000");
@@ -255,7 +255,7 @@ public final class Driver {
 
   private Map<String, Object> administer(String operation, JsonNode fields) throws Exception {
     if (admin == null) {
-      admin = Admin.create(where());
+      admin = Admin.create(where(bootstrap));
     }
     String topic = fields.path("topic").asText();
     String group = fields.path("group").asText();

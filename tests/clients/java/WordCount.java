@@ -31,7 +31,7 @@ public final class WordCount {
   /** Counts until asked to leave; an exception in a stream thread ends it. */
   private static Map<String, Object> count(Protocol protocol, String bootstrap, JsonNode fields) throws Exception {
     Properties settings = new Properties();
-    settings.put(StreamsConfig.BOOTSTRAP_SERVERS_CONFIG, bootstrap);
+    settings.putAll(Driver.where(bootstrap));
     settings.put(StreamsConfig.APPLICATION_ID_CONFIG, fields.get("application").asText());
     settings.put(StreamsConfig.STATE_DIR_CONFIG, fields.get("state_dir").asText());
     settings.put(StreamsConfig.NUM_STREAM_THREADS_CONFIG, "2");
