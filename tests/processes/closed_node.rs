@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Output;
 use std::time::Duration;
 
-use floe_client::{AccessFault, Client, ErrorKind};
+use floe_client::{AccessFault, Client, ErrorCode, ErrorKind};
 use floe_env::{Env, Port, ReservedPort, Stream, lift_open_files_limit};
 use floe_tls::{TlsFiles, certified_env, client_env};
 use tempfile::TempDir;
@@ -276,7 +276,8 @@ fn a_closed_node_asks_nodes_for_certificates_from_its_start_though_that_was_opti
     closed.node = Node::start_set(closed.home.path(), &closed.set);
     refused(&knock(), 1, &["TLS only"]);
     closed.as_root("access open", b"");
-    assert!(closed.node.floe(&["topic", "list"], b"").status.success());
+    // The ports follow in a moment.
+    assert!((0..500).any(|_| closed.node.floe(&["topic", "list"], b"").status.success()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -295,7 +296,8 @@ async fn a_native_client_above_its_quota_is_held_back_and_loses_nothing() {
     assert_eq!(stdout(&read), lines.concat());
     let metrics = closed.page("/metrics").await;
     for api in ["produce", "fetch"] {
-        let was_busy = |line: &str| line.contains(api) && line.to_lowercase().contains("busy");
-        assert!(metrics.lines().any(was_busy), "{api}: {metrics}");
+        let was_busy = format!("api=\"{api}\",code=\"{}\"", ErrorCode::Busy.number());
+        assert!(metrics.contains(&was_busy), "{api}: {metrics}");
     }
+    assert!(metrics.contains("reason=\"quota\""), "{metrics}");
 }

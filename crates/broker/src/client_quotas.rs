@@ -7,13 +7,13 @@
 use std::time::Duration;
 
 use floe_access::QuotaKey;
-use floe_model::ErrorCode;
 use floe_rpc::{
     ClientApi as _, ClientApiRequest, ClientApiResponse, Context, FetchPartReply, Produce,
     Serve as _, ServerError,
 };
 
 use crate::client_rights::ClientService;
+use crate::core::above_quota;
 
 /// Native clients do not name themselves.
 const CLIENT_ID: &str = "";
@@ -34,7 +34,7 @@ pub(crate) async fn answer(
         ClientApiRequest::Produce { request } => {
             if charge(QuotaKey::ProducerByteRate, 0.0) > HOLD_MAX {
                 hold(HOLD_MAX).await;
-                let busy = ErrorCode::Busy.into();
+                let busy = above_quota();
                 broker.core.metrics.failed("produce", &busy);
                 return Ok(ClientApiResponse::Produce(Err(busy)));
             }
@@ -45,7 +45,7 @@ pub(crate) async fn answer(
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
             hold(wait).await;
             if wait > HOLD_MAX {
-                return Ok(ClientApiResponse::Fetch(Err(ErrorCode::Busy.into())));
+                return Ok(ClientApiResponse::Fetch(Err(above_quota())));
             }
             request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
         }

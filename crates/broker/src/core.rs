@@ -63,6 +63,7 @@ pub(crate) use crate::metadata::METADATA_TIMEOUT;
 use crate::metadata::{Confirmer, Controller, MetadataWatch};
 use crate::partition::DueQueue;
 use crate::{NodeConfig, NodeFailure};
+pub(crate) use quota_meters::above_quota;
 
 /// The time in which a cluster counts as just founded.
 const FOUNDING_LASTS: Duration = Duration::from_secs(60);

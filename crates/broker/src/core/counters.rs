@@ -202,6 +202,7 @@ impl Counters {
             (ErrorCode::Busy, Some(FailureDetail::ProduceInProgress { .. })) => {
                 "produce_in_progress"
             }
+            (ErrorCode::Busy, _) if *failure == super::above_quota() => "quota",
             (ErrorCode::Busy, _) => "group_or_store",
             (ErrorCode::DiskFull, _) => "disk_full",
             _ => return,
