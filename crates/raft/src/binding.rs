@@ -14,6 +14,7 @@ pub(crate) mod responder;
 pub(crate) mod runtime;
 pub(crate) mod settings;
 pub(crate) mod type_config;
+pub(crate) mod watch;
 
 #[cfg(test)]
 pub(crate) mod sim_log;

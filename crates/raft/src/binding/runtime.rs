@@ -10,6 +10,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 use super::group_tasks::{self, TaskFailure, TaskHandle};
+use super::watch::ReplicaWatch;
 
 /// Tokio, with [`RaftGroupTasks`](super::group_tasks::RaftGroupTasks) for the tasks of a group.
 #[derive(Debug)]
@@ -25,7 +26,7 @@ impl AsyncRuntime for RaftGroupRuntime {
         <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = StdRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Watch = ReplicaWatch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
