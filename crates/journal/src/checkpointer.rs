@@ -1,6 +1,6 @@
 //! Syncs partition segments one file at a time, writes the image, frees journal segments.
 //!
-//! Of a group that writes much each MiB is synced at once, so that a checkpoint finds little to do.
+//! Of a group that writes much each piece is synced at once, so that a checkpoint finds little to do.
 //! Invariant: a journal segment is freed only after (a) every entry in it is in a *synced*
 //! partition segment, superseded, or durable in a newer journal segment, and (b) an image that
 //! says everything else in it is synced. The decision and the image are taken at one moment, per
@@ -22,10 +22,6 @@ use crate::metrics::Counters;
 use crate::node::{Node, groups_dir};
 use crate::segment_write::Piece;
 
-/// What a group has written without a sync goes to the disk from here on, and not with the next
-/// checkpoint: the journal's writes wait behind all that the disk was given at once.
-const SYNC_BYTES: u64 = 1 << 20;
-
 /// Files of one group that were written since their last sync.
 struct UnsyncedFiles {
     group: Arc<RaftGroupCore>,
@@ -37,8 +33,8 @@ struct UnsyncedFiles {
 /// The checkpoint of a store.
 pub(crate) struct Checkpointer {
     dirty: BTreeMap<RaftGroupId, UnsyncedFiles>,
-    /// A group with much to sync.
-    large: Option<RaftGroupId>,
+    /// The group that wrote last, which may have much to sync.
+    latest: Option<RaftGroupId>,
     /// Groups that the running checkpoint has still to sync.
     running: Option<VecDeque<RaftGroupId>>,
     new_group_dirs: bool,
@@ -51,7 +47,7 @@ impl Checkpointer {
     pub(crate) fn new(generation: u64, scan_from_seq: u64) -> Self {
         Self {
             dirty: BTreeMap::new(),
-            large: None,
+            latest: None,
             running: None,
             new_group_dirs: true,
             generation,
@@ -73,9 +69,7 @@ impl Checkpointer {
         });
         dirty.new_names |= piece.new_names;
         dirty.unsynced_bytes += piece.bytes;
-        if dirty.unsynced_bytes >= SYNC_BYTES {
-            self.large = Some(group.id);
-        }
+        self.latest = Some(group.id);
         dirty.files.extend(piece.files);
     }
 
@@ -101,7 +95,11 @@ impl Checkpointer {
 
     /// Syncs a group that has written much since its last sync. `true` when there was one.
     pub(crate) fn sync_large(&mut self, node: &Node) -> Result<bool, IoFailure> {
-        let Some(id) = self.large.take() else {
+        let is_large = |id: &RaftGroupId| {
+            let dirty = self.dirty.get(id);
+            dirty.is_some_and(|dirty| dirty.unsynced_bytes >= node.budget.piece_bytes())
+        };
+        let Some(id) = self.latest.take().filter(is_large) else {
             return Ok(false);
         };
         self.sync_new_dirs(node)?;

@@ -1,7 +1,7 @@
 //! Keeps journal files ready: overwriting blocks that were written before is twice as fast as
 //! growing a file, and needs no file system transaction.
 //!
-//! Zeros go past the page cache, whose pages nobody would read. Each MiB is synced and followed by a
+//! Zeros go past the page cache, whose pages nobody would read. Each chunk is synced and followed by a
 //! pause, so that the journal's own writes find the disk free. Lack of space is no failure here: the
 //! half-made file is removed and tried again later.
 
@@ -20,7 +20,9 @@ use crate::node::Node;
 
 /// Segments kept ready.
 const AHEAD: usize = 2;
-const CHUNK_BYTES: u64 = 1 << 20;
+/// Written at once: while a file is ready, and while none is.
+const CHUNK_BYTES: u64 = 256 << 10;
+const URGENT_CHUNK_BYTES: u64 = 1 << 20;
 /// Rest between two chunks, for the journal's own writes.
 const PAUSE: Duration = Duration::from_millis(10);
 const RETRY: Duration = Duration::from_secs(1);
@@ -70,7 +72,13 @@ impl Prewriter {
             return Ok(Step::Again);
         };
         if making.done_bytes < segment_bytes {
-            let chunk = CHUNK_BYTES.min(segment_bytes - making.done_bytes);
+            let is_urgent = node.space.usage().free == 0;
+            let chunk = if is_urgent {
+                URGENT_CHUNK_BYTES
+            } else {
+                CHUNK_BYTES
+            };
+            let chunk = chunk.min(segment_bytes - making.done_bytes);
             let len = usize::try_from(chunk).map_err(io::Error::other)?;
             if self.zeros.len() != len {
                 self.zeros.prepare(len);
@@ -82,7 +90,6 @@ impl Prewriter {
             // Little by little: a whole file at once would keep the disk from the journal for long.
             making.file.sync_data()?;
             making.done_bytes += chunk;
-            let is_urgent = node.space.usage().free == 0;
             return Ok(match is_urgent {
                 true => Step::Again,
                 false => Step::IdleFor(PAUSE),

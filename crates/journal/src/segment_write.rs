@@ -24,9 +24,7 @@ use crate::segment_list::SegmentMeta;
 use crate::segment_reader::{ScanError, scan};
 use crate::sparse_index::{IndexPoint, IndexWalk, SparseIndex};
 use crate::state_file;
-
-/// Bytes of one piece, unless one entry is larger.
-const PIECE_BYTES: usize = 1 << 20;
+use crate::tail_budget::PIECE_BYTES_MAX;
 
 /// What was done for a group.
 pub(crate) struct Piece {
@@ -87,7 +85,7 @@ pub(crate) fn write_piece(
     group: &Arc<RaftGroupCore>,
     buffer: &mut Vec<u8>,
 ) -> io::Result<Piece> {
-    let plan = plan(&group.lock());
+    let plan = plan(&group.lock(), node.budget.piece_bytes());
     match plan {
         Plan::Nothing => Ok(Piece {
             files: Vec::new(),
@@ -102,7 +100,7 @@ pub(crate) fn write_piece(
     }
 }
 
-fn plan(state: &LogState) -> Plan {
+fn plan(state: &LogState, piece_bytes: u64) -> Plan {
     if !state.has_work() {
         return Plan::Nothing;
     }
@@ -125,11 +123,10 @@ fn plan(state: &LogState) -> Plan {
     };
     let (mut bytes, mut entries) = (0, Vec::new());
     for slot in state.tail.from(state.written.next_index()) {
-        let over = bytes + slot.entry.encoded_len() > PIECE_BYTES && !entries.is_empty();
-        if slot.entry.index >= end || over {
+        if slot.entry.index >= end || bytes >= piece_bytes {
             break;
         }
-        bytes += slot.entry.encoded_len();
+        bytes += slot.entry.encoded_len() as u64;
         entries.push(slot.entry.clone());
     }
     let next = entries.last().map(|last| last.index.next());
@@ -189,7 +186,7 @@ fn carry_out_fill(
         .open(&*node.vfs, &dir, (group.id, first_index), false)?;
     let scanned = scan(&*segment.file, gap, |entry, at| {
         walk.note(&entry, at);
-        if walk.passed_bytes() < PIECE_BYTES as u64 {
+        if walk.passed_bytes() < PIECE_BYTES_MAX {
             ControlFlow::Continue(())
         } else {
             ControlFlow::Break(())
@@ -299,7 +296,7 @@ fn carry_out_write(
     segment.file.write_at(buffer, at)?;
     let bytes = buffer.len() as u64;
     Counters::add(&node.counters.segment_bytes_written, bytes);
-    buffer.shrink_to(2 * PIECE_BYTES);
+    buffer.shrink_to(2 * PIECE_BYTES_MAX as usize);
 
     let mut state = group.lock();
     let mut freed_bytes = 0;

@@ -16,6 +16,9 @@ use crate::group_core::RaftGroupCore;
 
 /// Least that a group gives up at its turn.
 const SHARE_BYTES_MIN: u64 = 256 << 10;
+/// A piece of a partition segment ends with the entry that reaches so many bytes.
+const PIECE_BYTES_MIN: u64 = 256 << 10;
+pub(crate) const PIECE_BYTES_MAX: u64 = 1 << 20;
 
 /// The budget of one node.
 pub(crate) struct TailBudget {
@@ -69,8 +72,23 @@ impl TailBudget {
 
     /// Whether more committed entries have gathered than should: the oldest are to be written.
     pub(crate) fn is_write_due(&self) -> bool {
+        self.gathered_bytes() > self.gathered_bytes_max
+    }
+
+    /// How much of a partition segment is written and synced at once. The journal's writes wait behind all
+    /// that the disk was given, so it is little, unless the node is at its limit and more syncs would lower that.
+    pub(crate) fn piece_bytes(&self) -> u64 {
+        let is_behind =
+            self.gathered_bytes() > self.gathered_bytes_max + self.gathered_bytes_max / 8;
+        match is_behind || self.uncommitted_bytes.load(Ordering::Relaxed) > PIECE_BYTES_MAX {
+            true => PIECE_BYTES_MAX,
+            false => PIECE_BYTES_MIN,
+        }
+    }
+
+    fn gathered_bytes(&self) -> u64 {
         let uncommitted = self.uncommitted_bytes.load(Ordering::Relaxed);
-        self.unwritten_bytes().saturating_sub(uncommitted) > self.gathered_bytes_max
+        self.unwritten_bytes().saturating_sub(uncommitted)
     }
 
     /// Whether uncommitted entries take their share of the budget, a quarter, with `bytes` more.
@@ -122,5 +140,23 @@ impl TailBudget {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_are_small_unless_producers_queue_up_or_segments_fall_behind() {
+        let budget = TailBudget::new(256 << 20, 1 << 30);
+        budget.appended(33 << 20);
+        assert_eq!(budget.piece_bytes(), PIECE_BYTES_MAX);
+        budget.committed(33 << 20);
+        assert!(budget.is_write_due());
+        assert_eq!(budget.piece_bytes(), PIECE_BYTES_MIN);
+        budget.appended(8 << 20);
+        budget.committed(8 << 20);
+        assert_eq!(budget.piece_bytes(), PIECE_BYTES_MAX);
     }
 }
