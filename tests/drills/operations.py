@@ -70,13 +70,17 @@ def drain(cluster: Cluster) -> None:
     cluster.start(1, 2, 3)
     cluster.fill("large", 300, records)
     cluster.start(4)
+    # The nodes still write and sync what they were given.
+    time.sleep(QUIET_S)
     os.sync()
     with cluster.writing("before") as before:
         time.sleep(QUIET_S)
     with cluster.writing("the drain") as during:
         done = subprocess.run(cluster.command("node", "drain", 3), check=False, timeout=LIMIT_S)
     check(done.returncode == 0 and cluster.count(3, "copies") == 0, "the node is not empty")
-    print(f"p99 is {during['p99_ms'] / before['p99_ms']:.2f} times what it was")
+    with cluster.writing("after") as after:
+        time.sleep(QUIET_S)
+    print(f"p99 is {2 * during['p99_ms'] / (before['p99_ms'] + after['p99_ms']):.2f} times that before and after")
     cluster.check_records()
     cluster.check_records("large", records)
 

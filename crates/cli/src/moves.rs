@@ -18,8 +18,10 @@ use crate::stderr::say;
 
 /// Between two looks at an order under way.
 const LOOK: Duration = Duration::from_secs(1);
+/// Without a terminal a line tells the progress.
+const LOOKS_PER_LINE: u64 = 15;
 /// What a node is taken to send or receive while it serves clients, bytes a second.
-const COPY_RATE: u64 = 50 << 20;
+const COPY_RATE: u64 = 32 << 20;
 
 /// An order, in the words of its command.
 pub(crate) struct Order {
@@ -142,7 +144,7 @@ async fn patience(limit: Option<Duration>) {
 async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), CommandError> {
     let bar = progress::bar("copied bytes", Some(bytes));
     let mut said = String::new();
-    loop {
+    for look in 1_u64.. {
         let nodes = connection.working_admin().node_states().await;
         let nodes = nodes.map_err(|error| connection.explain(&error))?;
         if is_over(order.what, &nodes)? {
@@ -156,6 +158,10 @@ async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), 
                 }
                 bar.set_length(bytes.max(plan.bytes));
                 bar.set_position(bytes.saturating_sub(plan.bytes));
+                if bar.is_hidden() && look.is_multiple_of(LOOKS_PER_LINE) {
+                    let (copies, bytes) = (plan.moves_total, HumanBytes(plan.bytes));
+                    say(format_args!("left: {copies} copies, {bytes}"));
+                }
                 let waits = plan.stuck.first().map(|stuck| {
                     format!(
                         "{} waits on node {}: {}",

@@ -19,7 +19,7 @@ pub(crate) const PIECE_BYTES: usize = 192 << 10;
 const MIB: f64 = (1 << 20) as f64;
 /// Bytes a second: at the start, at least and at most.
 const PACE_FIRST: f64 = 16.0 * MIB;
-const PACE_MIN: f64 = 2.0 * MIB;
+const PACE_MIN: f64 = 8.0 * MIB;
 const PACE_MAX: f64 = 4096.0 * MIB;
 /// A replica that lacks less gets it without a rest: then nobody is in the way for long.
 const RUN_BYTES_MIN: u64 = 64 << 20;
@@ -33,6 +33,8 @@ const JUDGED_EVERY: Duration = Duration::from_secs(20);
 const JUDGED_EVERY_ALONE: Duration = Duration::from_secs(3);
 /// How much longer the slowest appends may take beside copies.
 const SLOWER_MAX: f64 = 1.5;
+/// No producer notices a delay of less.
+const UNNOTICED_S: f64 = 0.001;
 /// Fewer appends than these say nothing; then nobody waits for them either.
 const APPENDS_MIN: u64 = 100;
 /// Without copies for so long, appends are not measured, and the next copy begins at the first pace.
@@ -157,8 +159,8 @@ impl State {
             std::mem::take(&mut self.copying),
         );
         self.judged_at = now;
-        let factor = match resting.p99().zip(copying.p99()) {
-            Some((resting, copying)) if copying > resting * SLOWER_MAX => 0.5,
+        let factor = match resting.p95().zip(copying.p95()) {
+            Some((resting, copying)) if copying > resting * SLOWER_MAX + UNNOTICED_S => 0.5,
             Some(_) => 1.25,
             None => 2.0,
         };
@@ -221,13 +223,14 @@ impl Durations {
         self.counts.iter().sum()
     }
 
-    /// The 99th percentile in seconds; `None` of too few.
-    fn p99(&self) -> Option<f64> {
+    /// The 95th percentile in seconds; `None` of too few. The 99th would blame the copies for every rare stall of
+    /// the machine, since nine of ten fall outside the rest.
+    fn p95(&self) -> Option<f64> {
         let all = self.count();
         if all < APPENDS_MIN {
             return None;
         }
-        let mut above = all / 100;
+        let mut above = all / 20;
         let found = self.counts.iter().rposition(|&count| {
             let is_here = count > above;
             above = above.saturating_sub(count);
@@ -269,7 +272,7 @@ mod tests {
     fn the_pace_falls_when_producers_wait_longer_beside_copies_and_grows_else() {
         assert!(pace_after(2 * MS) > PACE_FIRST);
         assert!(pace_after(2 * MS) < 1.5 * PACE_FIRST);
-        assert!(pace_after(4 * MS) < PACE_FIRST);
+        assert!(pace_after(5 * MS) < PACE_FIRST);
     }
 
     #[test]
@@ -322,13 +325,15 @@ mod tests {
     }
 
     #[test]
-    fn the_99th_percentile_is_where_the_slowest_hundredth_begins() {
+    fn a_rare_stall_does_not_count_and_frequent_ones_do() {
         let mut durations = Durations::default();
         (0..99).for_each(|_| durations.add(MS));
-        assert_eq!(durations.p99(), None);
-        (0..896).for_each(|_| durations.add(MS));
-        (0..15).for_each(|_| durations.add(100 * MS));
-        let p99 = durations.p99().unwrap();
-        assert!((0.08..0.12).contains(&p99), "{p99}");
+        assert_eq!(durations.p95(), None);
+        (0..841).for_each(|_| durations.add(MS));
+        (0..30).for_each(|_| durations.add(100 * MS));
+        assert!(durations.p95().unwrap() < 0.0012);
+        (0..30).for_each(|_| durations.add(100 * MS));
+        let p95 = durations.p95().unwrap();
+        assert!((0.08..0.12).contains(&p95), "{p95}");
     }
 }
