@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_env::{Connection, Listener, Port};
+use floe_env::{Connection, Listener, Port, StrangerPlace, Strangers};
 use floe_model::{Level, NodeId};
 use floe_rpc::{
     Channel, ConnectionError, HandshakeError, PeerIdentity, Refusal, ServerLimits, serve_peer,
@@ -23,14 +23,14 @@ use super::service::PeerService;
 
 /// Time to wait before accepting again after the listener failed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Connections before their handshake is done, which takes them two seconds at most.
-const STRANGERS_MAX: usize = 64;
+/// Connections before their handshake is done, which takes them two seconds at most. The oldest makes way.
+const STRANGERS_MAX: usize = 256;
 /// Connections in all: three of each of some hundred nodes.
 const CONNECTIONS_MAX: usize = 1024;
 
 /// The accepted connections.
 pub(crate) struct PeerConnections {
-    strangers: Arc<Semaphore>,
+    strangers: Strangers,
     all: Arc<Semaphore>,
     /// The newest connection of each peer on each channel, and the way to end it.
     newest: Mutex<BTreeMap<(NodeId, Channel), PeerConnection>>,
@@ -47,17 +47,16 @@ struct PeerConnection {
 impl PeerConnections {
     pub(crate) fn new() -> Self {
         Self {
-            strangers: Arc::new(Semaphore::new(STRANGERS_MAX)),
+            strangers: Strangers::new(STRANGERS_MAX),
             all: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             newest: Mutex::default(),
         }
     }
 
     /// Room for one more connection, and for one that is not known yet.
-    fn admit(&self) -> Option<(OwnedSemaphorePermit, OwnedSemaphorePermit)> {
+    fn admit(&self, stop: CancellationToken) -> Option<(OwnedSemaphorePermit, StrangerPlace)> {
         let place = self.all.clone().try_acquire_owned().ok()?;
-        let stranger = self.strangers.clone().try_acquire_owned().ok()?;
-        Some((place, stranger))
+        Some((place, self.strangers.enter(stop)))
     }
 
     /// A peer said who it is: its connection before this one on the channel ends.
@@ -89,10 +88,11 @@ pub(crate) async fn accept_peers(core: Arc<NodeCore>, mut listener: Box<dyn List
             () = core.stop.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
+        let stop = core.stop.child_token();
         match accepted {
-            Ok(connection) => match core.connections.admit() {
+            Ok(connection) => match core.connections.admit(stop.clone()) {
                 Some((place, stranger)) => {
-                    let serving = serve(core.clone(), connection, stranger);
+                    let serving = serve(core.clone(), connection, stranger, stop);
                     core.spawn(async move {
                         serving.await;
                         drop(place);
@@ -108,9 +108,13 @@ pub(crate) async fn accept_peers(core: Arc<NodeCore>, mut listener: Box<dyn List
     }
 }
 
-async fn serve(core: Arc<NodeCore>, connection: Connection, stranger: OwnedSemaphorePermit) {
+async fn serve(
+    core: Arc<NodeCore>,
+    connection: Connection,
+    stranger: StrangerPlace,
+    stop: CancellationToken,
+) {
     let (me, peer_addr) = (core.links.me(), connection.peer_addr);
-    let stop = core.stop.child_token();
     // However it ends, its place on its channel is free then.
     let _ended = stop.clone().drop_guard();
     let verify = |peer: &PeerIdentity, _: Channel| core.admit(peer);
@@ -203,24 +207,30 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_bounded_and_an_identified_peer_makes_room() {
+    fn silent_strangers_keep_no_node_from_connecting() {
         let connections = PeerConnections::new();
-        let mut held: Vec<_> = (0..STRANGERS_MAX).map(|_| connections.admit()).collect();
+        let stops: Vec<_> = (0..=STRANGERS_MAX)
+            .map(|_| CancellationToken::new())
+            .collect();
+        let held: Vec<_> = stops
+            .iter()
+            .map(|stop| connections.admit(stop.clone()))
+            .collect();
         assert!(held.iter().all(Option::is_some));
-        assert!(connections.admit().is_none());
-        let (place, stranger) = held.pop().flatten().unwrap();
-        drop(stranger);
-        assert!(connections.admit().is_some());
-        drop(place);
+        assert!(stops[0].is_cancelled() && !stops[1].is_cancelled());
     }
 
     #[test]
     fn all_connections_together_are_bounded() {
         let connections = PeerConnections::new();
-        let places = (0..CONNECTIONS_MAX).map(|_| connections.admit().map(|(place, _)| place));
+        let places = (0..CONNECTIONS_MAX).map(|_| {
+            connections
+                .admit(CancellationToken::new())
+                .map(|(place, _)| place)
+        });
         let places: Vec<_> = places.collect();
         assert!(places.iter().all(Option::is_some));
-        assert!(connections.admit().is_none());
+        assert!(connections.admit(CancellationToken::new()).is_none());
     }
 
     #[test]
