@@ -8,6 +8,7 @@ use floe_env::{AcceptedConnection, Env, Port, SecuredStream, Stream, Tls, TlsErr
 use futures::future::BoxFuture;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
+use tokio::io::BufReader;
 use tokio_rustls::TlsConnector;
 
 use crate::credentials::{Credentials, authorities};
@@ -15,6 +16,9 @@ use crate::explain::explain;
 use crate::files::{FileFault, TlsFiles};
 use crate::node::TlsNet;
 use crate::session::{self, Means};
+
+/// Read from the socket at once. Rustls alone would make a system call for every 4 to 16 KiB.
+const READ_BYTES: usize = 128 << 10;
 
 /// The same machine, whose clients meet only servers with a certificate by an authority in the file `ca`.
 ///
@@ -79,6 +83,7 @@ impl ClientTls {
             reason: format!("'{host}' is no name that a certificate can have"),
         })?;
         let connector = TlsConnector::from(Arc::clone(&self.config));
+        let stream = BufReader::with_capacity(READ_BYTES, stream);
         let stream = connector.connect(name, stream).await.map_err(explain)?;
         Ok(SecuredStream {
             stream: Box::new(stream),

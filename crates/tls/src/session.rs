@@ -13,8 +13,8 @@ use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVeri
 use rustls::sign::SingleCertAndKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{
-    CertificateError, ClientConfig, ConfigBuilder, ConfigSide, DigitallySignedStruct, Error,
-    RootCertStore, ServerConfig, SignatureScheme, WantsVerifier, WantsVersions,
+    CertificateError, CipherSuite, ClientConfig, ConfigBuilder, ConfigSide, DigitallySignedStruct,
+    Error, RootCertStore, ServerConfig, SignatureScheme, WantsVerifier, WantsVersions,
 };
 
 use crate::credentials::Credentials;
@@ -29,8 +29,13 @@ pub(crate) struct Means {
 
 impl Means {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        let mut provider = aws_lc_rs::default_provider();
+        // The cipher that browsers prefer takes a quarter fewer rounds. Other clients keep their own choice.
+        provider
+            .cipher_suites
+            .sort_by_key(|one| one.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
         Self {
-            provider: Arc::new(aws_lc_rs::default_provider()),
+            provider: Arc::new(provider),
             time: Arc::new(WallClock(clock)),
         }
     }
