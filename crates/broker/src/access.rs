@@ -10,7 +10,7 @@ use std::time::Duration;
 use floe_access::{Access, AccessEdit, Asker, Need, Operation, Phase, Resource};
 use floe_metadata::Command;
 use floe_model::{ErrorCode, Level, RequestId};
-use floe_rpc::{Excerpt, Failure, FailureDetail};
+use floe_rpc::Failure;
 
 use crate::Broker;
 use crate::core::{LetThroughRequest, METADATA_TIMEOUT};
@@ -41,12 +41,7 @@ impl From<Denial> for Failure {
         if !denial.is_certain {
             return ErrorCode::NotController.into();
         }
-        let detail = FailureDetail::Denied {
-            asker: Excerpt::new(denial.asker),
-            operation: Excerpt::new(denial.operation.name()),
-            resource: Excerpt::new(denial.resource),
-        };
-        Self::new(ErrorCode::AccessDenied, detail)
+        Self::denied(denial)
     }
 }
 
@@ -328,8 +323,5 @@ fn not_his(access: &Access, asker: &Asker, edit: &AccessEdit) -> Failure {
             "{asker} is not allowed: rules and users take Alter on the cluster, superusers a superuser"
         ),
     };
-    Failure::new(
-        ErrorCode::AccessDenied,
-        FailureDetail::Reason(Excerpt::new(reason)),
-    )
+    Failure::denied(reason)
 }

@@ -12,8 +12,8 @@ use floe_access::{Asker, Need, Operation, Phase, Resource, ResourceKind};
 use floe_metadata::State;
 use floe_model::{ErrorCode, GroupName, TopicId, TopicName};
 use floe_rpc::{
-    Caller, CommittedOffset, Excerpt, Failure, FailureDetail, GroupDescription, GroupPositions,
-    PartitionKey, TopicInfo, TopicsRequest,
+    Caller, CommittedOffset, Failure, GroupDescription, GroupPositions, PartitionKey, TopicInfo,
+    TopicsRequest,
 };
 
 use crate::core::METADATA_TIMEOUT;
@@ -95,9 +95,7 @@ impl ClientService {
     pub(crate) fn as_superuser(&self) -> Result<&Broker, Failure> {
         let is_closed = !self.is_free() && self.broker.access_phase() != Some(Phase::Prepared);
         if is_closed && !self.broker.access().is_superuser(&self.asker) {
-            let reason = Excerpt::new(format!("{} is no superuser", self.asker));
-            let detail = FailureDetail::Reason(reason);
-            return Err(Failure::new(ErrorCode::AccessDenied, detail));
+            return Err(Failure::denied(format!("{} is no superuser", self.asker)));
         }
         Ok(&self.broker)
     }

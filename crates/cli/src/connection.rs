@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use floe_client::{
-    AccessFault, Admin, CertificateFault, Client, Error, ErrorCode, ErrorKind, FailureDetail,
-    TlsError, TopicName,
+    AccessFault, Admin, CertificateFault, Client, Error, ErrorCode, ErrorKind, TlsError, TopicName,
 };
 
 use crate::acl;
@@ -304,20 +303,24 @@ fn access_advice(fault: AccessFault, error: &Error, server: &str) -> Option<Stri
             "a superuser gives a new password:  floe user passwd NAME,  and so does the owner of a node:  --local DATA_DIR"
                 .to_owned(),
         ),
-        AccessFault::Denied => match error.detail() {
-            Some(FailureDetail::Denied {
-                asker,
-                operation,
-                resource,
-            }) => Some(format!(
-                "a superuser can allow it:  floe acl add --allow {} --operation {operation} {}",
-                quoted(asker.as_str().trim_start_matches("User:")),
-                acl::flag_of(resource.as_str())
-            )),
-            _ => None,
-        },
+        AccessFault::Denied => rule_advice(&error.detail()?.to_string()),
         _ => None,
     }
+}
+
+/// The command that allows what a node has denied with this sentence.
+fn rule_advice(denial: &str) -> Option<String> {
+    let (user, need) = denial
+        .split_once("User:")?
+        .1
+        .split_once(" is not allowed: ")?;
+    let (operation, resource) = need.split_once(" on ")?;
+    // A long sentence is cut off, and some denials take more than one rule.
+    let is_whole = matches!(resource, "the cluster" | "any topic") || resource.ends_with('\'');
+    is_whole.then(|| {
+        let (user, resource) = (quoted(user), acl::flag_of(resource));
+        format!("a superuser can allow it:  floe acl add --allow {user} --operation {operation} {resource}")
+    })
 }
 
 /// What to do about a node that cannot be met over TLS.

@@ -173,7 +173,6 @@ pub(crate) fn advice(detail: &FailureDetail, topic: Option<&str>, here: &str) ->
         | FailureDetail::Member { .. }
         | FailureDetail::Members { .. }
         | FailureDetail::Waited { .. }
-        | FailureDetail::Denied { .. }
         | FailureDetail::Reason(_) => None,
     }
 }

@@ -292,7 +292,7 @@ impl Error {
     /// What this client lacks to be let in or to do this, if that is what went wrong.
     #[must_use]
     pub fn access(&self) -> Option<AccessFault> {
-        if self.code() == Some(ErrorCode::AccessDenied) {
+        if matches!(&*self.cause, Cause::Refused { failure, .. } if failure.denial().is_some()) {
             return Some(AccessFault::Denied);
         }
         self.attempts().iter().find_map(Attempt::access)
@@ -494,7 +494,6 @@ fn kind_of(code: ErrorCode) -> ErrorKind {
         | ErrorCode::InvalidReplication
         | ErrorCode::InvalidConfig
         | ErrorCode::InvalidTimestamp
-        | ErrorCode::AccessDenied
         | ErrorCode::InvalidRequest => ErrorKind::InvalidInput,
         ErrorCode::BatchTooLarge => ErrorKind::TooLarge,
         ErrorCode::NotLeader

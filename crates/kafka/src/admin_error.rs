@@ -36,10 +36,11 @@ impl AdminError {
 
 impl From<Failure> for AdminError {
     fn from(failure: Failure) -> Self {
-        Self::new(
-            kafka_error(failure.code, RequestFamily::Admin),
-            failure.to_string(),
-        )
+        let error = match failure.denial() {
+            Some(_) => KafkaError::CLUSTER_AUTHORIZATION_FAILED,
+            None => kafka_error(failure.code, RequestFamily::Admin),
+        };
+        Self::new(error, failure.to_string())
     }
 }
 

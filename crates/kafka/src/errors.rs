@@ -69,8 +69,6 @@ pub(crate) fn kafka_error(code: ErrorCode, asked: RequestFamily) -> KafkaError {
         ErrorCode::Internal => KafkaError::UNKNOWN_SERVER_ERROR,
         ErrorCode::InvalidRecord => KafkaError::INVALID_RECORD,
         ErrorCode::InvalidTimestamp => KafkaError::INVALID_TIMESTAMP,
-        // What is refused to a Kafka client is refused before the node is asked, in words of what it is about.
-        ErrorCode::AccessDenied => KafkaError::CLUSTER_AUTHORIZATION_FAILED,
     }
 }
 

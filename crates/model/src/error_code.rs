@@ -1,4 +1,4 @@
-//! The stable error codes of the native protocol. Appended to, never renumbered.
+//! The stable error codes of the native protocol. Programs match all of them, so there are no new ones.
 
 use serde::{Deserialize, Serialize};
 
@@ -123,8 +123,6 @@ codes! {
     InvalidRecord = 35, retriable: false, "invalid record";
     /// A timestamp outside what the topic allows.
     InvalidTimestamp = 36, retriable: false, "invalid timestamp";
-    /// The rules of the cluster do not allow it.
-    AccessDenied = 37, retriable: false, "access denied";
 }
 
 #[cfg(test)]
@@ -137,7 +135,7 @@ mod tests {
             assert_eq!(usize::from(code.number()), place + 1);
             assert_eq!(ErrorCode::try_from(code.number()), Ok(*code));
         }
-        assert_eq!(ErrorCode::ALL.len(), 37);
+        assert_eq!(ErrorCode::ALL.len(), 36);
         assert_eq!(ErrorCode::NotLeader.number(), 1);
         assert_eq!(ErrorCode::Internal.number(), 34);
         assert!(ErrorCode::try_from(0).is_err());

@@ -45,9 +45,11 @@ use std::fmt;
 use floe_model::{ErrorCode, GroupName, LeaderEpoch, NodeAddress, NodeId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
+/// Begins the reason of a denial. A code of its own would break the programs that match all codes.
+const DENIAL: &str = "access denied: ";
+
 /// Why a request or a part of it failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{code}{}", Facts(.detail.as_deref()))]
 pub struct Failure {
     /// The stable code.
     pub code: ErrorCode,
@@ -68,6 +70,24 @@ impl Failure {
         }
     }
 
+    /// The client lacks a right.
+    #[must_use]
+    pub fn denied(reason: impl fmt::Display) -> Self {
+        let reason = Excerpt::new(format!("{DENIAL}{reason}"));
+        Self::new(ErrorCode::InvalidRequest, FailureDetail::Reason(reason))
+    }
+
+    /// Which right the client lacks, if that is what failed.
+    #[must_use]
+    pub fn denial(&self) -> Option<&str> {
+        match (self.code, self.detail.as_deref()?) {
+            (ErrorCode::InvalidRequest, FailureDetail::Reason(reason)) => {
+                reason.as_str().strip_prefix(DENIAL)
+            }
+            _ => None,
+        }
+    }
+
     /// A failure that another node would not have given, as far as this one knows.
     #[must_use]
     pub fn elsewhere(code: ErrorCode, leader: Option<LeaderHint>) -> Self {
@@ -79,12 +99,13 @@ impl Failure {
     }
 }
 
-/// What follows the code.
-struct Facts<'a>(Option<&'a FailureDetail>);
-
-impl fmt::Display for Facts<'_> {
+impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.map_or(Ok(()), |detail| write!(f, ": {detail}"))
+        match &self.detail {
+            Some(detail) if self.denial().is_some() => write!(f, "{detail}"),
+            Some(detail) => write!(f, "{}: {detail}", self.code),
+            None => write!(f, "{}", self.code),
+        }
     }
 }
 

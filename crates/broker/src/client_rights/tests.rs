@@ -272,7 +272,7 @@ fn a_topic() -> CreateTopic {
 /// What an answer says, whether for the whole request or for its one part.
 fn answer_of(response: &Response) -> Answer {
     let judge = |failure: &Failure| {
-        assert_eq!(failure.code, ErrorCode::AccessDenied, "{failure}");
+        assert!(failure.denial().is_some(), "{failure}");
         Answer::Refusal
     };
     if let Some(failure) = crate::client_listener::failure_of(response) {

@@ -168,7 +168,7 @@ async fn directories_of_level_3_open_and_take_users_once_the_level_rises() {
     upgrade(&cluster, 1, &[]).await.unwrap();
     let stranger = Asker::stranger([127, 0, 0, 1].into());
     let refused = cluster.broker(2).alter_access(&stranger, edits()).await;
-    assert_eq!(refused.unwrap_err().code, ErrorCode::AccessDenied);
+    assert!(refused.unwrap_err().denial().is_some());
     broker.alter_access(&administrator, edits()).await.unwrap();
     assert_eq!(broker.access_phase(), Some(Phase::Prepared));
     drop(broker);

@@ -8,12 +8,12 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::ErrorCode;
 use floe_rpc::Failure;
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 
 use super::Call;
+use crate::AccessFault;
 use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
 use crate::{Client, Error};
@@ -74,7 +74,7 @@ impl Client {
             let stats = |call: Call| async move { call.api.node_stats(call.context).await };
             match self.ask_addr(addr, timeout, stats).await {
                 // That this client may not know is an answer, too.
-                Err(error) if error.code() != Some(ErrorCode::AccessDenied) => return Err(error),
+                Err(error) if error.access() != Some(AccessFault::Denied) => return Err(error),
                 Ok(_) | Err(_) => {}
             }
         }

@@ -1,8 +1,8 @@
 //! What a failed request ran into: facts with fields, for programs and for people.
 //!
 //! A code says what kind of failure it is; a detail says which limit, which value, which
-//! setting. Both the enum and its fields are part of the wire format of the protocol version:
-//! variants are only appended, together with a new version. Invariant: text in a detail is at
+//! setting. Both the enum and its fields are part of the wire format of the protocol version,
+//! and programs match all variants, so there are no new ones. Invariant: text in a detail is at
 //! most [`Excerpt::BYTES_MAX`] bytes, also when a foreign node sends more.
 
 use std::fmt;
@@ -150,16 +150,6 @@ pub enum FailureDetail {
         places: RecordPlaces,
         /// What is wrong with them.
         fault: Excerpt,
-    },
-    /// The rules do not allow it.
-    #[error("{asker} is not allowed: {operation} on {resource}")]
-    Denied {
-        /// Who asked, such as `User:alice`.
-        asker: Excerpt,
-        /// What for, in the words of rules, such as `Write`.
-        operation: Excerpt,
-        /// With what, such as `topic 'orders'`.
-        resource: Excerpt,
     },
 }
 

@@ -72,11 +72,6 @@ fn details() -> Vec<FailureDetail> {
             places: RecordPlaces::new([0, 300]),
             fault: text("key"),
         },
-        FailureDetail::Denied {
-            asker: text("User:a"),
-            operation: text("Read"),
-            resource: text("topic 't'"),
-        },
     ]
 }
 
@@ -111,7 +106,6 @@ fn the_bytes_of_every_detail_are_pinned() {
         "0e0264",
         "0f0172",
         "10010200fb2c01036b6579",
-        "1106557365723a61045265616409746f70696320277427",
     ];
     assert_eq!(written, pinned);
 }
