@@ -1,7 +1,9 @@
 """What the web console costs the cluster, and how it does with a large one."""
 
 import json
+import socket
 import statistics
+import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import quote
@@ -50,24 +52,36 @@ def viewers(cluster: Cluster) -> None:
     print(f"p99 is {statistics.median(watched) / statistics.median(alone):.2f} times what it is alone")
 
 
+def _create_topics(cluster: Cluster, names: list[str]) -> None:
+    """With one partition of three copies each, by one CreateTopics of Kafka's protocol, version 4."""
+    request = struct.pack(">hhihi", 19, 4, 0, 0, len(names))
+    for name in names:
+        request += struct.pack(">h", len(name)) + name.encode() + struct.pack(">ihii", 1, 3, 0, 0)
+    request += struct.pack(">ib", 60_000, 0)
+    host, port = cluster.address(1, "kafka").split(":")
+    with socket.create_connection((host, int(port)), timeout=90) as connection:
+        connection.sendall(struct.pack(">i", len(request)) + request)
+        check(bool(connection.recv(4)), "CreateTopics was not answered")
+
+
 def many_topics(cluster: Cluster) -> None:
     """the console's lists of 10,000 topics and 2,000 groups"""
     topics, groups = 10_000, 2000
     cluster.settings += SETTINGS
     cluster.start(1, 2, 3)
 
-    def make(number: int) -> None:
-        topic = f"topic-{number}"
-        cluster.http(1, "api/v1/topics", {"name": topic, "partitions": 1})
-        if number < groups:
-            cluster.http(1, "api/v1/group/seek", {"group": f"group-{number}", "topic": topic, "to": "start"})
+    def make_group(number: int) -> None:
+        cluster.run("group", "seek", f"group-{number}", "--topic", f"topic-{number}", "--to", "start")
 
     begun = time.monotonic()
-    with ThreadPoolExecutor(24) as pool:
-        list(pool.map(make, range(topics)))
+    for first in range(0, topics, 100):
+        _create_topics(cluster, [f"topic-{number}" for number in range(first, first + 100)])
+        if first + 100 == groups:
+            with ThreadPoolExecutor(4) as pool:
+                list(pool.map(make_group, range(groups)))
     print(f"made in {time.monotonic() - begun:.0f} s")
-    # Nobody has asked these nodes yet, so the first answer waits for a look at everything.
-    for node in (2, 3):
+    # Nobody has asked a node yet, so the first answer waits for a look at everything.
+    for node in (1, 2, 3):
         for page, total in (("cluster", None), ("topics", topics), ("groups", groups)):
             begun = time.monotonic()
             answer = cluster.http(node, f"api/v1/{page}")

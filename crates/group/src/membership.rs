@@ -1,6 +1,7 @@
 //! The membership of one group on its coordinator, whatever its kind: events in, actions out.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use floe_model::{FencingToken, Generation, TopicIdPartition};
 
@@ -16,7 +17,7 @@ pub enum Event {
     /// A member asks; it is answered exactly once, now or later.
     Question(Ticket, Question),
     /// Topics came, went or grew.
-    TopicsChanged(Topics),
+    TopicsChanged(Arc<Topics>),
     /// Somebody wants to commit from outside: see [`Membership::standalone_commits`].
     PrepareStandalone,
     /// Time passed; due at [`Membership::next_deadline_ms`].

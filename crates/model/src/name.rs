@@ -1,6 +1,9 @@
 //! Names: topics and consumer groups, with Kafka's rules, and the members of groups.
+//!
+//! Clones share their text, because every change of the metadata clones maps of names.
 
 use std::fmt;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +37,7 @@ pub enum InvalidName {
 /// A topic's name: 1 to 249 of `[a-zA-Z0-9._-]`, not `.` or `..`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct TopicName(String);
+pub struct TopicName(Arc<str>);
 
 impl TopicName {
     /// Checks `name` against the rules.
@@ -50,7 +53,7 @@ impl TopicName {
         let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         match name.chars().find(|&c| !legal(c)) {
             Some(character) => Err(InvalidName::Character { character }),
-            None => Ok(Self(name)),
+            None => Ok(Self(name.into())),
         }
     }
 
@@ -66,7 +69,7 @@ impl TopicName {
 /// it, and nobody joins it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct GroupName(String);
+pub struct GroupName(Arc<str>);
 
 impl GroupName {
     /// Checks `name` against the rules.
@@ -80,7 +83,7 @@ impl GroupName {
         }
         match name.chars().find(|c| c.is_control()) {
             Some(character) => Err(InvalidName::Character { character }),
-            None => Ok(Self(name)),
+            None => Ok(Self(name.into())),
         }
     }
 
@@ -94,7 +97,7 @@ impl GroupName {
 /// One member of a consumer group, for one stay in it: 1 to 512 bytes without control characters.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct MemberId(String);
+pub struct MemberId(Arc<str>);
 
 impl MemberId {
     /// Checks `id` against the rules.
@@ -106,7 +109,7 @@ impl MemberId {
         check_length(&id, MEMBER_ID_BYTES_MAX)?;
         match id.chars().find(|c| c.is_control()) {
             Some(character) => Err(InvalidName::Character { character }),
-            None => Ok(Self(id)),
+            None => Ok(Self(id.into())),
         }
     }
 
@@ -135,7 +138,7 @@ macro_rules! text {
         }
         impl From<$name> for String {
             fn from(name: $name) -> Self {
-                name.0
+                name.as_str().to_owned()
             }
         }
         impl fmt::Display for $name {

@@ -168,7 +168,8 @@ struct Tenure {
     replica: Arc<OffsetsReplica>,
     epoch: LeaderEpoch,
     groups: BTreeMap<GroupName, Box<dyn Membership>>,
-    topics: Topics,
+    /// All groups share it: a copy for each would grow with groups times topics.
+    topics: Arc<Topics>,
     layout_version: u64,
     /// What was asked of metadata and the offsets log, by group.
     proposals: FuturesUnordered<BoxFuture<'static, (GroupName, Event)>>,
@@ -397,13 +398,13 @@ impl Tenure {
     }
 }
 
-fn topics_of(state: &State) -> Topics {
+fn topics_of(state: &State) -> Arc<Topics> {
     let shape = |topic: &floe_metadata::Topic| TopicShape {
         topic_id: topic.topic_id,
         partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
     };
-    state
+    let topics = state
         .topics()
-        .map(|topic| (topic.name.clone(), shape(topic)))
-        .collect()
+        .map(|topic| (topic.name.clone(), shape(topic)));
+    Arc::new(topics.collect())
 }

@@ -8,6 +8,7 @@
 //! answers that depend on the step wait in `held`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use floe_model::{Generation, GroupName, MemberId, MembershipKind, TopicIdPartition};
 
@@ -56,7 +57,7 @@ pub(super) enum Request {
 pub struct ConsumerGroup {
     /// Of Kafka's members; native ones bring their own.
     pub(super) limits: Limits,
-    pub(super) topics: Topics,
+    pub(super) topics: Arc<Topics>,
     pub(super) replication: Replication,
     /// In which the targets of the members were computed.
     pub(super) epoch: i32,
@@ -82,7 +83,7 @@ impl ConsumerGroup {
         group: GroupName,
         kind: MembershipKind,
         generation: Generation,
-        topics: Topics,
+        topics: Arc<Topics>,
         limits: Limits,
     ) -> Self {
         Self {

@@ -56,7 +56,7 @@ pub(super) fn group_name() -> GroupName {
 
 pub(super) fn group_at(generation: Generation, topics: Topics) -> ConsumerGroup {
     let (kind, limits) = (MembershipKind::Consumer, Limits::default());
-    ConsumerGroup::new(group_name(), kind, generation, topics, limits)
+    ConsumerGroup::new(group_name(), kind, generation, topics.into(), limits)
 }
 
 fn group(partitions: &[u32]) -> ConsumerGroup {
@@ -438,14 +438,14 @@ fn a_pattern_takes_in_topics_that_come_later() {
         ..join("a")
     };
     assert_eq!(said(&mut group, 0, all), told(1, &[0]));
-    settle(&mut group, 0, Event::TopicsChanged(topics(&[1, 1])));
+    settle(&mut group, 0, Event::TopicsChanged(topics(&[1, 1]).into()));
     let both = Ok(HeartbeatReply {
         member_epoch: 2,
         assignment: Some([at(1, 0), at(2, 0)].into()),
     });
     assert_eq!(said(&mut group, 0, beat("a", 1)), both);
     // Topics that nobody reads are no reason for an epoch.
-    settle(&mut group, 0, Event::TopicsChanged(topics(&[1, 1])));
+    settle(&mut group, 0, Event::TopicsChanged(topics(&[1, 1]).into()));
     assert_eq!(said(&mut group, 0, beat("a", 2)), unchanged(2));
     let bad = Heartbeat {
         pattern: Some("(".to_owned()),

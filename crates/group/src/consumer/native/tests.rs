@@ -75,7 +75,13 @@ fn refused(why: Refusal) -> Action {
 pub(super) fn group_at(generation: i32, partitions: u32) -> ConsumerGroup {
     let (name, generation) = (GroupName::new("g").unwrap(), Generation(generation));
     let (topics, limits) = (topics(partitions), Limits::default());
-    ConsumerGroup::new(name, MembershipKind::Native, generation, topics, limits)
+    ConsumerGroup::new(
+        name,
+        MembershipKind::Native,
+        generation,
+        topics.into(),
+        limits,
+    )
 }
 
 fn group(partitions: u32) -> ConsumerGroup {
@@ -492,13 +498,13 @@ fn joins_that_make_no_sense_are_refused() {
 #[test]
 fn new_partitions_are_assigned_and_those_of_a_deleted_topic_go() {
     let mut group = group_of_a();
-    let actions = group.on_event(300, Event::TopicsChanged(topics(3)));
+    let actions = group.on_event(300, Event::TopicsChanged(topics(3).into()));
     complete(&mut group, 300, &proposal(&actions));
     assert_eq!(
         assigned(&group.on_event(301, heartbeat("a", 1, &[0, 1]))),
         (2, vec![0, 1, 2])
     );
-    let actions = group.on_event(400, Event::TopicsChanged(Topics::new()));
+    let actions = group.on_event(400, Event::TopicsChanged(Topics::new().into()));
     assert!(proposal(&actions).owners.is_empty());
     assert_eq!(
         assigned(&group.on_event(401, heartbeat("a", 2, &[0, 1, 2]))),

@@ -104,7 +104,7 @@ impl World {
             Act::Failover => self.fail_over(),
             Act::Topics(how) => {
                 self.topics = topics(TOPICS[how as usize % TOPICS.len()]);
-                let changed = Event::TopicsChanged(self.topics.clone());
+                let changed = Event::TopicsChanged(self.topics.clone().into());
                 self.event(changed);
             }
         }

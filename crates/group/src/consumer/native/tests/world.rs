@@ -113,7 +113,7 @@ impl World {
             Act::LoseAnswer => self.arrive(true, false),
             Act::Grow => {
                 self.partitions = (self.partitions + 1).min(9);
-                self.event(Event::TopicsChanged(topics(self.partitions)));
+                self.event(Event::TopicsChanged(topics(self.partitions).into()));
             }
             Act::FailOver { is_arriving } => self.fail_over(is_arriving),
         }
