@@ -163,7 +163,7 @@ impl Need<'_> {
     pub fn resource(&self) -> String {
         match self {
             Self::With(_, resource) | Self::WithOrOnCluster(_, resource) => resource.to_string(),
-            Self::WithAny(_, kind) => format!("any {kind:?}"),
+            Self::WithAny(_, kind) => format!("any {kind:?}").to_lowercase(),
         }
     }
 }

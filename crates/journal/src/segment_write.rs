@@ -396,7 +396,7 @@ mod tests {
     /// Notes a write that was planned before the start moved behind `index`; what is counted as
     /// written by both.
     fn counted_with_purge_up_to(state: &mut LogState, index: u64) -> u64 {
-        let Plan::Write(write) = plan(state) else {
+        let Plan::Write(write) = plan(state, PIECE_BYTES_MAX) else {
             panic!("there is something to write");
         };
         let position = state.tail.position_after(LogIndex(index)).unwrap();
@@ -422,7 +422,7 @@ mod tests {
     fn what_a_purge_leaves_is_written_by_the_next_plan() {
         let (mut state, charged_bytes) = unwritten(4);
         assert_eq!(counted_with_purge_up_to(&mut state, 1), charged_bytes / 2);
-        let Plan::Write(write) = plan(&state) else {
+        let Plan::Write(write) = plan(&state, PIECE_BYTES_MAX) else {
             panic!("two entries are left");
         };
         assert!(write.is_new);

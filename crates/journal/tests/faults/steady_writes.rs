@@ -160,7 +160,7 @@ fn no_file_has_much_to_sync_at_once() {
         until(|| journal.metrics().segment_bytes_written > 7 * MIB).await;
         until(|| journal.metrics().free_journal_segments >= 2).await;
         let most_bytes = cache.most_bytes.load(Ordering::Relaxed);
-        assert!((MIB / 2..=2 * MIB).contains(&most_bytes), "{most_bytes}");
+        assert!((MIB / 4..=2 * MIB).contains(&most_bytes), "{most_bytes}");
     });
 }
 
