@@ -230,7 +230,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// What it says about an operation, if anything. Who may change something may see it; who may not
+    /// What it says about an operation, if anything. Whoever may change something may see it; whoever may not
     /// change it may still see it.
     pub(crate) fn judge(&self, asker: &Asker, wanted: Operation) -> Option<Permission> {
         if self.address.is_some_and(|address| address != asker.address) {

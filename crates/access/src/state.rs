@@ -1,6 +1,6 @@
 //! Users, rules and quotas of a cluster, and what follows from them.
 //!
-//! A cluster is open until it has a superuser: who wants to may log in then, and nothing is refused yet.
+//! A cluster is open until it has a superuser: clients may log in then, and nothing is refused yet.
 //! Closed, it serves nobody without a login, and the rules hold. Invariant: once there was a superuser with a
 //! password, there is one.
 

@@ -253,7 +253,7 @@ impl Broker {
         match self.access_phase() {
             Some(Phase::Open) => None,
             Some(Phase::Prepared) => Some((self.access(), false)),
-            // Who knows no cluster knows no user either, and lets nobody in.
+            // A node that knows no cluster knows no user either, and lets nobody in.
             Some(Phase::Closed) | None => Some((self.access(), true)),
         }
     }

@@ -102,7 +102,7 @@ pub(crate) async fn watch_for_seekers(core: Arc<Core>) {
     let ours = core.journal.identity().cluster_id;
     let (mut sought_by, mut caller) = (core.raft.sought_by(), core.raft.caller());
     while core.has_just_founded() {
-        // Who connected before this node belonged to a cluster was let in.
+        // A peer that connected before this node belonged to a cluster was let in.
         let called = caller
             .borrow_and_update()
             .as_ref()

@@ -1,7 +1,7 @@
 //! Brings leadership to where it belongs: the first replica in a group's order whose node is fit.
 //!
 //! Each leader looks for itself, so that this works without a controller. A node that cannot write hands
-//! over at once what another can lead. One that is to leave does it a few at a time, and so does who gives
+//! over at once what another can lead. One that is to leave does it a few at a time, and so does one that gives
 //! groups back to a node that returned, after a while. Where somebody chose another leader by hand, that
 //! one keeps the group until it is unfit, or until somebody asks for the ordinary leaders again. Invariant:
 //! leadership goes only to a replica that has nearly all of the log, since the group takes no writes while
@@ -31,7 +31,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         tokio::time::sleep(LOOK).await;
         let now = fitness(&core);
         if std::mem::replace(&mut before, now) != now {
-            // Before groups leave: who takes this node for fit would give them back.
+            // Peers must know first, because they give groups back to a node that they take for fit.
             node_facts::tell(&core).await;
         }
         if now != Fitness::Fit {

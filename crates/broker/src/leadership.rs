@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(50);
 /// Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut unreported: BTreeSet<RaftGroupId> = BTreeSet::new();
-    // One at a time. Roles are followed meanwhile: who waits for an outcome must not wait for a report.
+    // One at a time. Roles are followed meanwhile, so that no outcome waits for a report.
     let mut reporting = FuturesUnordered::new();
     loop {
         let is_waiting = !unreported.is_empty() && reporting.is_empty();

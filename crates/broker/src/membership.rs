@@ -250,7 +250,7 @@ async fn change(
         .map(|one| one.replica.replica_id)
         .collect();
     let mut next = wanted.voters.clone();
-    // Who leads stays until one of those who stay leads.
+    // A leader that is to leave stays a member until a remaining replica leads.
     let leaves = next.insert(raft.replica_id());
     // Of a joint membership these are the voters of both halves.
     if voters != next || raft.is_joint() {

@@ -1,6 +1,6 @@
 //! Orders that move copies: what would move, and how far it is.
 //!
-//! The cluster carries an order out by itself. Who waits here only looks on, and may leave.
+//! The cluster carries an order out by itself. The command only watches, and may be interrupted.
 
 use std::time::Duration;
 

@@ -107,7 +107,7 @@ impl Producer {
             let limit = builder.delivery_timeout.min(BUILD_TIMEOUT);
             let clock = &client.core.env.clock;
             let deadline = clock.now() + limit;
-            // Who answered last may have made the topic a moment ago; others may not have heard of it, and
+            // The node that answered last may have made the topic a moment ago; others may not have heard of it, and
             // keys would go to the partitions of its predecessor.
             client.core.second_opinion.lock().take();
             let layout = client.fresh_layout_of(&topic, true, limit).await?;

@@ -105,7 +105,7 @@ pub(crate) async fn read(
     Ok(account)
 }
 
-/// Who takes nothing hears of no new records, and has to ask for the ends.
+/// A consumer that takes nothing hears of no new records, and has to ask for the ends.
 async fn lag_while_paused(consumer: &Consumer) -> Option<u64> {
     let ends = consumer.end_offsets().await.ok()?;
     let lags = ends.iter().map(|(partition, end)| {

@@ -2,7 +2,7 @@
 //!
 //! Invariant: after the first `poison` the cause never changes and the status never goes back.
 //! Disk and journal pressure are two independent flags; produce is refused while either is up.
-//! Who finds no room for a write raises the disk's. Only who looks at the free space lowers it, some
+//! A write that finds no room raises the disk's. Only a look at the free space lowers it, some
 //! time after the last such write: free space alone does not tell of quotas or of large writes.
 
 use std::io;

@@ -174,7 +174,7 @@ impl SetAside {
 
     /// Tells who waits that the files are moved.
     pub(crate) fn finish(self) {
-        // Who gave up will ask again.
+        // A caller that gave up will ask again.
         let _gone = self.done.send(());
     }
 }

@@ -177,7 +177,7 @@ impl SegmentMachine {
             }
             (Ok(false), FileWork::Clean(_) | FileWork::RemoveGroup(_)) => {}
             (Err(source), work) => {
-                // Who waits for a move keeps others from deleting, and so from making room: he is
+                // A caller that waits for a move keeps others from deleting, and so from making room: it is
                 // told, and asks again.
                 if !matches!(work, FileWork::SetAside(_)) {
                     self.node.work.return_files(work);

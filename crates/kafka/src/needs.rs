@@ -318,7 +318,7 @@ impl RequestContext {
     }
 
     async fn judge_topics(&self, needs: ApiNeeds, names: BTreeSet<&str>) -> AllowedTopics {
-        // Who asks about topics for an API that needs nothing there has made a mistake, which opens nothing.
+        // A handler that asks about topics though its API needs none has a bug, which must open nothing.
         let need = needs.topic;
         let need = need.unwrap_or(TopicNeed::OnTopic(Operation::ClusterAction));
         let asked = names.iter().map(|&name| match need {

@@ -163,7 +163,7 @@ pub fn forecast(state: &State, facts: &Facts, sizes: &Sizes) -> Forecast {
     let mut at_once = paced.clone();
     at_once.is_paced = false;
     let forecast = carry_out(&mut at_once);
-    // Who moves first matters only where disks get full. To follow thousands of moves takes seconds.
+    // The order of moves matters only where disks get full. To follow thousands of moves takes seconds.
     let mut nodes = at_once.nodes.values();
     match at_once.is_balancing || nodes.all(|node| node.filled() <= picture::ROOMY) {
         true => forecast,

@@ -52,7 +52,7 @@ impl AnswerRoom {
         self.budget.wait(bytes).await
     }
 
-    /// Resolves when readers have waited for [`WANT`] on end: who waits a moment gets room by itself.
+    /// Resolves when readers have waited for [`WANT`] on end. After a shorter wait they get room anyway.
     pub(crate) async fn is_wanted(&self) {
         let mut waiting = self.waiting.subscribe();
         loop {

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, watch};
 use super::controller::Controller;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
-/// A round that takes longer has failed; who waits may ask again.
+/// A round that takes longer has failed, and its callers may ask again.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default)]

@@ -253,7 +253,7 @@ mod tests {
         // There is room for those who came last.
         assert!(!ask(&mut missing, crowd - 1, later));
         assert!(ask(&mut missing, crowd - 1, later + PATIENCE * 2));
-        // Who never came back makes way in the end.
+        // A producer that never came back makes way in the end.
         for id in crowd..crowd + 1000 {
             ask(&mut missing, id, START + GONE + PATIENCE);
         }

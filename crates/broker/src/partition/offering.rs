@@ -78,7 +78,7 @@ impl Partition {
 
     fn offer_early(self: &Arc<Self>, sequencer: &mut Sequencer) {
         for EarlyRequest { offers, judged } in std::mem::take(&mut sequencer.early) {
-            // Who left does not want to know.
+            // The caller may have stopped waiting.
             drop(judged.send(self.offer_now(sequencer, offers)));
         }
     }

@@ -235,7 +235,7 @@ impl Sequencer {
             let placed = BatchPlace { base_offset, epoch };
             let satisfied = |waiter: &mut Waiter| waiter.acks == Acks::Leader;
             for waiter in accepted.waiters.extract_if(.., satisfied) {
-                // Who left does not want to know.
+                // The caller may have stopped waiting.
                 drop(waiter.answer.send(Ok(placed)));
             }
             base_offset = base_offset + accepted.offset_count;
@@ -406,10 +406,10 @@ impl AcceptedBatch {
     }
 
     fn answer(self, outcome: &Result<BatchPlace, Failure>) {
-        // Room first: who is answered may send the next at once.
+        // The room is freed first, because a producer sends its next batch as soon as it is answered.
         drop(self.admitted);
         for waiter in self.waiters {
-            // Who left does not want to know.
+            // The caller may have stopped waiting.
             drop(waiter.answer.send(outcome.clone()));
         }
     }

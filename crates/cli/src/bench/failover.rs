@@ -90,7 +90,7 @@ impl Run {
     async fn all(&mut self, args: &FailoverArgs) -> Result<(), CommandError> {
         let bar = progress::bar("producing steadily", None);
         let due = self.clock.now() + args.before;
-        // Who is slow to take its first record has as long as who comes back.
+        // A partition gets as long for its first record as it gets to come back after the command.
         self.produce_until(|lanes, now| {
             now >= due && (lanes.first_unheard().is_none() || now >= due + args.after)
         })

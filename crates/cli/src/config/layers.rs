@@ -182,7 +182,7 @@ impl Settings {
         }
     }
 
-    /// What people should know who set something that has no effect.
+    /// Warnings about settings that have no effect.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         self.misspelt.iter().map(|(name, key)| {
             let right = key.env_name();

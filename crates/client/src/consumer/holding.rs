@@ -225,7 +225,7 @@ impl HeldPartitions {
     pub(super) fn commit(&mut self, progress: Vec<Progress>) -> Commit {
         for Progress { key, offset, .. } in &progress {
             if let Some(partition) = self.partitions.get_mut(key) {
-                // Who commits a message is done with it: no later commit may say less by itself.
+                // The program is done with a message that it commits, so no automatic commit may go back before it.
                 let returned = partition.position.min(Some(*offset));
                 partition.processed = partition.processed.max(returned);
             }

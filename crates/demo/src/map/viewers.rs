@@ -97,7 +97,7 @@ impl Viewers {
         self.note_whether_watched();
     }
 
-    /// Who cannot follow is left out: the browser connects again and hears everything anew.
+    /// A viewer that cannot follow is dropped: the browser connects again and hears everything anew.
     fn tell(&mut self, event: &Event) {
         self.viewers
             .retain(|viewer| viewer.try_send(event.clone()).is_ok());

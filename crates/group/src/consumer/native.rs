@@ -246,7 +246,7 @@ impl ConsumerGroup {
         Ok(Answer::Done)
     }
 
-    /// What somebody is told who is no member, as far as one knows.
+    /// The answer to a client that is not a known member.
     fn stranger(&self) -> Refusal {
         match self.replication.is_loading() {
             true => Refusal::Loading,

@@ -1,7 +1,7 @@
 //! The way of one of Kafka's members to its target: a step with each heartbeat.
 //!
 //! Invariant: no partition is assigned to two members, and none to one while another was told to
-//! give it up and has not said that it did, left, or was put out. Who gave something up is in a new
+//! give it up and has not said that it did, left, or was put out. A member that gave something up is in a new
 //! epoch: what it committed in the one before is stale.
 
 use std::collections::BTreeSet;

@@ -63,7 +63,7 @@ pub(crate) fn spawn<T: Send + 'static>(
     let (result, told) = oneshot::channel();
     let task = async move {
         let outcome = AssertUnwindSafe(task).catch_unwind().await;
-        // Who left does not want to know.
+        // The caller may have stopped waiting.
         drop(result.send(outcome.map_err(|_| TaskFailure::Panicked)));
     };
     let current = CURRENT.with_borrow(Clone::clone);

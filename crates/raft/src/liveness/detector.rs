@@ -228,7 +228,7 @@ impl Detector {
         for (&node, peer) in &mut self.peers {
             peer.heard = (peer.heard + starved).min(now);
             let silent = now.saturating_sub(peer.heard) >= self.suspect_after;
-            // Who comes back has all the time again to answer.
+            // A peer that comes back gets the full time to answer again.
             peer.answerless = match silent {
                 true => Duration::ZERO,
                 false => peer.answerless + elapsed,

@@ -1,4 +1,4 @@
-//! What a node finds wrong, in its own words: it may be of a newer build than who asks.
+//! What a node finds wrong, in its own words: it may be of a newer build than the client.
 
 use floe_model::NodeId;
 use serde::{Deserialize, Serialize};
