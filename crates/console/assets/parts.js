@@ -32,8 +32,13 @@ export function rate(perSecond) {
   return `${count(perSecond < 10 ? Math.round(perSecond * 10) / 10 : Math.round(perSecond))}/s`;
 }
 
-const clock = new Intl.DateTimeFormat([], { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
-const day = new Intl.DateTimeFormat([], { year: "numeric", month: "short", day: "numeric" });
+/** A format is made at its first use, because that would delay the first page, which needs none. */
+function timeFormat(options) {
+  let made;
+  return { format: (time) => (made ??= new Intl.DateTimeFormat([], options)).format(time) };
+}
+const clock = timeFormat({ hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
+const day = timeFormat({ year: "numeric", month: "short", day: "numeric" });
 /** 12:03:04, with the day unless that is today. */
 export function time(ms, withMillis = false) {
   const date = new Date(ms);

@@ -73,8 +73,8 @@ function open() {
   });
   document.title = `${page.title(params, state.query)} · Floe`;
   page.open?.();
-  draw();
   refresh();
+  draw();
 }
 
 /** Asks for everything that is in view, now. */
