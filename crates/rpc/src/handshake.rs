@@ -115,7 +115,11 @@ pub(crate) async fn dial(
 ) -> Result<PeerIdentity, HandshakeError> {
     within_limit(async {
         write(stream, PROTOCOL_VERSION, hello).await?;
-        let (_, answer) = read_message(stream).await?;
+        let (version, answer) = read_message(stream).await?;
+        if version != PROTOCOL_VERSION {
+            let (ours, theirs) = (PROTOCOL_VERSION, version);
+            return Err(Refusal::UnsupportedVersion { ours, theirs }.into());
+        }
         let answer: Result<PeerIdentity, Refusal> = decode(&answer)?;
         Ok(answer?)
     })
