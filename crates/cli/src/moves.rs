@@ -158,7 +158,8 @@ async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), 
                 }
                 bar.set_length(bytes.max(plan.bytes));
                 bar.set_position(bytes.saturating_sub(plan.bytes));
-                if bar.is_hidden() && look.is_multiple_of(LOOKS_PER_LINE) {
+                // A controller that has just begun plans nothing yet.
+                if bar.is_hidden() && plan.moves_total > 0 && look.is_multiple_of(LOOKS_PER_LINE) {
                     let (copies, bytes) = (plan.moves_total, HumanBytes(plan.bytes));
                     say(format_args!("left: {copies} copies, {bytes}"));
                 }

@@ -67,6 +67,10 @@ impl RaftGroup {
         epoch: LeaderEpoch,
         mut role: watch::Receiver<Role>,
     ) -> Result<(), ChangeError> {
+        // A follower that has heard nothing since its restart does not count its log as synced, and would not
+        // stand. Once the transfer has begun, openraft sends no heartbeats.
+        let beat = self.replica.raft.trigger().heartbeat().await;
+        beat.map_err(|_| ChangeError::ShuttingDown)?;
         for _ in 0..TRANSFER_TRIES {
             // Openraft asks the follower once, and a follower whose log lags does not stand.
             let asked = self.replica.raft.trigger();

@@ -330,6 +330,30 @@ async fn leadership_moves_on_request_and_at_shutdown() {
     cluster.propose(GROUP, "after").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_follower_of_an_idle_group_takes_over_when_it_is_asked() {
+    // The case is that nothing is sent, so there is no event to wait for.
+    let idle = || tokio::time::sleep(Duration::from_millis(700));
+    let (mut cluster, ..) = led(3).await;
+    // On a busy machine any single transfer may take too long.
+    for _ in 0..3 {
+        let (leader, _) = cluster.leader(GROUP).await;
+        let target = others(leader)[0];
+        idle().await;
+        cluster.stop(target).await;
+        cluster.start_node(target).await;
+        cluster.connect();
+        idle().await;
+        cluster.open_on(target, GROUP, LogKind::Data).await;
+        idle().await;
+        let group = cluster.group(leader, GROUP);
+        if group.transfer_to(target).await.is_ok() {
+            return;
+        }
+    }
+    panic!("the follower never took over");
+}
+
 /// Openraft refuses writes while it transfers, for ever if the follower never answers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_to_a_dead_follower_leaves_a_group_that_accepts_writes() {
