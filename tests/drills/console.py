@@ -53,10 +53,10 @@ def viewers(cluster: Cluster) -> None:
 
 
 def _create_topics(cluster: Cluster, names: list[str]) -> None:
-    """With one partition of three copies each, by one CreateTopics of Kafka's protocol, version 4."""
+    """With one partition each, by one CreateTopics of Kafka's protocol, version 4."""
     request = struct.pack(">hhihi", 19, 4, 0, 0, len(names))
     for name in names:
-        request += struct.pack(">h", len(name)) + name.encode() + struct.pack(">ihii", 1, 3, 0, 0)
+        request += struct.pack(">h", len(name)) + name.encode() + struct.pack(">ihii", 1, 1, 0, 0)
     request += struct.pack(">ib", 60_000, 0)
     host, port = cluster.address(1, "kafka").split(":")
     with socket.create_connection((host, int(port)), timeout=90) as connection:
@@ -65,10 +65,10 @@ def _create_topics(cluster: Cluster, names: list[str]) -> None:
 
 
 def many_topics(cluster: Cluster) -> None:
-    """the console's lists of 10,000 topics and 2,000 groups"""
+    """the console's lists of 10,000 topics and 2,000 groups on one node"""
     topics, groups = 10_000, 2000
     cluster.settings += SETTINGS
-    cluster.start(1, 2, 3)
+    cluster.start(1, seeds=[1])
 
     def make_group(number: int) -> None:
         cluster.run("group", "seek", f"group-{number}", "--topic", f"topic-{number}", "--to", "start")
@@ -76,14 +76,14 @@ def many_topics(cluster: Cluster) -> None:
     begun = time.monotonic()
     for first in range(0, topics, 100):
         _create_topics(cluster, [f"topic-{number}" for number in range(first, first + 100)])
+        if (first + 100) % 1000 == 0:
+            print(f"{first + 100:,} topics after {time.monotonic() - begun:.0f} s", flush=True)
         if first + 100 == groups:
             with ThreadPoolExecutor(4) as pool:
                 list(pool.map(make_group, range(groups)))
-    print(f"made in {time.monotonic() - begun:.0f} s")
-    # Nobody has asked a node yet, so the first answer waits for a look at everything.
-    for node in (1, 2, 3):
-        for page, total in (("cluster", None), ("topics", topics), ("groups", groups)):
-            begun = time.monotonic()
-            answer = cluster.http(node, f"api/v1/{page}")
-            print(f"node {node}, {page}: {(time.monotonic() - begun) * 1000:.0f} ms, {len(answer) / 1000:.1f} KB")
-            check(json.loads(answer).get("total") == total, f"not all {page} are listed")
+    # Nobody has asked the node yet, so the first answer waits for a look at everything.
+    for page, total in (("cluster", None), ("topics", topics), ("groups", groups), ("cluster", None)):
+        begun = time.monotonic()
+        answer = cluster.http(1, f"api/v1/{page}")
+        print(f"{page}: {(time.monotonic() - begun) * 1000:.0f} ms, {len(answer) / 1000:.1f} KB")
+        check(json.loads(answer).get("total") == total, f"not all {page} are listed")

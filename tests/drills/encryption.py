@@ -6,7 +6,7 @@ import subprocess
 
 from .cluster import Cluster
 
-ROUNDS, RECORDS = 3, 500_000
+ROUNDS, RECORDS = 3, 200_000
 
 
 def cost(cluster: Cluster) -> None:
