@@ -100,7 +100,7 @@ impl Rules {
         })
     }
 
-    /// Whether one that denies names the asker's address, whatever it is about.
+    /// Whether a deny rule for the asker, on any resource, names the asker's address.
     pub(crate) fn denies_by_address(&self, asker: &Asker) -> bool {
         let all = self.by_kind.values().flat_map(|of_kind| {
             let named = of_kind.exactly.values().chain(of_kind.prefixes.values());
@@ -152,7 +152,7 @@ impl Rules {
         let says = |grants: &Grants| judge(grants, asker, operation);
         match says(&of_kind.any) {
             Some(Permission::Deny) => return Verdict::Denied,
-            // Rules about single names leave others.
+            // Deny rules for particular names still leave other names allowed.
             Some(Permission::Allow) => return Verdict::Allowed,
             None => {}
         }
@@ -210,7 +210,7 @@ fn judge(grants: &Grants, asker: &Asker, operation: Operation) -> Option<Permiss
     let for_all = grants.get(&None);
     let own = asker.user.as_ref().and_then(|_| grants.get(&asker.user));
     let judged = for_all.into_iter().chain(own).flatten();
-    // Allow stands before Deny.
+    // `Allow` sorts before `Deny`, so `max` lets a denial win.
     judged
         .filter_map(|grant| grant.judge(asker, operation))
         .max()

@@ -15,7 +15,7 @@ use crate::{AccessEdit, FoundRecord, Mechanism, ScramRecord, Secret, UserName};
 
 /// What a server may ask of a client: more would only keep it busy.
 const ASKED_ITERATIONS_MAX: u32 = 1 << 20;
-/// More of a message is no login.
+/// Size limit of a SCRAM message: no real login needs more.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
 impl ScramRecord {
@@ -97,7 +97,7 @@ pub struct ScramServer {
     header: String,
     /// The client's part and the server's.
     nonce: String,
-    /// The same with the client's part twice, as librdkafka before 2.6.1 says it. It is as new as the other.
+    /// The nonce with the client's part twice, as librdkafka before 2.6.1 sends it. It is just as fresh.
     doubled_nonce: String,
     /// Both first messages, as they are signed.
     spoken: String,

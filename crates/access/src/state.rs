@@ -273,7 +273,7 @@ impl Access {
         )
     }
 
-    /// The state after these edits, all of them; `seed` are random bytes, of which the first ever count.
+    /// The state after all these edits. `seed` is random bytes; only the seed of the first change ever is kept.
     ///
     /// # Errors
     /// The first edit that is refused.
@@ -296,7 +296,7 @@ impl Access {
             () if self.has_administrator() && !next.has_administrator() => {
                 Err(EditRefusal::LastSuperuser)
             }
-            // Founders may close a cluster before it has one: whoever owns their machines makes the first.
+            // A cluster may be founded closed, without a superuser: a local administrator then creates the first.
             () if next.is_closed
                 && !(self.is_closed || is_founding || next.has_administrator()) =>
             {
@@ -354,7 +354,7 @@ impl Access {
         Ok(())
     }
 
-    /// A user who can neither log in nor do anything special is none.
+    /// Removes a user who has no password and is not a superuser.
     fn forget_if_idle(&mut self, name: &UserName) {
         if self.users.get(name) == Some(&User::default()) {
             self.users.remove(name);

@@ -157,12 +157,12 @@ impl Client {
 }
 
 impl Core {
-    /// Has somebody else than who answered last asked for the layout next time.
+    /// Sends the next layout request to another node than the one that answered last.
     pub(crate) fn want_second_opinion(&self) {
         *self.second_opinion.lock() = self.another_than(None);
     }
 
-    /// Any node but who answered last and the one at `avoided`.
+    /// The address of a random node other than the one that answered last and the one at `avoided`.
     pub(crate) fn another_than(&self, avoided: Option<&str>) -> Option<String> {
         let preferred = self.preferred.lock().clone();
         let mut addrs = self.layouts.addrs();

@@ -224,7 +224,7 @@ impl Consumer {
             }
         }
         drop(holding);
-        // What they held ahead is room for others.
+        // Pausing dropped their prefetched batches, so the fetcher has room for other partitions.
         self.shared.fetch_wake.notify_one();
     }
 
@@ -347,7 +347,7 @@ impl Consumer {
         self.shared.holding.lock().finish();
         self.shared.stop.cancel();
         if let Some(fetcher) = self.fetcher.take() {
-            // It can only have been told to stop, which is what it was.
+            // The task was told to stop, so a join error changes nothing.
             drop(fetcher.await);
         }
         match self.membership.take() {

@@ -39,7 +39,7 @@ use crate::{Client, Error, Record};
 
 /// How long `build` looks for the topic and an identity, unless deliveries have less time.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
-/// Records of a batch expire together, so that one may fail early by this part of its time.
+/// The records of a batch expire together, so one may fail early by up to the delivery timeout divided by this.
 const EXPIRY_STEPS: u32 = 8;
 
 /// Sends records to one topic; clones share buffers and connections.
@@ -206,8 +206,8 @@ impl Producer {
         let called_at = clock.now();
         let charged_bytes = size_bytes.min(shared.buffer_bytes);
         let permits = u32::try_from(charged_bytes).unwrap_or(u32::MAX);
-        // A task that has done much in one turn would have to yield here with the room in its hand, and
-        // calls behind this one would come before it.
+        // Without `unconstrained`, a task that has used up its tokio budget would yield here although there is
+        // room, and later calls would overtake it.
         let room = tokio::task::unconstrained(shared.room.acquire_many(permits));
         let Ok(room) = room.await else {
             return Err(shared.refusal());
@@ -252,7 +252,7 @@ impl Producer {
         shared.stop.cancel();
         let sender = self.handle.sender.lock().take();
         if let Some(sender) = sender {
-            // It can only have been told to stop, which is what it was.
+            // The task was told to stop, so a join error changes nothing.
             drop(sender.await);
         }
         let failed = std::mem::take(&mut shared.buffers.lock().failed);

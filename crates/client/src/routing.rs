@@ -66,7 +66,7 @@ pub(crate) fn topic_name(name: impl Into<String>) -> Result<TopicName, Error> {
     TopicName::new(name.as_str()).map_err(|source| Cause::Name { name, source }.into())
 }
 
-/// Checks a group's name. The one without a character is no group that anybody joins.
+/// Checks a group's name. Refuses the empty name, because that group cannot be joined.
 pub(crate) fn group_name(name: impl Into<String>) -> Result<GroupName, Error> {
     let name = name.into();
     let checked = match name.is_empty() {
@@ -286,7 +286,8 @@ impl Client {
         }
     }
 
-    /// A node that names the one that `failed` may be cut off from the others: then another is asked, too.
+    /// Looks up the coordinator. A node that names the address that just `failed` may be cut off from the
+    /// cluster, so a second node is then asked too.
     async fn find_coordinator(
         &self,
         coordinator: &Coordinator,

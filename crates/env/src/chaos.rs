@@ -56,7 +56,7 @@ struct ChaosCore {
     clock: Arc<dyn Clock>,
     /// Read and replaced in place, never held across a call.
     active: Mutex<ActiveFaults>,
-    /// Wakes what a cut holds when faults change.
+    /// Wakes the calls that a cut blocks whenever the faults change.
     changed: watch::Sender<()>,
     cut_hits: AtomicU64,
     disk_hits: AtomicU64,
@@ -191,7 +191,7 @@ impl Faults {
                 self.shared.cut_hits.fetch_add(1, Ordering::Relaxed);
                 was_held = true;
             }
-            // Healed, replaced or over: the next look tells.
+            // The cut may have been healed or replaced, or may have expired: the loop checks again.
             drop(tokio::time::timeout(left, changed.changed()).await);
         }
     }

@@ -40,8 +40,8 @@ pub trait Net: Send + Sync {
     /// Listens on `host:port`; port 0 takes a free one.
     fn listen<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
 
-    /// The same for clients, who may be many: they leave the last files that the process may open to
-    /// everybody else.
+    /// Like `listen`, for clients. They may be many, so the listener keeps the process's last file descriptors
+    /// free for other uses.
     fn listen_for_clients<'a>(
         &'a self,
         addr: &'a str,
@@ -49,8 +49,7 @@ pub trait Net: Send + Sync {
         self.listen(addr)
     }
 
-    /// TLS on the connections of a port, where it is configured. Whoever accepts or makes one takes it
-    /// through.
+    /// The TLS of a port, if configured. The caller must pass each connection that it accepts or makes through it.
     fn tls(&self, _port: Port) -> Option<Arc<dyn Tls>> {
         None
     }

@@ -34,7 +34,7 @@ pub struct IoThread {
 impl IoThread {
     /// Waits until the machine is done and dropped.
     pub async fn join(self) {
-        // The driver neither panics nor is aborted while its node runs; when it is, it is over.
+        // The driver neither panics nor is aborted while its node runs, and a join error also means that it ended.
         drop(self.finished.await);
     }
 }

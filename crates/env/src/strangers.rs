@@ -1,5 +1,6 @@
-//! Connections of a port that have not said who they are: few at a time, and for one more the one that was silent
-//! longest goes. Were the newest refused, whoever holds connections open would keep out those who can log in.
+//! Limits the connections of a port that have not identified themselves. At the limit, a new one evicts the one
+//! that has been silent longest. Refusing the new one instead would let idle connections lock out valid
+//! clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +19,11 @@ pub struct Strangers {
 #[derive(Debug, Default)]
 struct StrangerLine {
     last_number: u64,
-    /// What ends each, in the order in which they were heard.
+    /// The token that closes each connection, the longest silent first.
     ends: BTreeMap<u64, CancellationToken>,
 }
 
-/// The place of one of them, until it is known or ends.
+/// The slot of one connection, held until it identifies itself or closes.
 #[derive(Debug)]
 pub struct StrangerPlace {
     line: Arc<Mutex<StrangerLine>>,
@@ -70,7 +71,7 @@ impl StrangerPlace {
         }
     }
 
-    /// The connection is known from now on, and makes way for nobody.
+    /// Marks the connection as identified, so that it can no longer be evicted.
     pub fn leave(&self) {
         self.line.lock().ends.remove(&self.number);
     }

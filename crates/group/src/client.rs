@@ -51,7 +51,7 @@ impl Client {
         }
     }
 
-    /// What its words take in the group's record, bytes.
+    /// Bytes that its instance id, client id and host take in the group's record.
     pub(crate) fn size_bytes(&self) -> usize {
         let instance = self.instance_id.as_ref().map_or(0, String::len);
         instance + self.client_id.len() + self.client_host.len()
@@ -62,7 +62,7 @@ impl Client {
 pub(crate) trait Member {
     /// Who it is.
     fn client(&self) -> &Client;
-    /// What it takes in the group's record, at most nearly, bytes.
+    /// Approximate upper bound on its bytes in the group's record.
     fn size_bytes(&self) -> usize;
 }
 
@@ -107,8 +107,8 @@ pub(crate) fn departing<M: Member>(
     member_id.cloned().ok_or(Refusal::UnknownMember)
 }
 
-/// Refuses more members, or more of their words, than the group's record has room for. `known` is
-/// about to take `size_bytes`, and then there are `count`.
+/// Refuses a change that would exceed the group's limit on members or on record bytes. After the change, the
+/// member `known` (or a new one) takes `size_bytes` and the group has `count` members.
 pub(crate) fn check_room<M: Member>(
     members: &Members<M>,
     known: Option<&MemberId>,

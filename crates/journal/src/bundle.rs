@@ -1,7 +1,7 @@
 //! A bundle: the frames of one synced journal write.
 //!
 //! Little-endian header of 48 bytes: magic "JGRP" u32 | crc32c u32 | seg_seq u64 | first_lsn u64 |
-//! body_len u32 | padded_len u32 | frame_count u32 | flags u32 | prev_group_crc u32 | reserved
+//! body_len u32 | padded_len u32 | frame_count u32 | flags u32 | prev_bundle_crc u32 | reserved
 //! u32. `crc32c` covers bytes 8..48 and every frame header; a payload has its own CRC in its
 //! frame header. `padded_len` counts header, body and zeros up to the next 4096.
 //!

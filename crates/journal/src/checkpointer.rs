@@ -180,7 +180,7 @@ impl Checkpointer {
 
     /// The image of this moment, and up to where it allows to free the journal.
     fn image(&self, node: &Node) -> (CheckpointImage, Option<u64>) {
-        // Looked at first: what the frames in them did to the table is done by now.
+        // Read before the group table, so that the table already reflects every frame in these segments.
         let sealed = node.space.sealed();
         let (live, deleted, lost) = {
             let groups = node.groups.lock();
@@ -220,7 +220,7 @@ fn note_recorded(node: &Node, image: &CheckpointImage) {
     let groups = node.groups.lock();
     for damaged in image.groups.iter().filter(|group| group.damaged) {
         let live = groups.live.get(&damaged.id);
-        // Begun anew since, it is another one.
+        // Other meta data means that the group was renewed since the image, so the damage is not its own.
         if let Some(group) = live.filter(|group| group.meta == damaged.meta) {
             group.lock().damage_recorded = true;
         }
@@ -245,7 +245,7 @@ pub(crate) fn awaits_writes(node: &Node) -> bool {
 /// Queues again what pins the oldest journal segment without a chance to be applied soon. `true`
 /// when something is queued.
 pub(crate) fn reappend_oldest(node: &Node) -> bool {
-    // On a full disk it may be queued since the last time, and would be once more with every try.
+    // On a full disk the previous attempt may still be queued, and every retry would add another copy.
     if node.health.is_disk_full() && node.queue.bytes() > 0 {
         return true;
     }
@@ -270,8 +270,7 @@ pub(crate) fn image_path(dir: &Path, generation: u64) -> PathBuf {
     dir.join(format!("ckpt.{}", generation & 1))
 }
 
-/// Syncs the files of a group; `false` when its log changed in a way that leaves open what that
-/// means.
+/// Syncs the files of a group. Returns `false` if a truncation, purge or reset makes the synced position uncertain.
 fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
     let group = &dirty.group;
     let (written, growing, resets) = {

@@ -30,7 +30,7 @@ impl SyncReceipt {
 /// Called once, on the journal thread, in order per group. It must not block.
 pub type OnDurable = Box<dyn FnOnce(Result<SyncReceipt, StoreError>) + Send>;
 
-/// A callback and what it will say.
+/// A callback, and a receiver for the result that it is called with.
 pub(crate) fn on_durable() -> (
     OnDurable,
     oneshot::Receiver<Result<SyncReceipt, StoreError>>,

@@ -62,7 +62,7 @@ pub(crate) fn clean(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<bool>
     let mut gone = entries.iter().filter(|entry| needless(&entry.name));
     for entry in gone.by_ref().take(FILES_PER_STEP) {
         node.vfs.remove_file(&dir.join(&entry.name))?;
-        // Behind the removal: a reader that came late may have opened it until then.
+        // Evict after the removal, because until then a late reader could still open and cache the file.
         if let Some((index, FileKind::Log)) = parse_name(&entry.name) {
             node.cache.forget((group.id, index));
         }
@@ -81,8 +81,8 @@ pub(crate) fn remove_group(node: &Node, id: RaftGroupId) -> io::Result<()> {
     }
 }
 
-/// Deleted groups whose removal an earlier process did not come to. None while frames are lost: one
-/// of them may have begun anew since.
+/// Deleted groups whose files an earlier process did not get to remove. Empty if the journal lost frames,
+/// because one of those frames may have renewed such a group.
 pub(crate) fn leftover(vfs: &dyn Vfs, dir: &Path, replay: &Replay) -> io::Result<Vec<RaftGroupId>> {
     if replay.has_damage {
         return Ok(Vec::new());

@@ -28,7 +28,7 @@ pub(crate) struct RaftGroupCore {
     node: Weak<Node>,
     state: Mutex<LogState>,
     high_watermark: watch::Sender<Offset>,
-    /// Held while a state file is written, by the thread that does it: who asked may give up.
+    /// Held by the thread that writes a state file, not by the caller, which may be cancelled during the write.
     pub(crate) state_file_turn: Arc<tokio::sync::Mutex<()>>,
     /// The name of the group's directory is durable.
     dir_is_durable: AtomicBool,
@@ -143,7 +143,8 @@ impl RaftGroupCore {
         let state = self.state.lock();
         state.check_writable()?;
         let uncommitted = state.uncommitted_bytes;
-        // Groups without a quorum may have taken the share of all; one that commits goes on.
+        // Groups without a quorum may have used up the node's budget for uncommitted bytes, so that budget does
+        // not block a group that has nothing uncommitted.
         let pressed = self.kind == LogKind::Data
             && (node.health.is_full()
                 || node.budget.is_full(bytes)
@@ -196,8 +197,8 @@ impl RaftGroupCore {
         refuse(node, refused);
     }
 
-    /// The same under the lock that the change in memory needed. What comes back goes to
-    /// `refuse` once the lock is released.
+    /// Like `push_frame`, for a caller that holds the group's lock. The caller passes the returned frames to
+    /// `refuse` after it releases the lock.
     #[must_use]
     pub(crate) fn push_frame_locked(
         self: &Arc<Self>,
@@ -245,7 +246,7 @@ impl RaftGroupCore {
                     state.durable_start = *position;
                 }
                 if *reset {
-                    // No file of before counts; the pair describes none.
+                    // A reset discards all earlier files, so these two fields must not refer to any of them.
                     state.synced = *position;
                     state.synced_growing = None;
                 }
@@ -358,7 +359,7 @@ impl RaftGroupCore {
     pub(crate) fn reappend(self: &Arc<Self>, node: &Node, seg_seq: u64) -> u64 {
         let state = self.state.lock();
         if state.deleted {
-            // Perhaps begun anew: a frame of before must not come behind that.
+            // The group may have been renewed, and no old frame may follow the RENEW frame.
             return 0;
         }
         let applied = state.applied.next_index();

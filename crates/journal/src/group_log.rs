@@ -112,8 +112,8 @@ impl RaftGroupLog {
         self.core.admit(bytes)
     }
 
-    /// Whether `bytes` that a leader has appended already are to be taken in now. A full disk is no
-    /// reason against it while journal and memory hold them: among them may be the trim that frees it.
+    /// Whether to accept `bytes` that a leader has already appended. A full disk does not refuse them while the
+    /// journal and memory have room, because they may include the trim that frees the disk.
     #[must_use]
     pub fn has_room_for_sent(&self, bytes: u64) -> bool {
         self.core.has_room_for_sent(bytes)

@@ -235,7 +235,7 @@ impl RaftGroupCore {
         };
         match node.spawn.blocking(read).await.map_err(|_| stopped())? {
             Ok(out) => Ok(Some(out)),
-            // Of a deleted group there is nothing to look for again.
+            // The caller retries after a removed segment, which is pointless if the group was deleted.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let state = self.lock();
                 if state.deleted {
@@ -261,7 +261,7 @@ impl RaftGroupCore {
         let key = (self.id, cold.first_index);
         let opened = node.cache.open(&*node.vfs, &dir, key, false);
         if self.lock().deleted {
-            // Not to be found here by the group's successor.
+            // Evict the file, or a renewed group with the same id would find it in the cache.
             node.cache.forget_group(self.id);
             return Err(io::ErrorKind::NotFound.into());
         }

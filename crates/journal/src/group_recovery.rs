@@ -101,7 +101,7 @@ pub(crate) fn recover_group(
             rescue::write(vfs, dir, replay, slots)?;
             state.rescued = true;
         }
-        // Repaired since, and the log may have gone another way.
+        // The group is whole, so a rescue file predates its repair and may disagree with the log.
         RecoveryMode::Mend => rescue::remove(vfs, dir).map_err(io)?,
         RecoveryMode::Look | RecoveryMode::AcceptLoss => {}
     }
@@ -204,8 +204,8 @@ pub(crate) fn unsynced_files(state: &LogState) -> Vec<String> {
     names
 }
 
-/// Up to where the newest state file says that entries were applied: that of an entry in this
-/// log. It may be all that says so, and all that is left of what was purged before it.
+/// The end of the entries that the newest state file of this log proves to be applied. That file may be the
+/// only such proof, and the only trace of the entries purged before it.
 fn proven_by_state(state: &LogState) -> LogIndex {
     let saved = state.segments.states.iter().rev();
     let mut of_this_log = saved.filter(|position| {

@@ -394,7 +394,7 @@ pub(crate) fn move_start(state: &mut LogState, position: LogPosition) -> (u64, u
         .is_some_and(|roll| roll.after.next_index() <= start);
     rolls.retain(|roll| roll.after.next_index() > start);
     if !is_written || is_next_gone {
-        // The segment writer may be at work on just that: what it took is counted here.
+        // The segment writer may be writing these very entries. They are accounted for here, so its result is void.
         state.overtaken += 1;
     }
     (unwritten_bytes, freed_bytes)

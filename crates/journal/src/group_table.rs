@@ -40,7 +40,7 @@ impl Journal {
     #[must_use]
     pub fn damaged_groups(&self) -> Vec<(RaftGroupId, bool)> {
         let groups = self.node().groups.lock();
-        // What was lost is lost to every start that reads the same journal, or it is in the image.
+        // A lost group is always on record: the next start finds the loss in the journal or in the image.
         let lost = groups.lost.keys().map(|id| (*id, true));
         let damaged = groups.live.values().filter_map(|group| {
             let state = group.lock();

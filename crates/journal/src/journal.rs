@@ -89,8 +89,9 @@ impl Journal {
             .await
     }
 
-    /// Has the directory say that there is a journal, durably, unless it does. Later segments go on
-    /// record soon after they began; the first one at once, since groups are believed in by others.
+    /// Records durably in `node.meta` that a journal exists, unless it says so already. Later segments are
+    /// recorded shortly after they begin; the first is recorded at once, because other nodes rely on its
+    /// groups.
     pub(crate) async fn note_journal(&self) -> Result<(), StoreError> {
         if self.inner.node.meta.now().journal_seq > 0 {
             return Ok(());
@@ -100,7 +101,8 @@ impl Journal {
             .await
     }
 
-    /// Takes what the journal has now for all that there was.
+    /// Resets the newest segment in `node.meta` to the journal's current one, so that lost segments are not
+    /// missed again.
     pub(crate) async fn forget_lost_segments(&self) -> Result<(), StoreError> {
         let begun_seq = self.inner.node.space.begun_seq();
         self.change_meta(move |meta| {

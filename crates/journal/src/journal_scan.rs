@@ -145,9 +145,8 @@ fn read_into_aligned(vfs: &dyn Vfs, path: &Path, mode: OpenMode) -> io::Result<A
     Ok(buffer)
 }
 
-/// A segment's first block may be torn or rotten while its bundles are whole, and they say the
-/// same. Bundles of the file's former lives have lower sequence numbers. Also gives where the bundle
-/// ends that says it.
+/// Rebuilds a torn or corrupt segment header from the first valid bundle, which carries the same facts. Bundles
+/// from earlier uses of the file have lower sequence numbers. Also returns the end of that bundle.
 fn header_from_bundles(
     bytes: &[u8],
     node_uuid: NodeUuid,

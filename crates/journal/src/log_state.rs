@@ -53,7 +53,7 @@ pub(crate) struct LogState {
     pub(crate) recent_state: Option<(LogPosition, Bytes)>,
     /// Applied bytes since the last captured state.
     pub(crate) bytes_since_state: u64,
-    /// How many call for the next one.
+    /// The state is captured again after this many applied bytes.
     pub(crate) state_every_bytes: u64,
     /// Grows with each truncation and reset, so that completions of dead appends are known.
     pub(crate) generation: u64,
@@ -222,7 +222,7 @@ impl LogState {
         unwritten.map(|slot| slot.charge_bytes).sum()
     }
 
-    /// Changes when what the segment writer took to write is not to be noted any more.
+    /// Changes whenever a write that the segment writer has in progress becomes obsolete and must not be recorded.
     pub(crate) fn writer_epoch(&self) -> (u64, u64) {
         (self.resets, self.overtaken)
     }

@@ -40,7 +40,7 @@ pub(crate) struct Node {
     pub(crate) cold_reads: ColdReads,
     pub(crate) write_mode: WriteMode,
     pub(crate) groups: Mutex<RaftGroupTable>,
-    /// Taken to write by a renewal, to read by a deletion: a renewal is alone.
+    /// A renewal takes the write lock and a deletion the read lock, so a renewal overlaps with neither.
     pub(crate) renewals: tokio::sync::RwLock<()>,
 }
 

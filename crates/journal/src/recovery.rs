@@ -200,7 +200,7 @@ impl JournalReplay {
         self.replay.damage_all(Damage::JournalGap { seg_seq });
     }
 
-    /// Replays one segment; gives the CRC of its last group.
+    /// Replays one segment and returns the CRC of its last bundle.
     fn take_segment(
         &mut self,
         bytes: &[u8],
@@ -251,7 +251,7 @@ fn read_segment(
     }
     let (opened, direct) = open_for_writing(vfs, &file.path)?;
     if !direct {
-        // The start was believed already, and the page cache may have dropped it since.
+        // Recovery already relies on the start as first read, and the page cache may have dropped it since.
         bytes.pad_to(bytes.len().max(file.start.len()));
         bytes.bytes_from(0)[..file.start.len()].copy_from_slice(&file.start);
         keep(&*opened, bytes.as_slice())?;

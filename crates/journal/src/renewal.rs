@@ -67,7 +67,7 @@ impl Journal {
             if !former.lock().damage_recorded {
                 return Err(StoreError::NotDamaged(id));
             }
-            // Under its lock, before the frame: no frame of it comes behind that one.
+            // This takes the group's lock before RENEW is queued, so no frame of the old group can follow RENEW.
             former.mark_deleted().await;
         }
         self.set_aside(id, was_deleted).await?;
@@ -166,13 +166,13 @@ impl SetAside {
                 vfs.sync_dir(made)?;
             }
         }
-        // Also when it is empty: an earlier process may have moved them and not come to this.
+        // Sync even an empty directory: an earlier process may have moved the files and crashed before this sync.
         vfs.sync_dir(&from)?;
         node.cache.forget_group(self.id);
         Ok(())
     }
 
-    /// Tells who waits that the files are moved.
+    /// Tells the waiting caller that the files are moved.
     pub(crate) fn finish(self) {
         // A caller that gave up will ask again.
         let _gone = self.done.send(());

@@ -104,8 +104,8 @@ impl Replay {
         }
     }
 
-    /// Whether a frame of a deleted group is older than the deletion, of which the image told. It
-    /// may be of a new life whose beginning is lost; that it was not shows when the deletion comes.
+    /// Whether a frame of a group that the image lists as deleted predates the deletion. After journal damage
+    /// it may instead belong to a renewal whose RENEW frame was lost; a later DELETE frame rules that out.
     fn is_of_before(&self, kind: FrameKind) -> bool {
         match kind {
             FrameKind::Create => true,
@@ -116,8 +116,8 @@ impl Replay {
         }
     }
 
-    /// Forgets what the frames before said of a group, also that it was deleted. An image that has the new life was taken
-    /// after this frame: it stands, and only what those frames did to it is undone.
+    /// Discards what earlier frames said of a group, including its deletion. If the image already has the
+    /// renewed group, it was taken after this frame, so the group restarts from the image rather than empty.
     fn renew(&mut self, id: RaftGroupId, kind: LogKind, meta: Bytes) {
         let taken = self.images.get(&id).filter(|image| image.meta == meta);
         let image = taken.cloned();

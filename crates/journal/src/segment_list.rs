@@ -148,7 +148,7 @@ impl SegmentList {
         let max_bytes = self.roll_bytes.unwrap_or(config.partition_segment_bytes);
         let max_ms = self.roll_ms.unwrap_or(config.partition_segment_ms);
         self.planned_bytes += size_bytes;
-        // What stands before the first record has no time: a group begins with its members.
+        // A group's log begins with membership entries that have no log time; they must not start the clock.
         if appended_at_ms > 0 {
             self.planned_first_ms.get_or_insert(appended_at_ms);
         }

@@ -20,7 +20,7 @@ use crate::node_meta::NodeMeta;
 use crate::segment_work::{DirtyRaftGroup, FileWork, PendingWork};
 use crate::segment_write::write_piece;
 
-/// Applied entries wait at most this long for company, and half of the time between checkpoints.
+/// Applied entries wait to be batched for at most this long, and at most half the checkpoint interval.
 const LINGER: Duration = Duration::from_secs(5);
 /// Pause before looking for disk space again.
 const SPACE_RETRY: Duration = Duration::from_millis(500);
@@ -40,7 +40,7 @@ pub(crate) struct SegmentMachine {
     linger: Duration,
     /// Since when something is not in a synced segment.
     unsynced_since: Option<Duration>,
-    /// What waits since then or longer is to be written now: a checkpoint follows.
+    /// Entries that have waited since this time or longer are written now, because a checkpoint is due.
     write_up_to: Option<Duration>,
     last_checkpoint: Duration,
     checkpoint_at: Option<Duration>,
@@ -171,14 +171,14 @@ impl SegmentMachine {
         match (removed, work) {
             (Ok(true), work) => self.node.work.push_files(work),
             (Ok(false), FileWork::SetAside(files)) => {
-                // What it was to sync is not the successor's.
+                // The old group's unsynced files are gone, and the renewed group must not inherit them.
                 self.checkpointer.forget(files.id);
                 files.finish();
             }
             (Ok(false), FileWork::Clean(_) | FileWork::RemoveGroup(_)) => {}
             (Err(source), work) => {
-                // A caller that waits for a move keeps others from deleting, and so from making room: it is
-                // told, and asks again.
+                // A failed move is not requeued, because its waiting caller blocks deletions, which could free
+                // space. The caller gets an error and retries.
                 if !matches!(work, FileWork::SetAside(_)) {
                     self.node.work.return_files(work);
                 }
@@ -208,7 +208,7 @@ impl SegmentMachine {
         }
         let mut asked = self.checkpoint_at.is_some_and(|at| now >= at);
         if self.room_at.is_some_and(|at| now >= at) {
-            // Before that is written it would free nothing.
+            // A checkpoint frees nothing until the entries of the oldest journal segment are written.
             let too_early = awaits_writes(&self.node);
             self.room_at = too_early.then_some(now + PRESSED_PAUSE);
             asked |= !too_early;
@@ -260,7 +260,7 @@ impl SegmentMachine {
         (seg_seq > u64::from(self.node.meta.now().journal_seq)).then_some(seg_seq)
     }
 
-    /// Puts a journal segment on record that began.
+    /// Records a newly begun journal segment in `node.meta`.
     fn note_segment(&self) -> Result<(), Step> {
         let node = &self.node;
         let Some(seg_seq) = self.unnoted_segment() else {

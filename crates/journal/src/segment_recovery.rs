@@ -154,7 +154,7 @@ impl Recovery<'_> {
         let len_bytes = file.len_bytes()?;
         let must_be_whole = trusted && growing.is_none();
         if self.mends() && !must_be_whole {
-            // Before it is judged: clean pages may vanish between two looks at them, dirty ones do not.
+            // Rewrite before validating: the kernel may drop clean pages between two reads, but not dirty ones.
             let from = growing.map_or(0, |growing| growing.len_bytes);
             write_back(&*file, from..len_bytes)?;
         }
@@ -335,8 +335,8 @@ impl Recovery<'_> {
             match position.filter(|position| position.next_index() == *index) {
                 Some(position) => self.out.states.push(position),
                 None if torn_perhaps(*index) && self.mends() => {
-                    // Torn, or of a log that a crash took back. Once later entries are synced it
-                    // would be believed unread.
+                    // The file is torn, or belongs to entries lost in a crash. Remove it now: once later
+                    // entries are synced, recovery would trust it without reading it.
                     let path = self.dir.join(file_name(*index, FileKind::State));
                     self.vfs.remove_file(&path)?;
                     self.vfs.sync_dir(self.dir)?;

@@ -94,7 +94,7 @@ impl SegmentWork {
     pub(crate) fn push_files(&self, work: FileWork) {
         let mut inner = self.inner.lock();
         if inner.ended {
-            // Dropped, so that who waits for it sees that nobody comes.
+            // Dropping the work tells a waiting caller that it will never be done.
             return;
         }
         inner.files.push_back(work);
@@ -102,7 +102,7 @@ impl SegmentWork {
         self.wake.wake();
     }
 
-    /// The same, in its old place: behind the removal of a group its new life may wait.
+    /// Puts work back at the front of the queue, because a group's renewal may be queued behind its removal.
     pub(crate) fn return_files(&self, work: FileWork) {
         self.inner.lock().files.push_front(work);
     }

@@ -39,7 +39,7 @@ impl TailBudget {
     pub(crate) fn new(limit_bytes: u64, journal_bytes: u64) -> Self {
         Self {
             limit_bytes,
-            // What gathers keeps the journal from being freed, and a restart reads it there.
+            // Unwritten entries pin journal segments, and a restart has to read them from there.
             gathered_bytes_max: limit_bytes.min(journal_bytes) / 8,
             kept_bytes_max: limit_bytes / 4,
             tail_bytes: AtomicU64::new(0),

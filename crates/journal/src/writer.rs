@@ -82,7 +82,7 @@ impl JournalWriter {
 
     fn answer(&mut self, seg_seq: u64) {
         if self.node.space.set_begun(seg_seq) {
-            // It goes on record.
+            // Wake the segment machine, which records the new segment in `node.meta`.
             self.node.work.wake();
         }
         let durable = SyncReceipt::synced_to(self.end.lsn);
@@ -176,7 +176,7 @@ impl JournalWriter {
             self.node.work.want_checkpoint();
         }
         if self.node.queue.is_closed() && matches!(wait, Step::IdleFor(_)) {
-            // Nobody waits for space at the end.
+            // During shutdown, fail the frames rather than wait for space.
             self.fail_all(&StoreError::Full);
             self.open_since = None;
         }
@@ -228,8 +228,7 @@ impl JournalWriter {
         Ok(())
     }
 
-    /// A file that was not written ahead needs space for every bundle. Looked for first: a failed
-    /// write could not be tried again.
+    /// Whether the disk has room for the next bundle. Only a file that was not written ahead has to grow for it.
     fn can_grow(&self, current: &CurrentSegment, padded: u64) -> bool {
         if current.segment.prewritten {
             return true;

@@ -39,7 +39,7 @@ pub fn resized(
         let replicas = partition.replica_set.replicas.iter();
         let mut nodes: Vec<NodeId> = replicas.map(|one| one.node_id).collect();
         while nodes.len() > count.max(1) {
-            // One that is missing anyway, then one whose rack has another; among equals the last.
+            // Drop a replica on a dead or leaving node first, then one that shares a rack; on a tie, the last.
             let places = 0..nodes.len();
             let least =
                 places.max_by_key(|&at| (!takes(nodes[at]), in_rack(&nodes, nodes[at]), at));

@@ -47,7 +47,7 @@ pub struct State {
     pub(crate) next_producer: ProducerId,
     pub(crate) version: u64,
     pub(crate) layout_version: u64,
-    /// Apart from the rest in a snapshot, as is what follows.
+    /// This field and the next two are stored separately in a snapshot.
     #[serde(skip)]
     pub(crate) answered: Arc<AnsweredRequests>,
     #[serde(skip)]
@@ -292,8 +292,8 @@ impl State {
             .filter(move |set| set.kept_on(node).is_some())
     }
 
-    /// Whether a replica had a place in its group and has none any more, for ever: its node may
-    /// delete it. Of one that this state does not know yet that is never said.
+    /// Whether a replica has left its group for good, so that its node may delete it. Always `false` for a
+    /// replica id that this state has not allocated yet.
     #[must_use]
     pub fn has_left(&self, raft_group: RaftGroupId, replica: ReplicaId) -> bool {
         let is_kept = |set: &ReplicaSet| set.kept().any(|one| one.replica_id == replica);

@@ -283,8 +283,8 @@ impl TopicConfig {
     }
 }
 
-/// The row of a key. Below its level it is refused as builds refuse it that do not know it, so that
-/// all nodes have the same outcome.
+/// The table row of a key. Below the key's level it is refused as unknown, just as older builds refuse it, so
+/// that all nodes reach the same outcome.
 fn known(key: &str, level: Level) -> Result<&'static Setting, ConfigError> {
     setting_at(key, level).ok_or_else(|| ConfigError::UnknownKey {
         key: key.to_owned(),

@@ -68,7 +68,7 @@ pub fn next(state: &State, candidates: &[Candidate]) -> Option<Vec<NodeId>> {
     if wanted < now.len() {
         let mut next = now;
         for _ in 0..2 {
-            // The last in the order of those that are missed least.
+            // Remove the last voter that should go anyway, or else the last voter.
             let place = next.iter().rposition(should_go).unwrap_or(next.len() - 1);
             next.remove(place);
         }

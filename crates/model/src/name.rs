@@ -94,7 +94,7 @@ impl GroupName {
     }
 }
 
-/// One member of a consumer group, for one stay in it: 1 to 512 bytes without control characters.
+/// The id of a consumer group member, valid for one membership: 1 to 512 bytes without control characters.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct MemberId(Arc<str>);

@@ -53,8 +53,8 @@ impl RaftConfig {
         }
     }
 
-    /// Time between the heartbeats of a group with timers: two fit into its longest election
-    /// timeout with room to spare, and nobody who hears the others would vote before that.
+    /// Time between the heartbeats of a group with timers. Two fit into its longest election timeout with room
+    /// to spare, and a voter that hears the leader grants no vote before that timeout.
     pub(crate) fn heartbeat_interval(&self) -> Duration {
         self.suspect_after * 3 / 5
     }

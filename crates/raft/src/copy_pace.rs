@@ -21,14 +21,14 @@ const MIB: f64 = (1 << 20) as f64;
 const PACE_FIRST: f64 = 16.0 * MIB;
 const PACE_MIN: f64 = 8.0 * MIB;
 const PACE_MAX: f64 = 4096.0 * MIB;
-/// A replica that lacks less gets it without a rest: then nobody is in the way for long.
+/// A copy shorter than this runs without rests, because it cannot delay appends for long.
 const RUN_BYTES_MIN: u64 = 64 << 20;
 /// Copies that pause for so long have ended.
 const RUN_ENDS_AFTER: Duration = Duration::from_secs(2);
 /// Copies rest for the first part of each period.
 const PERIOD: Duration = Duration::from_secs(10);
 const REST: Duration = Duration::from_secs(1);
-/// Between two judgements, and between two where hardly anybody writes.
+/// Time between adjustments of the pace: normally, and when there are hardly any appends.
 const JUDGED_EVERY: Duration = Duration::from_secs(20);
 const JUDGED_EVERY_ALONE: Duration = Duration::from_secs(3);
 /// How much longer the slowest appends may take beside copies.

@@ -66,8 +66,8 @@ type Write = BoxFuture<'static, Result<(), ProposeError>>;
 
 /// A proposal with a place in openraft's queue.
 struct QueuedProposal {
-    /// Left over if the queue is full. What is proposed after it could get in first: until this is
-    /// done or dropped nothing else is taken.
+    /// The write, if openraft's queue was full. Until it is queued or dropped, no other proposal is accepted,
+    /// because a later one could overtake it.
     write: Option<(Write, LateWrite)>,
     answered: oneshot::Receiver<Outcome>,
 }
@@ -330,8 +330,8 @@ fn other_leader(replica: &Replica) -> Option<NodeId> {
     replica.role.borrow().other_leader()
 }
 
-/// Both from one look: a leader of one epoch with the number of another would never be corrected by
-/// those who believe it.
+/// Reads leader and epoch from one copy of the role: a client told one epoch's leader with another epoch's
+/// number would never correct it.
 fn not_leader(replica: &Replica) -> ProposeError {
     let role = *replica.role.borrow();
     ProposeError::NotLeader {

@@ -38,7 +38,7 @@ const FOUNDING_STAGGER: Duration = Duration::from_secs(3);
 const ASK_AGAIN: Duration = Duration::from_millis(30);
 /// Spread of first candidacies, so that a dead node's groups do not all move in one instant.
 const SPREAD: Duration = Duration::from_millis(20);
-/// Distance of the heartbeats to the groups of a restarted peer.
+/// Spacing between the heartbeats that the groups send to a restarted peer.
 const POKE_PACE: Duration = Duration::from_micros(200);
 
 /// The node's view of its peers and groups.
@@ -165,9 +165,8 @@ impl Liveness {
         self.after(changes, now)
     }
 
-    /// Whether a peer must be beaten on now. One of a pair is enough while there is nothing to
-    /// tell: the beats of the other, which has the lower id, and our answers to them say both
-    /// that each is alive and that each is heard.
+    /// Whether this node must send a beat to a peer now. While there is no news, only the node with the lower
+    /// id sends beats: they and their answers prove to both nodes that the other is alive and hears them.
     pub(crate) fn must_beat(&self, node: NodeId, told: PeerKnowledge, now: Duration) -> bool {
         let claims = self.peer_claims.get(&node);
         let exchanged = claims.and_then(PeerClaims::confirmed_at);
@@ -356,7 +355,7 @@ impl Liveness {
         let moved = (before, view.facts.epoch) != (leader, facts.epoch);
         view.facts = facts;
         if moved {
-            // What was true before this start needs no grace of its own, only time to be claimed.
+            // A leader known from before this start gets no full grace period, only one beat interval to claim.
             let known_for = if view.fresh {
                 self.config
                     .claim_grace

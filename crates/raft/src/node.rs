@@ -173,10 +173,10 @@ impl RaftNode {
         })
     }
 
-    /// Opens a replica that succeeds an earlier one of its group on this disk, which is damaged or
-    /// deleted: the earlier one is stopped, what it left is set aside, and the successor begins with
-    /// an empty log. The caller knows that metadata gave the place to it, and that it is not over
-    /// itself. Once begun this is [`open_group`](Self::open_group).
+    /// Opens a replica that succeeds a damaged or deleted one of its group on this disk: the earlier one is
+    /// stopped, its files are set aside, and the successor begins with an empty log. The caller must know that
+    /// metadata assigned the successor and has not replaced it since. If the successor's log exists already,
+    /// this acts like [`open_group`](Self::open_group).
     ///
     /// # Errors
     /// See [`OpenRaftGroupError`]. Retried when the store does not have the end of the earlier one

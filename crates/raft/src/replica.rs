@@ -82,7 +82,7 @@ pub(crate) struct Replica {
     pub(crate) budget: Arc<Semaphore>,
     /// Proposals that found openraft's queue full and wait for room.
     pub(crate) late_writes: AtomicUsize,
-    /// Whoever hands leadership over has it.
+    /// Held during a leadership transfer, so that only one runs at a time.
     pub(crate) transfer: Arc<Semaphore>,
     /// A snapshot that is being received.
     pub(crate) inbox: Mutex<SnapshotInbox>,

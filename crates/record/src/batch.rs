@@ -117,8 +117,8 @@ impl StampedBatch {
         Ok(batch)
     }
 
-    /// The body is a slice of a buffer of `buffer_bytes`. A small one is copied out of it, so that
-    /// a few bytes kept for long do not hold megabytes; another one answers for the whole buffer.
+    /// Declares that the body is a slice of a buffer of `buffer_bytes`. A small body is copied out, so that a
+    /// few long-lived bytes do not pin megabytes; a larger one is charged for the whole buffer.
     #[must_use]
     pub fn held_in(mut self, buffer_bytes: usize) -> Self {
         if self.body.len() < buffer_bytes / SHARE_MIN {

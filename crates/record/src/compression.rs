@@ -145,7 +145,7 @@ fn decompress_gzip(packed: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> 
 
 /// Appends all of `decoder` to `plain`, which may reach `limit_bytes`.
 fn read_up_to(decoder: impl Read, plain: &mut Vec<u8>, limit_bytes: usize) -> Result<(), Fault> {
-    // One byte more than allowed tells too much from just enough.
+    // Read one byte past the limit, to tell output that is too large from output that fits exactly.
     let budget = (limit_bytes - plain.len()) as u64 + 1;
     decoder
         .take(budget)

@@ -88,7 +88,7 @@ impl Failure {
         }
     }
 
-    /// A failure that another node would not have given, as far as this one knows.
+    /// A failure that is specific to this node: the request may succeed on another, such as `leader`.
     #[must_use]
     pub fn elsewhere(code: ErrorCode, leader: Option<LeaderHint>) -> Self {
         Self {

@@ -80,7 +80,7 @@ pub async fn connect_client(
     connect_client_at(env, Port::Client, addr, cluster).await
 }
 
-/// The same at another port, which tells at least whose it is.
+/// Like [`connect_client`], at any kind of port. Even a port that refuses clients reveals if it is of another cluster.
 ///
 /// # Errors
 /// Those of [`connect_client`].

@@ -34,7 +34,7 @@ pub enum ClusterRequest {
     },
     /// Asks the controller how far the replicas of the metadata are.
     DescribeMetadataGroup,
-    // Only for nodes whose build reads level 2:
+    // Sends the asker's facts and asks for the receiver's. Only for nodes whose build reads level 2.
     /// What the asker knows of itself, for what the receiver knows of itself.
     ExchangeFacts {
         /// As [`NodeFacts`](crate::NodeFacts) encodes them.
@@ -180,7 +180,7 @@ pub struct Founder {
     pub node_uuid: NodeUuid,
 }
 
-/// What keeps a node from stopping; nothing of it means that it may.
+/// The reasons why a node must not stop now. It may stop if there are none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopVerdict {
     /// Another node, which is to stop first.

@@ -67,13 +67,14 @@ impl From<io::Error> for ConnectError {
 #[derive(Clone, Copy)]
 enum HelloExtra<'a> {
     Nothing,
-    /// That a node tells of itself.
+    /// The identity of the dialling node.
     Node(&'a PeerIdentity),
     Login(&'a ClientLogin),
 }
 
-/// Connects and says `hello`; returns the stream and who answered. A node says more than that, unless
-/// the other side is of the first release, and may be met.
+/// Connects and sends `hello`; returns the stream and the identity of the other side. A node sends extra fields
+/// too. If the other side is too old for them, it dials again without, provided that its disk is at the first
+/// level.
 pub(crate) async fn dial(
     env: &Env,
     port: Port,
@@ -119,7 +120,7 @@ async fn greet(
         HelloExtra::Login(login) => login::dial(env, &mut stream, hello, login).await,
     };
     let server = answered.map_err(|error| match (error, env.net.tls(port)) {
-        // How the other side refuses this one's certificate.
+        // If the other side refuses our certificate, that shows up here as invalid data.
         (HandshakeError::Io(error), Some(tls)) if error.kind() == io::ErrorKind::InvalidData => {
             ConnectError::Tls(tls.explain(error))
         }

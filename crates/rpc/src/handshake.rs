@@ -24,8 +24,8 @@ use crate::{Refusal, wire};
 
 /// The protocol that every build speaks.
 pub const PROTOCOL_VERSION: u16 = 1;
-/// That of nodes which say more of themselves. The dialler sends its head alone and goes on when the other
-/// side answers with the same.
+/// The protocol version with extra fields beside the hello. The dialler first sends only the head, and
+/// continues if the other side answers with the same version.
 const FIELDS_VERSION: u16 = 2;
 
 const MAGIC: [u8; 4] = *b"FLOE";
@@ -126,8 +126,8 @@ pub(crate) async fn dial(
     .await
 }
 
-/// The same for the node `me`, which says more. A build that knows nothing of that has then read all there
-/// was, so that its refusal arrives.
+/// Like `dial`, with the extra fields of the node `me`. The head goes first, so that an older build leaves no
+/// bytes unread when it closes and its refusal is not lost to a reset.
 pub(crate) async fn dial_with_fields(
     stream: &mut Stream,
     hello: &Hello,

@@ -129,7 +129,7 @@ impl<Resp: Send + 'static> InFlight<Resp> {
     }
 }
 
-/// A handler that lets no panic through and is dropped, `None`, when its caller waits no more.
+/// Runs a handler and turns a panic into an error. After `ttl` it drops the handler and returns `None`.
 async fn bounded<Resp>(
     ttl: Duration,
     work: impl Future<Output = Result<Resp, ServerError>>,

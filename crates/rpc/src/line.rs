@@ -204,7 +204,7 @@ impl Line {
         let newest = identity.levels.newest;
         self.state.send_replace(LinkState::Up { identity });
         let outgrown = async {
-            // Nobody changes it any more when its sender is gone.
+            // Once the sender is gone the level can no longer change, so wait for ever.
             if now.wait_for(|me| me.levels.sealed > newest).await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -219,8 +219,8 @@ impl Line {
         Ok(())
     }
 
-    /// Dials until somebody wants the usual address to be tried again. Who refuses here says nothing of
-    /// the peer.
+    /// Dials the alternative address, and gives up when a redial is requested. A refused connection is reported
+    /// as a timeout, because at this address it does not prove that the peer is dead.
     async fn dial_elsewhere(
         &self,
         env: &Env,
@@ -230,7 +230,7 @@ impl Line {
         let dialled = tokio::select! {
             dialled = dial(env, Port::Peer, addr, hello) => dialled,
             () = self.redial.notified() => {
-                // For the pause behind this attempt, which it ends.
+                // Pass the notification on, so that it also ends the pause after this attempt.
                 self.redial.notify_one();
                 Err(ConnectError::Timeout)
             }

@@ -77,8 +77,8 @@ pub trait ClientGate: Send + Sync {
     /// What the proof of a claim is checked against.
     fn find(&self, claim: &LoginClaim) -> (Mechanism, FoundRecord);
 
-    /// Whether a proof that did not fit `used` cannot fit anything newer either. Takes its time, so that
-    /// guessing does.
+    /// Whether a proof that failed against `used` would also fail against any newer record. Deliberately slow,
+    /// to slow down password guessing.
     fn is_refusal_final<'a>(
         &'a self,
         claim: &'a LoginClaim,

@@ -34,7 +34,7 @@ pub struct NodeFacts {
     pub peer_guard: PeerGuard,
 }
 
-/// What keeps others than nodes from a port for nodes, where whoever is served may do everything.
+/// What keeps non-nodes away from the peer port, where every caller has full rights.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerGuard {
     /// Nothing.

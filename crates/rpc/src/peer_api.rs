@@ -27,7 +27,8 @@ pub trait PeerApi {
     async fn beat(beat: Beat) -> BeatReply;
     /// Whether the receiver, too, holds these groups to be leaderless.
     async fn agree_leaderless(request: AgreeLeaderless) -> AgreeLeaderlessReply;
-    /// What a restarted replica's log ends with, for those to check that it acknowledged to.
+    /// Reports where the logs of a restarted node end, so that the receiver can check them against what was
+    /// acknowledged.
     async fn last_log_ids(request: LastLogIds) -> LastLogIdsReply;
     /// Cluster matters: formation, registration, metadata.
     async fn cluster(request: ClusterRequest) -> Result<ClusterReply, Failure>;

@@ -59,7 +59,7 @@ pub enum Refusal {
     /// Not a hello.
     #[error("malformed hello")]
     Malformed,
-    /// Not a node's word but a web server's: the port of a node that has its metrics.
+    /// An HTTP server answered, as on a node's metrics port.
     #[error("an HTTP server")]
     Http,
     /// Another process of the node is alive and has the same disk: one of the two is a copy.
@@ -68,7 +68,7 @@ pub enum Refusal {
         /// The node.
         node_id: NodeId,
     },
-    /// The cluster is past the builds that one side is of.
+    /// One side's build is too old for the cluster's level.
     #[error("the cluster is at level {level}, and this node's build reads up to level {newest}")]
     OldBuild {
         /// What the disk of one side may hold.

@@ -39,11 +39,11 @@ pub struct ClientPort<'a> {
     pub gate: Option<&'a dyn ClientGate>,
 }
 
-/// Serves a native client until it goes or `stop` is cancelled, over TLS where its port has it.
-/// `make_handler` makes of who came in `move |context, request| service.clone().serve().serve(context,
-/// request)`; handlers start in arrival order up to their first wait, then run concurrently.
-/// `memory_wanted` makes futures that resolve when others wait for the memory of replies: then a client that
-/// takes none is let go.
+/// Serves a native client until it disconnects or `stop` is cancelled, over TLS if the port has it.
+/// `make_handler` turns the caller's identity into a handler such as
+/// `move |context, request| service.clone().serve().serve(context, request)`. Handlers start in arrival order
+/// up to their first wait, then run concurrently. `memory_wanted` makes futures that resolve when others wait
+/// for reply memory; a client that reads no replies is then disconnected.
 ///
 /// # Errors
 /// The handshake failed, the connection broke, or the client sent garbage or took no replies.
@@ -148,7 +148,7 @@ where
         accepted = handshake::accept(&mut stream, me, judge) => accepted?,
     };
     let handler = make_handler(identity, channel);
-    // Whoever came without a certificate is no node any more once the port asks for one.
+    // A peer that connected without a certificate is disconnected once the port requires one.
     let unproven_at = tls.filter(|_| uris.is_none());
     let stop = stop.child_token();
     let hang_up = stop.clone();

@@ -29,8 +29,8 @@ use crate::{Context, ServerLimits};
 pub(crate) struct Session<Req, Resp, H, W> {
     requests: FramedRead<ReadHalf<Stream>, RequestReader<Req>>,
     replies: FramedWrite<WriteHalf<Stream>, ReplyWriter>,
-    /// The newest reply, until the socket took it. Whoever counts the memory of replies by the end of
-    /// their payloads so counts the copy in `replies` too, but for [`BUFFER_BYTES`] of older ones.
+    /// The newest reply, kept until the socket has taken it. Reply memory is accounted until the payloads are
+    /// dropped, so this makes it cover the copy in `replies` too, except for [`BUFFER_BYTES`] of older replies.
     unflushed: Option<Response<Resp>>,
     in_flight: InFlight<Resp>,
     handler: H,
@@ -86,7 +86,7 @@ where
     async fn serve(&mut self) -> Result<(), FrameError> {
         loop {
             let may_write = self.replies.write_buffer().len() < BUFFER_BYTES;
-            // Begins anew with every reply that finds its way into the buffer.
+            // This timer restarts with every reply that is added to the buffer.
             let not_taken = async {
                 tokio::time::sleep(self.taking_limit).await;
                 (self.memory_wanted)().await;

@@ -15,7 +15,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use crate::credentials::Facts;
 use crate::explain::day_of;
 
-/// Clocks differ: a new certificate is good for one that is behind.
+/// A new certificate is backdated by this much, so that a machine whose clock is behind accepts it.
 const BEGINS_BEFORE: Duration = Duration::hours(1);
 
 /// Why no certificate was made.
@@ -82,7 +82,7 @@ impl Authority {
     /// The authority whose files these are.
     ///
     /// # Errors
-    /// They are not.
+    /// The files are not the certificate and key of one authority.
     pub fn read(certificate: &str, key: &str) -> Result<Self, IssueError> {
         let none = |_| IssueError::NoAuthority;
         let key = KeyPair::from_pem(key).map_err(none)?;

@@ -106,7 +106,7 @@ impl Credentials {
             && self.authority_certificates == other.authority_certificates
     }
 
-    /// Whether somebody who looks for `host` is content.
+    /// Whether the certificate passes host name verification for `host`.
     pub(crate) fn is_for(&self, host: &str) -> bool {
         let own = self.certified.cert.first();
         let parsed = own.and_then(|own| ParsedCertificate::try_from(own).ok());

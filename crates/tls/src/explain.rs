@@ -39,7 +39,7 @@ fn fault_of(error: &CertificateError) -> CertificateFault {
         CertificateError::NotValidYetContext { not_before, .. } => CertificateFault::NotYetValid {
             on: day(*not_before),
         },
-        // The second: by another authority of the same name.
+        // `BadSignature` means that another authority with the same name signed the certificate.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             CertificateFault::UnknownAuthority
         }

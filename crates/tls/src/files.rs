@@ -7,7 +7,7 @@ use floe_env::{OpenMode, Vfs};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// More is no certificate.
+/// Size limit of a PEM file: no real certificate or key is larger.
 const BYTES_MAX: u64 = 4 << 20;
 
 /// A certificate, its key, and who signs those of others.

@@ -302,7 +302,7 @@ impl PortTls {
                 }))
             }
             Ok(Err((error, stream))) => {
-                // Running out is as good as being heard.
+                // The handshake has failed either way, so a timeout here is ignored.
                 drop(timeout(LAST_WORD_LIMIT, last_word(stream)).await);
                 Err(explain(error))
             }
@@ -319,7 +319,7 @@ impl PortTls {
                 }),
             };
         };
-        // Not looked at by nodes.
+        // A placeholder: connections to nodes do not verify the host name.
         let name = ServerName::try_from("node.floe").expect("a host name");
         let connected = TlsConnector::from(client).connect(name, stream).await;
         let stream = connected.map_err(explain)?;
@@ -336,8 +336,8 @@ fn uris_of(chain: Option<&[CertificateDer<'_>]>) -> Vec<String> {
     own.and_then(Facts::of).unwrap_or_default().uris
 }
 
-/// Lets the other side read why it was refused: a connection that is closed over bytes that nobody has read
-/// takes back what was on its way.
+/// Drains the stream so that the peer can read why it was refused. Closing a socket with unread bytes resets
+/// the connection, which can discard the alert.
 async fn last_word<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) {
     drop(stream.shutdown().await);
     let mut rest = (&mut stream).take(LAST_WORD_BYTES_MAX as u64);

@@ -44,7 +44,7 @@ pub enum PrincipalRule {
         pattern: Regex,
         /// With `$1` for its first group.
         replacement: String,
-        /// Whether all letters are made small, or large.
+        /// Whether to convert the result to lower or upper case.
         case: Option<Case>,
     },
 }
@@ -69,7 +69,7 @@ pub enum InvalidPrincipalRules {
         /// From there on.
         rest: String,
     },
-    /// A pattern that is none.
+    /// The pattern is not a valid regular expression.
     #[error("'{pattern}' is no pattern")]
     Pattern {
         /// As given.

@@ -121,8 +121,9 @@ fn showing(
     config
 }
 
-/// For a node that connects to a port of a node; another one wants to be `shown` a certificate. Which node it
-/// met is checked against what that one says of itself: nodes move while they run, so their hosts say nothing.
+/// Settings for connecting to a node's port; `shown` is the client certificate, which other nodes require. The
+/// host name is not verified, because nodes can change hosts. The certificate is checked against the identity
+/// that the node claims instead.
 pub(crate) fn to_node(
     authorities: Arc<RootCertStore>,
     shown: Option<&Credentials>,

@@ -44,7 +44,7 @@ impl Guards {
         Ok(())
     }
 
-    /// Browsers always send `Host`; what does not is none.
+    /// Refuses an unknown `Host`. A request without one passes, because browsers always send it.
     fn check_host(&self, headers: &HeaderMap) -> Result<(), Document> {
         for host in headers.get_all(HOST) {
             let authority = Authority::try_from(host.as_bytes()).ok();

@@ -201,7 +201,7 @@ async fn secure(net: &dyn Net, stream: Stream) -> Option<SecuredStream> {
         Ok(Ok(AcceptedConnection::Ready(secured))) => Some(secured),
         Ok(Ok(AcceptedConnection::Plain(mut stream))) => {
             let telling = async {
-                // What is not read when a connection closes takes the answer back.
+                // Read the request first: closing with unread bytes resets the connection and can lose the answer.
                 let _read = stream.read(&mut vec![0; HEAD_BYTES_MAX]).await?;
                 stream.write_all(TLS_ONLY).await?;
                 stream.shutdown().await

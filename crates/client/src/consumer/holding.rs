@@ -249,7 +249,7 @@ impl HeldPartitions {
         self.commit(progress)
     }
 
-    /// Notes what the group has stored. Where a later commit is known to be done, it has that.
+    /// Records the offsets that the group has stored, except where a later commit is already recorded.
     pub(super) fn committed(&mut self, commit: &Commit) {
         for Progress { key, offset, .. } in &commit.progress {
             let partition = self.partitions.get_mut(key);

@@ -208,7 +208,7 @@ impl Membership {
         if error.code() == Some(ErrorCode::UnknownMember) || is_over {
             let member_id = self.shared.new_member_id();
             let former_id = std::mem::replace(&mut self.shared.holding.lock().member_id, member_id);
-            // Whoever it was that the group lost touch with, it has partitions until its session ends.
+            // The group may keep the former id's partitions until its session ends, so remember to sign it off.
             self.former_id = is_over.then_some(former_id);
         }
         self.is_member = false;
@@ -377,7 +377,7 @@ impl Membership {
         outcome.and(self.sign_off(member_id, LEAVE_TIMEOUT).await)
     }
 
-    /// Lets others have at once what a former self of this member still owns.
+    /// Leaves the group under this member's former id, so that its partitions are reassigned at once.
     async fn sign_off_former(&mut self, timeout: Duration) -> Result<(), Error> {
         if let Some(former_id) = self.former_id.clone() {
             self.sign_off(former_id, timeout).await?;
@@ -402,7 +402,7 @@ impl Membership {
         let client = &self.shared.client;
         match client.ask_coordinator(coordinator, timeout, ask).await {
             Ok(()) => Ok(()),
-            // Out already is out.
+            // The member has already left, which counts as success.
             Err(error) if is_out(&error) => Ok(()),
             Err(error) => Err(error),
         }

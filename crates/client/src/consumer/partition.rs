@@ -144,7 +144,7 @@ impl Partition {
         self.is_stuck = false;
     }
 
-    /// Moves on or back to `offset`. What the group has stored says nothing of the way from there.
+    /// Seeks to `offset`. Forgets the committed offset, which says nothing about progress from the new position.
     pub(super) fn seek(&mut self, offset: Offset, version: u64) {
         self.version = version;
         self.begin = None;

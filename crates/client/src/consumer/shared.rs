@@ -50,8 +50,8 @@ pub(super) struct MembershipSettings {
 }
 
 impl MembershipSettings {
-    /// Where to begin in a partition of which nothing is committed. One that came after this member
-    /// has no records from before it, and none of the others may be missed: `start` is not for it.
+    /// Where to begin in a partition without a committed offset. A partition created after this member is read
+    /// from its start, whatever `start` says, because all its records are new and none may be missed.
     pub(super) fn start_of(&self, key: PartitionKey) -> Start {
         let count = self.partition_counts.get(&key.topic_id);
         match count.is_some_and(|&count| key.partition.0 < count) {
@@ -129,7 +129,7 @@ impl ConsumerCore {
         }
     }
 
-    /// Stores progress with the group. Partitions that are this member's no more keep back no other.
+    /// Commits progress to the group. Partitions that this member no longer owns do not block the others.
     ///
     /// # Errors
     /// `Fenced` when there were such; the others are committed then.

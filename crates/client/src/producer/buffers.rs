@@ -47,7 +47,7 @@ struct Queue {
 /// All that waits, and what the producer's handles share about it.
 pub(super) struct Buffers {
     batch_bytes: usize,
-    /// How much later than its first a batch's records may be called for: they expire together.
+    /// Longest time between the calls that add a batch's first and last record. Bounded because they expire together.
     call_span: Duration,
     compression: Compression,
     queues: Vec<Queue>,
@@ -62,7 +62,7 @@ pub(super) struct Buffers {
     next_number: u64,
     /// Numbers of the batches neither acknowledged nor failed.
     unsettled: BTreeSet<u64>,
-    /// No record that is neither acknowledged nor failed was called for earlier.
+    /// A lower bound on the call time of every record that is neither acknowledged nor failed.
     pub(super) oldest_call: Duration,
     pub(super) pending_records: u64,
     /// Callers that want everything out without lingering.

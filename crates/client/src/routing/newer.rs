@@ -73,7 +73,7 @@ impl Client {
             }
             let stats = |call: Call| async move { call.api.node_stats(call.context).await };
             match self.ask_addr(addr, timeout, stats).await {
-                // That this client may not know is an answer, too.
+                // A denial also proves that the node answers.
                 Err(error) if error.access() != Some(AccessFault::Denied) => return Err(error),
                 Ok(_) | Err(_) => {}
             }

@@ -47,7 +47,7 @@ impl Client {
             // `NotFound` when the topic is gone; any other trouble shows at the next attempt.
             match self.fresh_layout_of(topic, false, tries.left()).await {
                 Err(error) if is_final(&error) => return Err(error),
-                // Another one by now: the partitions went with the former.
+                // The topic was recreated, so the wanted partitions no longer exist.
                 Ok(layout) if wanted.keys().any(|key| key.topic_id != layout.topic_id) => {
                     let gone = Error::code_error(ErrorCode::UnknownTopicOrPartition);
                     return Err(gone.in_topic(topic));
@@ -70,7 +70,7 @@ impl Client {
             .iter()
             .filter(|(_, start)| matches!(start, Start::Timestamp(_)));
         let ends: Vec<_> = by_time.map(|(key, _)| (*key, Start::End)).collect();
-        // Asked first: what comes between the two answers is found by its time, or read.
+        // Look up the ends first, so that no record appended between the two lookups is skipped.
         let ends = self.list_offsets(topic, &ends, timeout).await?;
         let found = self.list_offsets(topic, places, timeout).await?;
         let or_end = |(key, offset): (_, Option<Offset>)| {

@@ -108,7 +108,7 @@ impl BreakableFile {
     fn before_write(&self, end: u64) -> io::Result<()> {
         let concerns = |fault| match fault {
             DiskFault::SyncFails => self.is_synchronous,
-            // A length that cannot be read is one that cannot be relied on.
+            // If the length cannot be read, assume that the write grows the file.
             DiskFault::Full => self.inner.len_bytes().map_or(true, |length| end > length),
             DiskFault::Slow(_) => true,
         };

@@ -42,7 +42,7 @@ impl SimVfs {
         self.disk.lock().shows_lost = shows;
     }
 
-    /// Chooses whether what is shown though it was lost is shown only once, as under memory pressure.
+    /// Chooses whether data lost in a failed sync can be read only once, as if memory pressure then evicted it.
     pub fn set_evicts(&self, evicts: bool) {
         self.disk.lock().evicts = evicts;
     }

@@ -33,7 +33,7 @@ impl FileState {
         }
     }
 
-    /// Forgets what these bytes are taken for; those that are not dirty are read from the disk again.
+    /// Evicts these bytes from the simulated page cache: those that are not dirty revert to what is on the disk.
     pub(super) fn evict(&mut self, bytes: Range<usize>) {
         for at in bytes.filter(|at| !self.dirty.contains(at)) {
             self.live[at] = self.durable.get(at).copied().unwrap_or(0);

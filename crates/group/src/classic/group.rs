@@ -85,8 +85,7 @@ pub struct ClassicGroup {
     pub(super) deadline_ms: u64,
     pub(super) gathering: Option<GatheringWindow>,
     pub(super) deferred: VecDeque<(Ticket, Question)>,
-    /// A static member that waits for its replacement of its former self, and whether it may skip
-    /// the assignment.
+    /// The pending join of a static member that is replacing its former id, and whether it may skip the assignment.
     pub(super) returning: Option<(Ticket, bool)>,
 }
 
@@ -111,8 +110,8 @@ impl ClassicGroup {
         }
     }
 
-    /// What changes the group waits behind the step on its way. So does everything behind the first
-    /// fence, except a commit, which is to be tried again.
+    /// Defers joins, syncs and leaves while a step is being replicated. While the first fence is loading it
+    /// defers every request, except that a commit is refused so that the client retries.
     fn arrive(
         &mut self,
         now_ms: u64,
@@ -158,7 +157,7 @@ impl ClassicGroup {
 
 impl Membership for ClassicGroup {
     fn restore(&mut self, now_ms: u64, record: Record) -> Vec<Action> {
-        // Only members make a record; when all are gone it does not say what they were.
+        // The record keeps the protocol type only in its members, so an empty group defaults to `consumer`.
         CONSUMER.clone_into(&mut self.protocol_type);
         for (member_id, recorded) in &record.members {
             let Some((mut member, protocol_type, is_leader)) = Member::restored(recorded, now_ms)

@@ -6,7 +6,7 @@ use super::profile::Profile;
 use super::{MemberMetadata, Protocol, subscribed_topics};
 use crate::{Client, Ticket, client};
 
-/// Ids, timeouts and lengths of a member's record, at most nearly.
+/// Approximate upper bound on the bytes of the ids, timeouts and lengths in a member's record.
 const FIXED_BYTES: usize = 128;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -59,7 +59,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Puts out whose time is up, if no step is on its way.
+    /// Removes the members whose time is up, unless a step is being replicated.
     pub(super) fn expire(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         if !self.replication.is_idle() {
             return;

@@ -132,7 +132,7 @@ impl ConsumerGroup {
         client::check_instance(&self.members, Some(&beat.member_id), instance_id)
     }
 
-    /// Refuses more members, or more of their words, than the group's record has room for.
+    /// Refuses a change that would exceed the group's limit on members or on record bytes.
     fn check_room(&self, id: &MemberId, is_new: bool, member: &Member) -> Result<(), Refusal> {
         let count = self.members.len() + usize::from(is_new);
         client::check_room(&self.members, Some(id), count, member.size_bytes())

@@ -250,7 +250,7 @@ impl ConsumerGroup {
         self.is_stale |= self.members.len() < count;
     }
 
-    /// Takes members out, as administrators do in the words of classic groups.
+    /// Removes members on an administrator's request, which arrives as the classic protocol's LeaveGroup.
     fn dismiss(&mut self, departures: &[Departure]) -> Answer {
         let outcomes = departures.iter().map(|one| {
             let member_id = client::departing(&self.members, one)?;
@@ -262,8 +262,8 @@ impl ConsumerGroup {
         Answer::Leave(outcomes.collect())
     }
 
-    /// Whether a member may commit and read offsets in `epoch`. While its next epoch is on its
-    /// way so may it in the one before: the fence in the offsets log judges a commit again.
+    /// Whether a member may commit and read offsets in `epoch`. While its next epoch is being replicated, the
+    /// previous one is valid too: the fence in the offsets log checks each commit again.
     pub(super) fn check_epoch(&self, member_id: &MemberId, epoch: i32) -> Result<(), Refusal> {
         match () {
             () if self.replication.is_closed() => return Err(Refusal::NotCoordinator),

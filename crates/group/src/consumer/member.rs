@@ -8,7 +8,7 @@ use super::profile::Profile;
 use super::{Heartbeat, InvalidPattern, STATIC_LEAVE_EPOCH, TopicPattern};
 use crate::{Assignor, Client, Topics, client};
 
-/// Ids, epochs, timeouts and lengths of a member's record, at most nearly.
+/// Approximate upper bound on the bytes of the ids, epochs, timeouts and lengths in a member's record.
 const FIXED_BYTES: usize = 160;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl Member {
         Some((member, profile.target_epoch))
     }
 
-    /// Dates what it has got in its present epoch, and forgets what it has given up.
+    /// Records the current epoch for newly assigned partitions, and forgets those that the member gave up.
     pub(super) fn date_partitions(&mut self) {
         let held: BTreeSet<_> = self.assigned.union(&self.revoking).copied().collect();
         self.since.retain(|id, _| held.contains(id));

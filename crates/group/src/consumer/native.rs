@@ -164,7 +164,7 @@ impl ConsumerGroup {
         let has_room = !is_new || self.members.len() < GROUP_MEMBERS_MAX;
         let mut member = known.cloned().unwrap_or_else(|| Member::new(now_ms));
         if is_new {
-            // One that was put out does not know it yet, and metadata may not: it still holds what it owns.
+            // An expelled member may not know it yet, nor may metadata, so assume that it still holds its partitions.
             let owners = self.handover.owners.iter();
             let owned = owners.filter(|(_, owner)| **owner == member_id);
             member.assigned = owned.map(|(&id, _)| id).collect();

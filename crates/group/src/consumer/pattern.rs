@@ -36,7 +36,7 @@ impl TopicPattern {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(InvalidPattern);
         }
-        // By itself first: in the brackets below a text with unbalanced ones could be valid.
+        // Compile it alone first: unbalanced parentheses could become valid inside the group added below.
         compile(text)?;
         Ok(Self {
             text: text.to_owned(),

@@ -15,8 +15,7 @@ use crate::{Assignor, Subscriber, assign};
 pub(super) type Targets = BTreeMap<MemberId, BTreeSet<TopicIdPartition>>;
 
 impl ConsumerGroup {
-    /// The way to assign that most members prefer; the uniform one where it counts as much. Native
-    /// members all want the same.
+    /// The assignor that most members prefer; a tie goes to the uniform (sticky) one. Native members always agree.
     pub(super) fn assignor(&self) -> Assignor {
         let votes = |wanted: Assignor| {
             let members = self.members.values();
@@ -59,7 +58,7 @@ impl ConsumerGroup {
         (self.is_stale, self.is_changed) = (false, true);
     }
 
-    /// The member of each partition that it has among those that `pick` picks.
+    /// Maps each partition to its member, using the set of partitions that `pick` selects from each member.
     pub(super) fn owners_by(
         &self,
         pick: impl Fn(&Member) -> &BTreeSet<TopicIdPartition>,

@@ -47,7 +47,7 @@ pub enum Command {
         /// The topics.
         topic_ids: BTreeSet<TopicId>,
     },
-    /// Forgets offsets that nobody in this generation of a group reads on from.
+    /// Deletes the offsets of partitions that no member of this generation of the group reads.
     DeleteUnread {
         /// The group.
         group: GroupName,
@@ -60,8 +60,7 @@ pub enum Command {
     Expire {
         /// The group.
         group: GroupName,
-        /// Older are those that were committed before this, in a group without members since
-        /// before this.
+        /// An offset expires if it was committed before this time and the group has been empty since before it.
         before_ms: i64,
     },
     /// Forgets a group that has neither members nor offsets: its fence, never its generation.
@@ -97,8 +96,8 @@ pub enum Committer {
     Native,
     /// The owner of each partition, by its token.
     Owner {
-        /// Grows from commit to commit of a member. One that arrives behind a later one changes
-        /// nothing where that one stored something.
+        /// Grows with each commit of a member. A commit that arrives after a later one does not overwrite the
+        /// offsets that the later one stored.
         number: u64,
     },
 }

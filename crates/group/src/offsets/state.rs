@@ -22,8 +22,8 @@ const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetsState {
     groups: Groups,
-    /// Of native groups: the newest commit of each partition by its present owner. Snapshots from
-    /// before commits had a number end in front of it.
+    /// For native groups: the number of the newest commit of each partition by its present owner. Snapshots
+    /// written before commits had numbers lack this field.
     newest: BTreeMap<GroupName, Arc<CommitNumbers>>,
 }
 
@@ -241,7 +241,7 @@ impl OffsetsState {
             return Err(Refusal::FenceConflict { generation: given });
         }
         if let Some(newest) = self.newest.get_mut(&fence.group) {
-            // A new owner counts anew.
+            // A new owner has its own commit numbers, so forget those of partitions whose token changed.
             let stays = |partition: &TopicIdPartition| {
                 let token = fence.tokens.get(partition);
                 token.is_some() && token == in_force.and_then(|old| old.tokens.get(partition))

@@ -113,7 +113,7 @@ pub(super) fn forget_on(state: &mut State, node_id: NodeId) -> Reach {
     }
 }
 
-/// Forgets damaged replicas whose place or whole group is another one's or gone.
+/// Forgets damaged replicas that were replaced or removed, or whose group is gone.
 pub(super) fn forget_unwanted(state: &mut State) {
     let mut damaged = std::mem::take(&mut state.damaged_replicas);
     damaged.retain(|&replica, &mut raft_group| {

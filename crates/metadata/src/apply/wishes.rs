@@ -6,13 +6,13 @@ use super::Reach;
 use super::moves::relocate;
 use crate::{ReplicaSet, State};
 
-/// Wants every replica back on the node that is just leaving it.
+/// Moves every replica that is leaving the node back to it.
 pub(super) fn call_back(state: &mut State, node_id: NodeId) -> Reach {
     let sets = state.replica_sets();
     let back: Vec<_> = sets.filter_map(|set| with_again(set, node_id)).collect();
     let mut reach = Reach::Facts;
     for (raft_group, nodes) in back {
-        // What is refused goes on its way.
+        // If the move back is refused, the original move continues.
         if let Ok((_, Reach::Layout)) = relocate(state, raft_group, &nodes) {
             reach = Reach::Layout;
         }
@@ -20,7 +20,7 @@ pub(super) fn call_back(state: &mut State, node_id: NodeId) -> Reach {
     reach
 }
 
-/// The nodes of a group with the one again that it is leaving, in the place that it had.
+/// The nodes of a group with `node_id` back in its former place; `None` unless a replica is leaving that node.
 fn with_again(set: &ReplicaSet, node_id: NodeId) -> Option<(RaftGroupId, Vec<NodeId>)> {
     let moving = set.moving.as_ref()?;
     let mut leaving = moving.leaving.iter();

@@ -79,7 +79,7 @@ impl Picture {
         }
     }
 
-    /// The nodes of a group once its replica went from one disk to the emptiest that is closer to it then.
+    /// The nodes of a group after its replica moves from `source` to the emptiest disk for which that narrows the gap.
     fn to_emptier(&self, group: &RaftGroupPlacement, source: NodeId) -> Option<Vec<NodeId>> {
         let full = self.nodes.get(&source).filter(|node| takes_part(node))?;
         if !self.is_whole_on(group, source) {

@@ -13,11 +13,11 @@ use crate::{NodeWish, Replica, ReplicaSet, State};
 
 /// Parts of a disk are millionths.
 const WHOLE: u64 = 1_000_000;
-/// Above this a disk gives replicas away, and takes none to get there.
+/// A disk fuller than this gives replicas away, and no disk takes a replica that would fill it beyond this.
 pub(super) const NEARLY_FULL: u64 = WHOLE / 100 * 90;
 /// Up to this a disk takes replicas that need not leave theirs.
 pub(super) const ROOMY: u64 = WHOLE / 100 * 80;
-/// A disk that became as full as this gets something else than the replica it is receiving.
+/// When the target disk of a move gets fuller than this, the move is redirected.
 pub(super) const FULL: u64 = WHOLE / 100 * 95;
 
 /// What a node sends and receives at once: two replicas, or 8 small ones. Each small one costs a few synced
@@ -294,7 +294,7 @@ impl Picture {
         self.charge(place);
     }
 
-    /// Whether neither the node nor who sends to it has enough to do.
+    /// Whether both the node and the group's leader, which sends the copy, have capacity for another move.
     pub(super) fn can_take(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
         let mut busy = [Some(node), group.leader].into_iter().flatten();
         !self.is_paced

@@ -28,8 +28,8 @@ struct Promise {
     term: Term,
     /// The furthest entry that it acknowledged to the leader of that term, if that was us.
     end: Option<LogId>,
-    /// Where its log ended when it voted for us in that term, if we have that entry. Should another
-    /// lead the term, it may have to drop it.
+    /// Where its log ended when it voted for us in that term, if we have that entry. If another replica wins
+    /// the term, the voter may have to truncate that entry.
     voted_at: Option<LogId>,
     checks: u64,
 }

@@ -115,8 +115,8 @@ impl Applier {
     /// Applies one entry and tells the journal. The result is the state machine's.
     fn apply_one(&mut self, entry: &Entry) -> io::Result<Bytes> {
         let id = entry.log_id();
-        // Here and not behind the trim itself: a log keeps its last entry, and with it the segment
-        // that holds it.
+        // Close the segment before the next entry, not right after the trim: a log always keeps its last entry,
+        // and so the segment that holds it.
         if !matches!(entry.body, EntryBody::Data(_)) && self.machine.get_mut().is_emptied() {
             self.close_segment();
         }

@@ -203,8 +203,8 @@ impl RaftLogReader<Types> for LogStore {
         Box::pin(futures::StreamExt::flat_map(runs, stream::iter))
     }
 
-    /// Entries for a follower. What is no longer in memory is left unread, the first and the last of
-    /// the range standing for all: only when it is sent does it show whether the follower needs it.
+    /// Entries for a follower. If they are no longer in memory, this returns unread placeholders for the first
+    /// and the last, because whether the follower needs them is known only when they are sent.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         if start >= end {
             return Ok(Vec::new());
@@ -221,9 +221,8 @@ impl RaftLogReader<Types> for LogStore {
         let range = LogIndex(start)..LogIndex(end);
         match self.log.read_entries(range, READ_BYTES_MAX).await {
             Ok(entries) => convert(entries),
-            // Truncated by a new leader, or purged, since the range was chosen. An error would
-            // end this replica; nothing makes openraft look again, and first of all whether it
-            // still leads.
+            // The range was truncated by a new leader, or purged, after it was chosen. An error would stop this
+            // replica; an empty result makes openraft check whether it still leads and choose again.
             Err(ReadError::Gap { .. } | ReadError::Purged { .. }) => Ok(Vec::new()),
             Err(error) => Err(invalid_data(error)),
         }

@@ -124,8 +124,8 @@ impl ReplicaClient {
     /// Waits for the link, as long as that keeps nothing from being purged.
     ///
     /// # Errors
-    /// Unreachable: openraft purges when it hears that nothing is on its way, and what the replica
-    /// then lacks is a snapshot to it.
+    /// Unreachable when a purge is overdue: openraft purges only once nothing is in flight. The replica then
+    /// gets a snapshot for the entries that it lacks.
     async fn up(&self) -> RpcResult<PeerLink> {
         let mut up = std::pin::pin!(self.links.up(self.home.node_id));
         loop {
@@ -143,8 +143,8 @@ impl ReplicaClient {
         self.store.log().log_id_at(id.index) == Some(id) && self.is_still_in(term)
     }
 
-    /// Whether what was read of the log before is the log of `term`: terms only grow, and a later
-    /// leader's vote is saved before the log follows it.
+    /// Whether the saved vote is still of `term`, which proves that earlier reads saw the log of `term`: terms
+    /// only grow, and a later leader's vote is saved before that leader changes the log.
     fn is_still_in(&self, term: Term) -> bool {
         let vote = self
             .store
@@ -445,7 +445,7 @@ fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
-/// An acknowledgement of what may be lost since: its outcome is unknown.
+/// The error for an acknowledgement sent before the replica restarted: what it acknowledged may be lost.
 fn void() -> RPCError<Types> {
     unreachable(&AnyError::error("acknowledged before a restart"))
 }

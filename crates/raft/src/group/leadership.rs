@@ -100,7 +100,7 @@ impl RaftGroup {
         if leader != Some(self.core.config.node_id) {
             return Ok(());
         }
-        // This replica was elected again, and the last question may have reached that leadership.
+        // This replica was re-elected, and the last transfer request may have blocked writes in its new term.
         self.step_down().await?;
         Err(ChangeError::Timeout(limit))
     }

@@ -136,9 +136,8 @@ impl Detector {
         }
     }
 
-    /// A handshake showed `node` as an earlier incarnation on the same disk: that disk is a copy
-    /// from before. The last process of an incarnation makes the last handshake, so it is
-    /// believed.
+    /// A handshake showed an earlier incarnation of `node` on the same disk, so the disk was restored from a
+    /// copy. The latest handshake comes from the newest process, so its incarnation is accepted.
     pub(crate) fn went_back(&mut self, node: NodeId, to: Incarnation) -> Vec<HealthChange> {
         let peer = self.peers.get_mut(&node);
         let known = peer.and_then(|peer| peer.health.incarnation.replace(to));

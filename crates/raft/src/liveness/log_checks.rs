@@ -30,9 +30,10 @@ impl Liveness {
         self.may_vote(group) && self.may_take_from(group, node)
     }
 
-    /// Whether this replica may take entries, a snapshot or a candidacy from `node`. Not before that has
-    /// looked, and one that is no peer yet cannot have been asked. Only of the metadata group it is taken
-    /// all the same, or this node might never hear who its peers are; then it is too late for a look.
+    /// Whether this replica may accept entries, a snapshot or a vote request from `node`. It may only after
+    /// `node` has checked its log, which a node that is not yet a peer cannot have done. The metadata group
+    /// accepts from such a node anyway, or this node might never learn its peers; it is then too late for the
+    /// check.
     pub(crate) fn may_take_from(&mut self, group: RaftGroupId, node: NodeId) -> bool {
         if self.met.contains(&node) {
             return !self.is_unchecked(group, node);
@@ -61,9 +62,9 @@ impl Liveness {
         groups.is_some_and(|groups| groups.contains(&group))
     }
 
-    /// The groups whose logs `node` has not checked yet, as they ended when it was asked. When
-    /// its link is replaced it is asked over both: what it answers after the other answer was
-    /// taken may already count what was added since.
+    /// The groups in `asked` that `node` has not checked yet and whose reported log ends still apply. When its
+    /// link is replaced, `node` is asked over both links, and the second answer may already count entries
+    /// appended after the first.
     pub(crate) fn still_unchecked(&self, node: NodeId, asked: &[LogEnd]) -> Vec<RaftGroupId> {
         let is_open = |end: &&LogEnd| {
             let view = self.groups.get(&end.group);

@@ -38,7 +38,7 @@ impl Liveness {
         self.leadership_doubt(group, view, now) == Doubt::Leaderless
     }
 
-    /// Whether a candidate on `node` may pass the leases of this replica.
+    /// Whether a candidate on `node` may bypass this replica's leader lease.
     pub(crate) fn lets_pass(&self, group: RaftGroupId, node: NodeId, now: Duration) -> bool {
         let leader = self.groups.get(&group).and_then(|view| view.facts.leader);
         // A leader that stands again deposes nobody but itself.
@@ -173,7 +173,7 @@ impl Liveness {
         {
             self.pokes.pop_first();
             if let Some(view) = self.groups.get_mut(&group) {
-                // Whoever knows the successor may be out of reach now.
+                // A superseded leader repeats soon: the voter that knows its successor may be unreachable now.
                 let half = if view.superseded {
                     self.config.election_retry
                 } else {
@@ -238,10 +238,10 @@ impl Liveness {
         }
     }
 
-    /// A voter does not know that this node leads a group: it has not heard of this leader, or
-    /// stood in vain and is a term ahead, or follows a successor. One heartbeat tells the first,
-    /// and makes room for an election that the second can follow; an idle group has no other
-    /// message for it. A log that ends in a later epoch than this leader's proves a successor.
+    /// Handles a voter that does not know that this node leads a group. The voter has not heard of this leader,
+    /// or lost an election and is a term ahead, or follows a successor. An idle group sends nothing by itself,
+    /// so this schedules a heartbeat: it informs the voter in the first case and makes way for a new election
+    /// in the second. A log that ends in a later epoch than this leader's proves the third.
     pub(crate) fn is_not_known_to_lead(
         &mut self,
         group: RaftGroupId,
@@ -259,7 +259,7 @@ impl Liveness {
         effects
     }
 
-    /// A better candidate asked for by a peer with a shorter log.
+    /// Makes this replica stand at once, because the peer that asked to stand has a shorter log.
     pub(crate) fn stand_soon(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group) {
             move_queued(&mut self.queue, group, view, Some(now));

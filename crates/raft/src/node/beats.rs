@@ -87,7 +87,7 @@ pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
                 if changed.is_err() {
                     return;
                 }
-                // A new connection is beaten on at once: until then the peer is not reached.
+                // Send a beat on a new connection at once: the peer counts as reached only after it answers one.
                 told = PeerKnowledge::default();
                 note_link(&core, node, &state);
             }

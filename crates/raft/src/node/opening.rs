@@ -71,7 +71,7 @@ impl NodeCore {
         let former = self.journal.group(group);
         let ours = former.as_ref().map(stored_replica).transpose()?;
         match ours.map(|ours| (ours, ours.cmp(&spec.replica_id))) {
-            // It was begun before, and this process or its predecessor came no further.
+            // The successor's log exists already: an earlier attempt, in this process or another, stopped there.
             Some((_, Ordering::Equal)) => {
                 let log = self.log_of(&spec).await?;
                 return self.run(spec, log, true, machine).await;

@@ -62,7 +62,7 @@ impl PeerConnections {
     /// A peer said who it is: its connection before this one on the channel ends.
     fn identified(&self, peer: &PeerIdentity, channel: Channel, stop: &CancellationToken) {
         let mut newest = self.newest.lock();
-        // Ended ones are of no use but to be replaced; a node's ids are few, a liar's are not.
+        // Drop closed connections, or a peer that invents node ids could grow this map without bound.
         newest.retain(|_, accepted| !accepted.stop.is_cancelled());
         let accepted = PeerConnection {
             stop: stop.clone(),

@@ -93,7 +93,7 @@ fn look(core: &NodeCore, group: RaftGroupId, stands: &mut BTreeMap<RaftGroupId, 
         stands.remove(&group);
         core.waiting.lock().remove(&group);
         replica.signals.watched.store(false, Ordering::Release);
-        // One that came between the look and the store is watched again.
+        // A proposal may have arrived between the check and the store above, so check again.
         if !core.is_quiet(&replica) {
             core.note_waiting(&replica);
         }

@@ -30,7 +30,7 @@ pub struct AccessReport {
     pub quotas: Vec<QuotaInfo>,
     /// What this node let through since its start though a closed cluster would have refused it.
     pub let_through: Vec<LetThroughInfo>,
-    /// Live nodes that take whoever reaches their port for a node: with them the cluster cannot be closed.
+    /// Live nodes whose peer port accepts any caller as a node. The cluster cannot be closed while there are any.
     pub unguarded: Vec<NodeId>,
 }
 

@@ -86,7 +86,7 @@ pub struct AssignedPartition {
     pub token: FencingToken,
 }
 
-/// A farewell.
+/// A request to leave a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaveGroup {
     /// The group.
@@ -102,8 +102,8 @@ pub struct CommitOffsets {
     pub group: GroupName,
     /// The member; empty for a commit from outside, allowed only while the group is empty.
     pub member_id: String,
-    /// Grows from commit to commit of a member and is the same on a retry: of what two of them say of
-    /// a partition the later one stands, whichever arrives first. Nothing from outside.
+    /// Grows with each commit of a member and stays the same on a retry. For each partition the higher number
+    /// wins, whichever commit arrives first. Unused in commits from outside the group.
     pub number: u64,
     /// What to store, and for each partition its owner's token; none from outside.
     pub offsets: Vec<(CommittedOffset, Option<FencingToken>)>,

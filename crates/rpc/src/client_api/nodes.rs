@@ -67,7 +67,7 @@ pub enum MoveOrder {
         /// What is to become of it.
         order: NodeOrder,
     },
-    /// What makes racks and disks even, or nothing more for that.
+    /// Starts or stops the moves that balance racks and disks.
     Balance {
         /// Whether anything is.
         is_on: bool,

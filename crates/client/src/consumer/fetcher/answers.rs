@@ -231,9 +231,9 @@ impl Fetcher {
         }
     }
 
-    /// Gives up what a reader holds of topics of this name that do not exist any more. A group takes
-    /// deleted partitions away by itself: what it leaves to a member is there, though a node that is
-    /// behind may not know it yet, and is tried on.
+    /// Stops a reader's partitions of deleted topics with this name. A group member keeps retrying instead: the
+    /// group revokes deleted partitions itself, so those still assigned exist, even if a lagging node does not
+    /// know them.
     fn gone(&mut self, topic: &TopicName) {
         if self.shared.group.is_some() {
             return;

@@ -68,7 +68,7 @@ impl Lane {
 
     fn judge(&mut self, error: &Error) -> Verdict {
         let Some(code) = error.code() else {
-            // Without a node's verdict nothing is certain, but that this was never sent.
+            // Without an error code from a node the outcome is unknown, except that an oversized request is never sent.
             return match error.cause() {
                 Cause::RequestTooLarge => Verdict::Refused { is_disorder: false },
                 _ => Verdict::Retry,
@@ -198,9 +198,9 @@ impl Lane {
         self.give_up(|_| true, why)
     }
 
-    /// Gives up, from the first batch on, all that may have been appended and all that `is_over`;
-    /// `why` is asked with whether the outcome is unknown. Their sequence is lost, so that those
-    /// left, certainly not appended, go on under another identity.
+    /// Fails batches from the front of the lane while they may have been appended or `is_over` holds. `why`
+    /// makes the error, given whether the outcome is unknown. This breaks the sequence, so the remaining
+    /// batches, which were certainly not appended, continue under a new identity.
     fn give_up(
         &mut self,
         is_over: impl Fn(&SealedBatch) -> bool,

@@ -20,7 +20,7 @@ impl Sender {
     /// A node told who leads a partition.
     pub(super) fn learned(&mut self, partition: PartitionIndex, now: Duration) {
         let known = self.shared.client.core.layouts.topic(&self.shared.topic);
-        // One of another topic, made again under the name, is for `take_layout`.
+        // If the topic was recreated under the same name, `take_layout` handles its layout.
         let known = known.filter(|layout| layout.topic_id == self.layout.topic_id);
         if let Some(layout) = known {
             self.leaders = layout.leaders();

@@ -77,7 +77,7 @@ pub(super) struct Appends<S: Stream> {
     in_flight: FuturesOrdered<BoxFuture<'static, Reply>>,
     link: Option<PeerLink>,
     open: bool,
-    /// A commit that waits for company, and until when.
+    /// An append with only a commit, held back until entries can carry the commit or the timer fires.
     commit: Option<(Append, Pin<Box<Sleep>>)>,
     reading: Option<AppendRead>,
     growth: LogGrowth,
@@ -161,7 +161,8 @@ where
         };
         let known = client.known_end(Term(append.vote.leader_id.term));
         if is_alone && known >= Some(last) && client.note_probe(append.prev) {
-            // That it has the entry before is known, and says nothing of when it was heard.
+            // The replica is known to have the previous entry, so answer the probe locally. The answer is no
+            // sign of life from the replica.
             let matches = Ok(Ok(request.prev_log_id));
             self.in_flight.push_back(Box::pin(ready(matches)));
             return;
