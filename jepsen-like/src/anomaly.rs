@@ -414,8 +414,9 @@ anomalies! {
         key: Key,
         /// The batch.
         writer: OperationIndex,
-        /// Where one of its values had to stand by the first that is there, and where it stands; if
-        /// it is not there, the place that another value has or behind which the log ended.
+        /// The offset where a value belongs, judging by the batch's first value in the log, and the offset
+        /// where it is. For a missing value both are its due offset, which another value holds or the log did
+        /// not reach.
         offsets: [Offset; 2],
     }
     /// A record was read that a leader of no older epoch later said is not committed.

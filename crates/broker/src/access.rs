@@ -1,8 +1,8 @@
-//! Who may do what through this node.
+//! Authorization of the requests that this node serves.
 //!
-//! An open cluster asks nothing. A prepared one lets everything through and counts what it would refuse. A
-//! closed one refuses, but never for what it does not know yet: before that the controller is asked once
-//! whether the metadata here are new enough, one question for all that a request needs.
+//! An open cluster checks nothing. A prepared one allows everything and counts what it would refuse. A closed
+//! one refuses, but not because its metadata is stale: it first has the controller confirm the metadata here,
+//! once for all the rights that a request needs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ pub struct Denial {
     pub operation: Operation,
     /// With what.
     pub resource: String,
-    /// Whether the controller confirmed it. Otherwise it may be otherwise soon.
+    /// Whether the controller confirmed the refusal. An unconfirmed one may rest on stale metadata.
     pub is_certain: bool,
 }
 
@@ -54,7 +54,7 @@ pub enum Judgement {
     Some {
         /// By need.
         are_met: Vec<bool>,
-        /// Whether the controller confirmed it. Otherwise it may be otherwise soon.
+        /// Whether the controller confirmed the refusal. An unconfirmed one may rest on stale metadata.
         is_certain: bool,
     },
 }
@@ -66,8 +66,9 @@ impl Broker {
         Arc::clone(self.core.metadata.state().access())
     }
 
-    /// How far the cluster has come with users and rules; `None` while this node waits for its metadata. One
-    /// that belongs to no cluster has nothing to protect, and tells everybody why it does not serve.
+    /// Whether the cluster is open, prepared or closed; `None` while this node waits for its metadata. A node
+    /// without a cluster counts as open unless it is configured to start closed: it has nothing to protect,
+    /// and can tell any client why it does not serve.
     #[must_use]
     pub fn access_phase(&self) -> Option<Phase> {
         let core = &self.core;
@@ -97,7 +98,7 @@ impl Broker {
     /// Whether the asker may do this. What an open or prepared cluster lets through is allowed.
     ///
     /// # Errors
-    /// He may not.
+    /// The asker lacks the right.
     pub async fn authorize(
         &self,
         asker: &Asker,
@@ -108,10 +109,10 @@ impl Broker {
             .await
     }
 
-    /// Whether the asker may do one of these, which one is enough.
+    /// Whether the asker has at least one of these rights.
     ///
     /// # Errors
-    /// He may do none of them; the first is named.
+    /// The asker has none of them; the denial names the first.
     pub async fn authorize_one(&self, asker: &Asker, needs: &[Need<'_>]) -> Result<(), Denial> {
         let meets = |access: &Access| needs.iter().any(|&need| access.meets(asker, need));
         let Some((access, is_closed)) = self.rules_in_force() else {
@@ -178,8 +179,9 @@ impl Broker {
         }
     }
 
-    /// Whether the asker may do this by what this node knows, for those who cannot wait: what a prepared
-    /// cluster would refuse is counted, and a refusal is yet to be confirmed with [`authorize`](Self::authorize).
+    /// Whether the asker may do this according to the local metadata, for callers that cannot wait. It counts
+    /// what a prepared cluster would refuse. The caller must confirm a refusal with
+    /// [`authorize`](Self::authorize).
     #[must_use]
     pub fn allows_for_now(&self, asker: &Asker, need: Need<'_>) -> bool {
         match self.rules_in_force() {
@@ -193,7 +195,7 @@ impl Broker {
         }
     }
 
-    /// Whether something is shown in a list: nobody is asked, and nothing counted.
+    /// Whether a listing shows this to the asker. It neither asks the controller nor counts a denial.
     #[must_use]
     pub fn sees(&self, asker: &Asker, operation: Operation, resource: Resource<'_>) -> bool {
         match self.rules_in_force() {
@@ -215,7 +217,7 @@ impl Broker {
         if let Some(edit) = edits.iter().find(|edit| !access.may_edit(asker, edit)) {
             return Err(not_his(&access, asker, edit));
         }
-        // No edit takes no right, and so must not reach the log of the metadata.
+        // An empty list of edits passes the check without any right, so it must not reach the metadata log.
         if edits.is_empty() {
             return Ok(());
         }
@@ -248,7 +250,7 @@ impl Broker {
         }
     }
 
-    /// The rules, and whether they are kept to; `None` while there is nothing to ask.
+    /// The rules, and whether they are enforced; `None` while there is nothing to check.
     fn rules_in_force(&self) -> Option<(Arc<Access>, bool)> {
         match self.access_phase() {
             Some(Phase::Open) => None,
@@ -258,8 +260,8 @@ impl Broker {
         }
     }
 
-    /// Whether everybody may see how the cluster is, though this node does not know yet if it is closed: that matters
-    /// most when there is no controller. What was known last counts then.
+    /// Whether anybody may describe the cluster while this node does not know yet if it is closed. The last
+    /// known phase decides, because operators need the status most when there is no controller.
     #[must_use]
     pub fn is_open_to_looks(&self) -> bool {
         self.access_phase().is_none() && !self.was_closed()
@@ -276,8 +278,8 @@ impl Broker {
         self.core.config.starts_closed || self.access().phase() == Phase::Closed
     }
 
-    /// Whether something is allowed by what this node knows. Before it hears the controller, a user may have been
-    /// deleted and a rule taken back: then that is enough only to see how the cluster is.
+    /// Whether the local metadata allows this. Until the node hears from the controller, a user may have been
+    /// deleted or a rule removed without its knowledge, so it allows only describe operations.
     fn holds_for_now(&self, access: &Access, asker: &Asker, need: Need<'_>) -> bool {
         let only_looks = matches!(
             need.operation(),

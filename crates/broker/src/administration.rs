@@ -238,9 +238,9 @@ impl Broker {
         Ok(topic.name.clone())
     }
 
-    /// The id of the topic that has the name now, for whoever is about to change it. A node that
-    /// was away may know only a deleted one of the same name, and to change or delete that one
-    /// is not what was asked for.
+    /// The id of the topic that has this name in confirmed metadata, for callers about to change it. A node
+    /// that was away may know only a deleted topic of the same name, and would change or delete the wrong
+    /// one.
     pub(crate) async fn current_topic(&self, name: &TopicName) -> Result<TopicId, Failure> {
         let state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
         let topic = state

@@ -1,7 +1,7 @@
-//! Whether a data directory belongs to the configured cluster: by its name, and to that of the seeds.
+//! Checks that a data directory belongs to the configured cluster, by cluster name and by the seeds' cluster id.
 //!
-//! Asked before anything in the directory changes, so that one of another cluster can go back there as
-//! it is. Silence decides nothing: who answers later is heard by `objections`.
+//! The check runs before anything in the directory changes, so that a directory of another cluster can go
+//! back there intact. Silent seeds decide nothing; `objections` handles the answers that come later.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use crate::{NodeConfig, StartError};
 
-/// What a start may lose to seeds that are silent.
+/// How long a start waits for silent seeds.
 const ANSWER_LIMIT: Duration = Duration::from_millis(300);
 
 /// Refuses a directory of a cluster with another name, and when most seeds are of another cluster.
@@ -21,7 +21,7 @@ pub(crate) async fn check(config: &NodeConfig, env: &Env) -> Result<(), StartErr
     let (vfs, dir) = (env.vfs.clone(), config.data_dir.clone());
     let node_id = config.node_id;
     let stored = env.spawn.blocking(move || {
-        // One in use, or of another node, is refused as such by who opens it.
+        // If the directory is in use or belongs to another node, opening it later reports that.
         let _lock = vfs.lock(&dir).ok()?;
         let identity = stored_identity(&*vfs, &dir).ok()??;
         if identity.node_id != node_id {
@@ -29,7 +29,7 @@ pub(crate) async fn check(config: &NodeConfig, env: &Env) -> Result<(), StartErr
         }
         Some((identity.cluster_id?, stored_cluster_name(&*vfs, &dir).ok()?))
     });
-    // A directory that cannot be read is refused, with the reason, by who opens it.
+    // If the directory cannot be read, opening it later reports the reason.
     let Ok(Some((ours, name))) = stored.await else {
         return Ok(());
     };
@@ -52,7 +52,7 @@ async fn cluster_of_most(config: &NodeConfig, env: &Env, ours: ClusterId) -> Opt
         .map(|seed| connect_client_at(env, Port::Peer, &seed.peer_addr, Some(ours)))
         .collect();
     let mut strangers = 0;
-    // Any other answer, also that the port is not for clients, speaks for the directory.
+    // Any other answer, even that the port is not for clients, counts in favour of the directory.
     while 2 * (strangers + asked.len()) > config.seeds.len() {
         if let Err(ConnectError::Refused(Refusal::WrongCluster { ours: theirs, .. })) =
             asked.next().await?

@@ -17,7 +17,7 @@ use crate::{layout, leader_places, leadership, membership, removal, seeds, stewa
 const RETRY: Duration = Duration::from_millis(10);
 /// Between two attempts to register.
 const REGISTER_RETRY: Duration = Duration::from_millis(100);
-/// An attempt is given up sooner while this node may be in the wrong place: it is to say so soon.
+/// A shorter time limit for registering while this node may be in the wrong cluster, so that it reports that soon.
 const REGISTER_FIRST: Duration = Duration::from_secs(2);
 
 /// Brings the node into the cluster, then starts what keeps it there.
@@ -101,8 +101,8 @@ async fn founding_command(core: &Core) -> Option<Command> {
     for peer in core.other_seeds() {
         seeds.push(ask_registration(core, peer).await?);
     }
-    // Metadata has replicas on the disks that it began with. Another one that a seed has by now replaces
-    // its former one when it registers.
+    // The metadata replicas are on the disks that the cluster was founded with. If a seed has a new disk by
+    // now, that disk replaces the old one when it registers.
     let voters = core.controller.group()?.voters();
     for seed in &mut seeds {
         let voter = voters.iter().find(|voter| voter.node_id == seed.node_id);

@@ -164,7 +164,7 @@ impl Broker {
         }
     }
 
-    /// The partition, if this node may serve it now, and its epoch.
+    /// The partition and its leader epoch, if this node may serve it now.
     pub(crate) async fn led(
         &self,
         key: PartitionKey,

@@ -24,7 +24,7 @@ use crate::{Broker, Judgement};
 pub(crate) struct ClientService {
     broker: Broker,
     asker: Asker,
-    /// Whether somebody must still have made the user: a certificate stands for him without that.
+    /// Whether the user must still exist in the metadata. A user identified by a certificate need not.
     must_exist: bool,
     /// When the client must log in anew, if ever.
     ends_at: Option<Duration>,
@@ -105,8 +105,8 @@ impl ClientService {
         (&self.broker, &self.asker)
     }
 
-    /// Whether the client may stay: a cluster may have been closed, a user deleted, or his time be over, since it
-    /// came.
+    /// Whether the client may stay connected: since it connected, the cluster may have been closed, its user
+    /// deleted, or its session may have expired.
     pub(crate) fn is_admitted(&self) -> bool {
         let core = &self.broker.core;
         if self.ends_at.is_some_and(|end| core.env.clock.now() >= end) {
@@ -169,8 +169,8 @@ impl ClientService {
         Ok(&self.broker)
     }
 
-    /// Has those parts of a request carried out for whose topics the client has the right, and answers the
-    /// others with `refuse`. Replies stand in the order of the parts.
+    /// Carries out the parts of a request whose topics the client has the right for, and answers the others
+    /// with `refuse`. Replies are in the order of the parts.
     pub(crate) async fn by_part<P, R, F>(
         &self,
         operation: Operation,

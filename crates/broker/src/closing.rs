@@ -19,8 +19,7 @@ use floe_rpc::{
 use crate::core::Core;
 use crate::{Broker, NodeFailure};
 
-/// How long a node that finds no controller waits before it believes its own metadata, where they know no
-/// users.
+/// How long a node without a controller waits before it trusts its own metadata, if that metadata has no users.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Between two attempts.
 const RETRY: Duration = Duration::from_millis(200);
@@ -164,11 +163,11 @@ impl Broker {
         })
     }
 
-    /// Changes users, rules and quotas for a native client. Who closes the cluster must have logged in, so that
-    /// nobody locks himself out.
+    /// Changes users, rules and quotas for a native client. Only a logged-in client may close the cluster, so
+    /// that it does not lock itself out.
     ///
     /// # Errors
-    /// Those of [`Broker::alter_access`]; a node is open to everybody who passes for a node.
+    /// Those of [`Broker::alter_access`]; a node's peer port is unguarded.
     pub(crate) async fn alter_or_close(
         &self,
         asker: &Asker,
@@ -192,8 +191,8 @@ fn refused(reason: impl Into<String>) -> Failure {
 }
 
 impl Core {
-    /// What keeps others than nodes from this one's port for nodes. A certificate that the other nodes would
-    /// refuse keeps nobody from it: the node talks without TLS.
+    /// What protects this node's peer port from outsiders. A certificate that the other nodes would refuse is
+    /// no protection, because the node then talks without TLS.
     pub(crate) fn peer_guard(&self) -> PeerGuard {
         let has_tls = || self.env.net.tls(Port::Peer).is_some();
         match self.config.peer_guard {
@@ -202,7 +201,7 @@ impl Core {
         }
     }
 
-    /// The live nodes, and what keeps others from their ports for nodes.
+    /// The live nodes, each with the protection of its peer port.
     fn guards(&self) -> Vec<(NodeId, PeerGuard)> {
         let state = self.metadata.state();
         let nodes = state.nodes().map(|node| node.registration.node_id);
@@ -217,7 +216,7 @@ impl Core {
         alive.map(|node| (node, guard(node))).collect()
     }
 
-    /// Live nodes that take whoever reaches their port for a node.
+    /// Live nodes that accept any connection to their peer port as a node.
     fn unguarded(&self) -> Vec<NodeId> {
         let guards = self.guards().into_iter();
         let open = guards.filter(|(_, guard)| *guard == PeerGuard::Nothing);

@@ -119,8 +119,8 @@ async fn propose(
     })
 }
 
-/// `known` proposes something that must wait for a controller. If it is its new address, this node may be
-/// the one that has to find it there, for the two to be a majority.
+/// Notes the new address if `known` proposes to register one. The command must wait for a controller, and
+/// electing one may need this node to reach `known` at that address.
 fn note_address(core: &Core, known: &NodeRegistration, command: &Payload) {
     if let Ok((_, Command::RegisterNode { node, .. })) = floe_metadata::decode(&command.0)
         && core.relocations.note(known, node)
@@ -143,8 +143,8 @@ fn seed_state(core: &Core, asked_seeds: &[(floe_model::NodeId, String)]) -> Seed
     }
 }
 
-/// The founding as this node was told it, or as its metadata or its replica know it, be that open yet
-/// or not: who founds must hear of a cluster that is about to come back.
+/// The founding record, as this node was told it or as its metadata or its replica (open or not) has it. A
+/// node that is about to found a cluster must learn that one exists and is restarting.
 fn founding(core: &Core) -> Option<FoundingRecord> {
     let told = core.founding.lock().clone();
     if told.is_some() {

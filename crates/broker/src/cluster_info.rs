@@ -186,9 +186,9 @@ fn unless_cut_off(me: NodeId, role: Role) -> Role {
     Role { leader, ..role }
 }
 
-/// Of what a replica knows and what its group's leader reported, the newer. A replica that stood
-/// in vain knows the newest epoch and no leader: then the reported one of that epoch leads, where
-/// it `may_lead`.
+/// The newer of the leader that the replica knows and the leader that was reported. A replica that lost an
+/// election knows the newest epoch but no leader; the leader reported for that epoch then counts, if it
+/// `may_lead`.
 fn newest(
     role: Option<&Role>,
     reported: Option<LeaderReport>,

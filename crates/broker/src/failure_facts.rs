@@ -26,7 +26,7 @@ pub(crate) fn batch_failure(batch: usize, error: &BatchError) -> Failure {
                 limit_bytes: limit_bytes as u64,
             },
         ),
-        // What the way may have done to the bytes; sending them again may help.
+        // The bytes may have been corrupted in transit, so sending them again may help.
         BatchError::Crc { .. } | BatchError::Truncated { .. } | BatchError::Length { .. } => {
             batch_fault(batch, ErrorCode::CorruptBatch, error.to_string())
         }

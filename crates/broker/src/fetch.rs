@@ -177,7 +177,7 @@ pub(crate) fn read_failure(partition: &Partition, error: &ReadError) -> Failure 
             let (topic, index) = (&partition.topic, partition.key.partition);
             tracing::error!(%topic, partition = %index, %error, "read failed");
             let raft = partition.raft();
-            // Others have what this disk lost, and one of them will lead.
+            // Other replicas have what this disk lost, and one of them will take over as leader.
             if raft.withdraw_damaged() && raft.voters().len() > 1 {
                 return ErrorCode::NotLeader.into();
             }

@@ -1,7 +1,8 @@
 //! Whether this node can do the work of a leader.
 //!
-//! A node whose disk is full takes what other leaders send, since what frees the disk comes behind it,
-//! but no new records: others should lead. One that had no room is not believed at once when it has.
+//! A node with a full disk still replicates from other leaders, because the entries that free the disk come
+//! later in the log. It accepts no new records, so other nodes should lead. A disk that was full counts as
+//! full until it has had room for a while.
 
 use std::time::Duration;
 

@@ -189,8 +189,8 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<RaftGroup
         founders,
     };
     *core.founding.lock() = Some(founding.clone());
-    // The others hear of it when they ask next. Standing before they can vote costs an election
-    // timeout; waiting longer than that gains nothing.
+    // The other seeds learn of the founding when they next ask. Starting an election before they can vote
+    // costs an election timeout, so waiting longer than that gains nothing.
     drop(tokio::time::timeout(READY, others_ready(core, &founding)).await);
     Ok(spec(core, ReplicaId(1), &founding))
 }

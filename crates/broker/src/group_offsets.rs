@@ -21,7 +21,7 @@ const COMMIT_TRIES: u32 = 3;
 /// Who commits to a group of Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claimant {
-    /// Nobody's member: only while the group is empty.
+    /// A committer that is not a member; allowed only while the group is empty.
     Standalone,
     /// A member.
     Member(Claim),
@@ -249,7 +249,7 @@ pub(crate) fn committed(
     group: &GroupName,
 ) -> Vec<floe_rpc::CommittedOffset> {
     let state = replica.state.lock();
-    // What Kafka clients store to begin anew is no place in a log.
+    // Kafka clients store negative offsets to start over. Those are not positions in a log, so leave them out.
     let places = state.committed_by(group);
     let places = places.filter(|(_, stored)| stored.offset >= Offset::ZERO);
     let listed = places.map(|(id, stored)| floe_rpc::CommittedOffset {

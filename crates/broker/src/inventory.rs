@@ -15,7 +15,7 @@ use futures::future::join_all;
 use crate::core::{Core, Inventory};
 use crate::node_facts;
 
-/// An inventory that is younger serves whoever asks next.
+/// An inventory younger than this is reused.
 const FRESH: Duration = Duration::from_secs(2);
 /// How long one node may take to answer.
 const ANSWER: Duration = Duration::from_secs(2);

@@ -171,7 +171,7 @@ impl Follower {
         });
         missing
             .map(|(group, replica)| {
-                // What was lost says nothing of itself, but this process told of it.
+                // A lost replica has no stored id, so prefer the id that this process reported as damaged.
                 let told = self.told.get(&group).copied();
                 let stored = || core.raft.stored_spec(group).map(|spec| spec.replica_id);
                 Place {

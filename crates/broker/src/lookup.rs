@@ -44,8 +44,8 @@ impl Broker {
         self.core.config.node_id
     }
 
-    /// All registered nodes, ascending. To a node that hears less than a majority all are alive: rather
-    /// it is the one that is away, and whoever asks it must hear where else to ask.
+    /// All registered nodes, ascending. A node that hears less than a majority reports all as alive: it is
+    /// probably the one cut off, and its clients must learn where else to ask.
     #[must_use]
     pub fn nodes(&self) -> Vec<KnownNode> {
         let state = self.core.metadata.state();
@@ -91,8 +91,8 @@ impl Broker {
         drop(tokio::time::timeout(limit, led).await);
     }
 
-    /// All topics, by name, without what never had a leader: a client that asked for no topic of
-    /// its own would take the whole answer for a failure.
+    /// All topics, by name, without partitions that never had a leader: a client that named no topic would
+    /// treat the whole answer as a failure.
     #[must_use]
     pub fn led_topics(&self) -> Vec<TopicInfo> {
         let state = self.core.metadata.state();

@@ -67,7 +67,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// Groups led here whose membership is not what is wanted, as it was last reported or as a former leader
 /// left it, in the middle of a change or unreported, and the epochs.
 fn unequal(core: &Core, state: &State) -> Vec<(RaftGroupId, LeaderEpoch)> {
-    // Before the cluster is formed nobody has said who is wanted in it.
+    // Until the cluster is formed, the metadata group has no target membership.
     let metadata = state
         .formation()
         .and_then(|_| state.replica_set(RaftGroupId::METADATA));
@@ -183,7 +183,7 @@ pub(crate) fn not_voting_yet(state: &State, node: NodeId) -> usize {
             Some(reported) => reported.voters.contains(&mine),
             None => set.founding.iter().any(|one| one.replica_id == mine),
         };
-        // A node that takes a replica over is as ready as before.
+        // A node that is taking a replica over from another node stays ready meanwhile.
         !votes && !set.is_adding(node) && TargetMembership::of(state, set).voters.contains(&mine)
     };
     sets.filter(is_short).count()

@@ -49,7 +49,7 @@ impl Broker {
         };
         let command = Command::MoveReplicas { partition, nodes };
         let limit = limit.clamp(LIMIT_MIN, LIMIT_MAX);
-        // One that comes late must not take replicas back to where they were to go once.
+        // The request id keeps a late duplicate from moving the replicas back to an outdated target.
         let id = RequestId(self.core.env.rng.bytes16());
         let proposed = self.core.controller.propose_request(id, &command, limit);
         match proposed.await {
@@ -74,7 +74,8 @@ impl Broker {
     }
 }
 
-/// One that was taken back is over to those who ask, though its leader has yet to see to it.
+/// The move of a partition, if any. A cancelled move is reported as over, even before the leader has finished
+/// undoing it.
 fn moving(topic: &Topic, partition: &Partition) -> Option<PartitionMove> {
     let set = &partition.replica_set;
     let leaving = &set.moving.as_ref()?.leaving;

@@ -66,8 +66,8 @@ impl Broker {
         Ok(self.node_infos(&state).into_iter().map(state_of).collect())
     }
 
-    /// Gives an order that moves replicas, unless some could not leave their node; tells what moves. Of an
-    /// order that stands, a question tells what is left.
+    /// Gives an order that moves replicas, unless some could not leave their node, and returns the planned
+    /// moves. A dry run of an order already in force returns the moves that remain.
     ///
     /// # Errors
     /// There is no such node, or the controller did not answer.
@@ -207,7 +207,7 @@ fn described(state: &State, what: MoveOrder, forecast: Forecast) -> MovePlan {
     }
 }
 
-/// The most that one node receives, or sends as the first in the order.
+/// The most bytes that any one node receives and sends. The first replica of each partition counts as the sender.
 fn bytes_of_busiest(moves: &[Move]) -> u64 {
     let mut by_node: BTreeMap<NodeId, u64> = BTreeMap::new();
     for one in moves {

@@ -48,9 +48,9 @@ impl Broker {
         Ok(end_of_epoch(&partition.epochs(), epoch, end, asked))
     }
 
-    /// Where a reader's log parts from this one: what it has below `offset` ends with a record of
-    /// epoch `last`. `None` while they agree, which this node may say alone: its epochs with records
-    /// are committed. That they do not is for a majority to confirm.
+    /// Where a reader's log diverges from this one, given that its last record below `offset` has epoch
+    /// `last`. `None` while they agree, which this node can say alone because its epochs with records are
+    /// committed. A divergence is reported only after a majority confirms the leadership.
     ///
     /// # Errors
     /// This node does not lead the partition for certain; out of range for an epoch newer than its

@@ -15,7 +15,8 @@ use crate::offset_search::time_of;
 const POSITIONS_MAX: usize = 50_000;
 
 impl Broker {
-    /// Positions of groups that this node coordinates, as far as they are shown: no page is empty for hidden ones.
+    /// Positions of the groups that this node coordinates and that `is_shown` allows. Hidden groups are
+    /// filtered out before paging, so they cause no empty page.
     ///
     /// # Errors
     /// The node is stopping or takes a coordinator over.

@@ -15,8 +15,8 @@ impl Broker {
         self.core.metadata.has_quotas()
     }
 
-    /// Counts what a client took: bytes, or percent of a processor times seconds. Tells how long nothing more
-    /// is to be read from it. With an amount of 0 it only tells.
+    /// Counts what a client used: bytes, or percent of a processor times seconds. Returns how long to stop
+    /// reading from the client. An amount of 0 only queries that time.
     #[must_use]
     pub fn charge(&self, key: QuotaKey, user: &str, client_id: &str, amount: f64) -> Duration {
         match self.access().client_quota(key, user, client_id) {

@@ -1,6 +1,7 @@
 //! Ends a node that its operator removed from the cluster while it ran.
 //!
-//! Metadata tell it so. A node that was cut off when it was removed gets none any more: it asks.
+//! The node normally learns of its removal from metadata. A node that was cut off at the time gets no more
+//! metadata, so it asks.
 
 use std::sync::Arc;
 

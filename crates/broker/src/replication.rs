@@ -42,7 +42,7 @@ impl Broker {
                 },
                 nodes: Some(nodes),
             };
-            // One that comes late must not undo what was decided since.
+            // The request id keeps a late duplicate from undoing a later change.
             let id = RequestId(core.env.rng.bytes16());
             let proposed = core
                 .controller

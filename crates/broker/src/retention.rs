@@ -83,8 +83,8 @@ async fn trim(partition: &Partition, keep: &RetentionBounds) -> Result<(), Failu
     if let Some(start) = Contents::of(partition).next_start(keep) {
         partition.control(Control::TrimBefore(start)).await?;
     }
-    // What held the last records closes in front of the next entry, and on a quiet partition none comes
-    // by itself.
+    // The segment that held the last records closes only at the next entry, and an idle partition gets none.
+    // So append another trim.
     let start = partition.log_start_offset();
     let is_emptied = partition.state().lock().is_empty();
     if is_emptied && partition.log().growing_from() < start {

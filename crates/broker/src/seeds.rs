@@ -1,7 +1,7 @@
 //! What the other seeds hold against this node: its cluster, its name, its disk.
 //!
-//! A seed that refuses this node may itself be in the wrong place. Where most seeds do, this node is,
-//! and stops; until then readiness tells what they say.
+//! A seed that refuses this node may itself be misconfigured. If most seeds refuse it, this node is at fault
+//! and stops; until then its readiness reports their objections.
 
 use std::time::Duration;
 
@@ -151,7 +151,7 @@ pub(crate) fn rejected(core: &Core, refusal: floe_metadata::Refusal) -> NodeFail
             theirs: current,
             since_ms: Some(since_ms),
         },
-        // Nobody has the place of this disk: its node is gone with it.
+        // The disk was retired without a replacement, so its node was removed.
         floe_metadata::Refusal::RetiredDisk { .. } => NodeFailure::Removed { node_id, node_uuid },
         refusal => NodeFailure::Rejected {
             node_id,

@@ -22,7 +22,7 @@ const STEP_MAX: Duration = Duration::from_secs(1);
 pub(crate) async fn run(core: Arc<Core>) {
     loop {
         while !core.controller.is_here() {
-            // A change right before the wait would go unseen.
+            // The wait has a timeout because it would miss a role change just before it began.
             drop(tokio::time::timeout(STEP_MAX, core.controller.role_changed()).await);
         }
         let mut rise = rise::Rise::default();

@@ -1,8 +1,8 @@
 //! Whether a node may stop now: one at a time, and only while the others have everything.
 //!
-//! The controller gives the turn. It remembers it until the node stops, or for a minute; from then on the
-//! missing node speaks for itself, whoever is the controller: its copies lack something until it is back
-//! and has caught up.
+//! The controller gives a node its turn, and remembers that until the node stops or for a minute. After that
+//! any controller can see that no other node may stop, because the stopped node's replicas lag until it is
+//! back and has caught up.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -142,8 +142,8 @@ impl Broker {
         }
     }
 
-    /// Nodes for new partitions while a node is dead: their replicas go to others, if there are
-    /// enough of them. What begins with a replica less may have none that can lead.
+    /// Places new partitions on live nodes while a node is dead, if there are enough of them. A partition
+    /// that starts with a replica missing may be unable to elect a leader.
     fn places_without_dead(
         &self,
         state: &State,
@@ -265,7 +265,7 @@ impl Broker {
         }
     }
 
-    /// Makes sure that topics which are missing here are missing, and makes them if asked.
+    /// Confirms with the controller that topics unknown here do not exist, and creates them if `create` is set.
     async fn find_missing(&self, names: &[TopicName], create: bool) -> Result<(), Failure> {
         let state = self.core.metadata.state();
         if names.iter().all(|name| state.topic_named(name).is_some()) {

@@ -84,7 +84,7 @@ struct AccessDocument {
     superusers: Vec<String>,
     users: usize,
     without_rules: &'static str,
-    /// Nodes at whose port for nodes anybody passes for one.
+    /// Nodes that accept any connection to their peer port as a node.
     unguarded_nodes: Vec<u32>,
     /// What a closed cluster would have refused.
     would_refuse: Vec<RefusalRow>,

@@ -69,7 +69,7 @@ pub(crate) fn here(server: &str) -> String {
     if let Some(flag) = ["--local", "--profile"].into_iter().find_map(repeated) {
         return flag;
     }
-    // The variable may be set for this run only, and be another in the shell.
+    // `FLOE_SERVER` may be set for this run only, and have another value in the shell.
     let is_implied = server == DEFAULT_SERVER && std::env::var_os("FLOE_SERVER").is_none();
     let server = match is_implied {
         true => String::new(),

@@ -55,8 +55,7 @@ pub(crate) async fn run(mut args: ChaosArgs) -> Result<(), CommandError> {
     printed.map_err(without_verdict)
 }
 
-/// A plain failure would be taken for the verdict that the cluster is at fault: without a verdict
-/// nobody knows.
+/// Marks a plain failure as an unknown outcome, because its exit code would read as a verdict against the cluster.
 fn without_verdict(error: CommandError) -> CommandError {
     let is_plain = error.status() == ExitStatus::Failed;
     error.unknown_if(is_plain)

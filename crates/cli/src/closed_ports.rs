@@ -1,7 +1,7 @@
-//! Has ports take nothing without TLS while the cluster is closed, where they are configured so.
+//! Makes ports require TLS while the cluster is closed, where they are configured so.
 //!
-//! A node listens for other nodes before it knows its metadata, and nodes may do everything. So it writes down that
-//! the cluster is closed, and keeps to that from its next start until the controller says otherwise.
+//! A node listens for peers before it knows its metadata, and peers may do everything. So it records on disk
+//! that the cluster is closed, and assumes that from its next start until the controller says otherwise.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

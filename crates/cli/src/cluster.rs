@@ -88,7 +88,7 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
         admin.access(AccessQuestion::default()),
     );
     let mut document = StatusDocument::new(&cluster, &topics, &nodes, &diagnosis);
-    // Nodes of older builds and those who may not know do not say.
+    // The phase is left out if the node's build is too old or the user may not see it.
     document.access = access.ok().map(|report| access_word(report.phase));
     Stdout::new().document(args.output.output, &document, |document| {
         status_cells(document, &here)

@@ -43,8 +43,7 @@ pub(crate) struct SettingArgs {
 }
 
 impl SettingArgs {
-    /// `floe serve` as it was typed, with another value of one key: who follows a hint is to start the
-    /// same node.
+    /// `floe serve` as it was typed, with another value for one key, so that following a hint starts the same node.
     pub(crate) fn serve_with(&self, path: &str, text: &str) -> String {
         let dir = self.data_dir.iter();
         let dir = dir.map(|dir| format!(" --data-dir {}", quoted(dir)));

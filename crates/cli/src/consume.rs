@@ -147,7 +147,7 @@ pub(crate) async fn run(args: ConsumeArgs) -> Result<(), CommandError> {
     reading.end(outcome, &connection).await
 }
 
-/// A signal is how most reads end, but not those that were to end by themselves.
+/// The outcome after a signal: success for an endless read, a partial result for a read that was to end by itself.
 fn interrupted(args: &ConsumeArgs) -> Result<(), CommandError> {
     let wanted = match (args.number, args.ends_by_itself()) {
         (None, false) => return Ok(()),
@@ -261,7 +261,7 @@ impl ConsumeRun {
         }
     }
 
-    /// An error that may pass is borne for a while.
+    /// Tolerates a retriable error for a while before it fails the command.
     fn bear(&mut self, error: &Error) -> Result<(), CommandError> {
         if self.source.goes_on(error) {
             return Ok(());
@@ -282,7 +282,7 @@ impl ConsumeRun {
         Err(shown.next(format!("{next}{}", self.here)))
     }
 
-    /// A group takes the partitions of a deleted topic from its members without a word.
+    /// Checks that the topic still exists, because a group silently revokes the partitions of a deleted topic.
     async fn check_topic(&mut self, topic: &str) -> Result<(), CommandError> {
         let now = self.clock.now();
         if !self.source.is_untouched() || now.saturating_sub(self.last_check) < CHECK_INTERVAL {
@@ -291,7 +291,7 @@ impl ConsumeRun {
         self.last_check = now;
         match self.source.find_topic(topic, CHECK_INTERVAL).await {
             Err(error) if error.kind() == ErrorKind::NotFound => self.bear(&error),
-            // Whoever cannot be asked now is asked again.
+            // Any other error is ignored, since the next check asks again.
             Ok(()) | Err(_) => Ok(()),
         }
     }
@@ -306,7 +306,7 @@ impl ConsumeRun {
         if !self.source.is_member {
             return flushed.and(outcome);
         }
-        // Whoever left may not have taken what was handed over last.
+        // If the reader of stdout left, it may not have read the last output, so that is not committed.
         let is_taken =
             flushed.is_ok() && !matches!(&outcome, Err(gone) if gone.status() == ExitStatus::Ok);
         let committed = match is_taken && !self.source.is_untouched() {

@@ -105,8 +105,7 @@ impl CommandError {
         self
     }
 
-    /// For a request that was to change something: that nobody knows whether it did matters more than
-    /// why there was no answer.
+    /// Marks the outcome of a change as unknown, which matters more to the caller than why there was no answer.
     pub(crate) fn unknown_if(mut self, is_outcome_unknown: bool) -> Self {
         if is_outcome_unknown {
             self.status = ExitStatus::Partial;

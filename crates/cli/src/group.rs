@@ -213,8 +213,8 @@ async fn offsets_to_seek(
     Ok(offsets)
 }
 
-/// Replaces offsets that a partition does not have by the nearest one that it has, and says so. From
-/// others a consumer would go wherever it goes without a committed offset.
+/// Clamps each offset to its partition's log and warns of the change. At an offset out of range a consumer
+/// would behave as if nothing were committed.
 async fn keep_in_log(
     connection: &Connection,
     topic: &str,

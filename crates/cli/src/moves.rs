@@ -187,7 +187,8 @@ async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), 
     Ok(())
 }
 
-/// Whether a node is as it was ordered. Of an order that is about no node its moves tell.
+/// Whether the order about a node is carried out. An order about no node is over when it has no moves left,
+/// which is not checked here.
 fn is_over(what: MoveOrder, nodes: &[NodeState]) -> Result<bool, CommandError> {
     let MoveOrder::Node { node, order } = what else {
         return Ok(false);
@@ -240,7 +241,7 @@ fn summary(plan: &MovePlan) -> String {
     }
 }
 
-/// As long as the node takes that has most to do.
+/// Estimates the duration from the node that has the most to copy.
 fn seconds(plan: &MovePlan) -> u64 {
     plan.bytes_of_busiest.div_ceil(COPY_RATE)
 }

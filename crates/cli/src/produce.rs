@@ -279,8 +279,8 @@ impl ProduceRun {
     }
 }
 
-/// Whether a topic that takes only records with a key has refused one without. It is all that single
-/// records of this command are refused for.
+/// Whether a topic that requires keys refused a record without one. This command's records cannot be refused
+/// individually for any other reason.
 fn lacks_key(error: &Error) -> bool {
     let is_of_records = matches!(error.detail(), Some(FailureDetail::Records { .. }));
     is_of_records && error.code() == Some(ErrorCode::InvalidRecord)

@@ -242,7 +242,7 @@ pub(crate) async fn add_offsets(connection: &Connection, rows: &mut [PartitionRo
             }
         }
     });
-    // Each topic without a leader takes all of its time, and there may be many.
+    // One timeout covers all topics, because each topic without a leader would use up its own.
     drop(tokio::time::timeout(OFFSETS_TIMEOUT, asking).await);
 }
 

@@ -203,7 +203,7 @@ impl Looker {
             .collect();
         let here = self.here(&cluster);
         let states = async { admin.node_states().await.unwrap_or_default() };
-        // Positions first: behind them ends only grow, so no group is behind by less than nothing.
+        // Read positions before ends: ends only grow, so no lag comes out negative.
         let reading = async {
             let positions = ask_positions(&admin, &cluster, &alive).await;
             let topics = admin.topics().await?;

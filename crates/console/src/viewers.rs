@@ -20,7 +20,7 @@ use tokio_util::task::TaskTracker;
 use crate::ConsoleOptions;
 use crate::api::Api;
 
-/// Users whose clients are kept; of more the one who looked least lately goes.
+/// Most users whose clients are kept; beyond that the least recently active one is dropped.
 const USERS_MAX: usize = 32;
 /// How long a request waits until this node knows whether the cluster is closed.
 const PHASE_LIMIT: Duration = Duration::from_secs(5);
@@ -75,7 +75,8 @@ impl Viewers {
         }
         let (name, password) = credentials(request)?;
         let (user, api) = self.log_in(&name, password).await?;
-        // His client comes from this node's address, so the cluster would never see his own.
+        // The console's client connects from this node's address, so the cluster cannot apply rules about the
+        // viewer's address.
         let asker = Asker::user(user, request.peer().address);
         if self.broker.access().denies_by_address(&asker) {
             let error = format!(
@@ -110,7 +111,7 @@ impl Viewers {
             .map_err(|denial| refused(StatusCode::FORBIDDEN, "denied", &denial.to_string()))
     }
 
-    /// Whether somebody has to log in. Until then nobody looks at passwords: a proxy may ask for its own.
+    /// Whether viewers must log in. Otherwise passwords are ignored, because they may be meant for a proxy.
     async fn is_closed(&self) -> bool {
         let phase = tokio::time::timeout(PHASE_LIMIT, self.broker.known_access_phase());
         match phase.await {
@@ -177,7 +178,7 @@ impl Viewers {
     }
 }
 
-/// What a browser sends of itself once somebody has logged in. Otherwise it is to ask.
+/// The basic-auth credentials of a request, or the response that asks for them or for TLS.
 fn credentials(request: &Request) -> Result<(String, Secret), Document> {
     if !request.peer().is_encrypted {
         return Err(refused(

@@ -25,7 +25,7 @@ impl Leaders {
     /// Takes in how many partitions each node leads. Returns the node that has lost all of its, and
     /// since when that may be.
     pub(crate) fn look(&mut self, counts: [u32; NODES], now: Duration) -> Option<(u32, Duration)> {
-        // Without any leader the answer is from a node that knows nothing yet.
+        // An answer without any leader comes from a node that knows nothing yet.
         if counts.iter().all(|&count| count == 0) {
             return None;
         }

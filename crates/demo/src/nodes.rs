@@ -247,8 +247,8 @@ impl Nodes {
     }
 }
 
-/// Reads to the end, since a process must never wait for the reader of its log. Gives the last headline
-/// that is no log: why the node cannot run.
+/// Reads stderr to the end, so that the process never blocks on it. Returns the last unindented line that is
+/// not a log record, which says why the node cannot run.
 async fn read_said(stderr: ChildStderr) -> String {
     let mut lines = BufReader::new(stderr).lines();
     let mut said = String::new();

@@ -253,7 +253,7 @@ impl Story {
             }
             let now = self.env.clock.now();
             let elapsed = now.saturating_sub(self.started);
-            // Before the end: that may come in the same turn.
+            // Check the kill before the end of the run, because both may be due in the same turn.
             let is_kill_due = options.kill_leader_at.is_some_and(|at| elapsed >= at);
             if is_kill_due && !self.is_busiest_killed && self.down.is_none() {
                 self.kill_busiest().await?;
@@ -346,7 +346,7 @@ impl Story {
         }
         let leaders = self.seen.map(|seen| seen.leaders);
         if let Some((node, since)) = self.leaders.look(leaders, self.env.clock.now()) {
-            // That of a kill on request is known more closely.
+            // Keep the time of a requested kill, which is more exact than this observation.
             let is_news = self.failed_at.borrow().is_none_or(|at| at < since);
             if is_news {
                 self.failed = Some((node, false));

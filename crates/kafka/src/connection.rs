@@ -64,7 +64,7 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
         return;
     };
     let mut cx = RequestContext::new(Arc::clone(&shared), peer_addr);
-    // The user of its certificate, until it logs in.
+    // Until it logs in, the connection acts as the user of its certificate.
     let user = secured.user.and_then(|name| UserName::new(name).ok());
     if let Some(user) = user {
         cx.asker = Arc::new(Asker::user(user, peer_addr.ip()));
@@ -203,7 +203,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
             }
         };
         let frame = match read {
-            // Silent while it waits for an answer: that is no idling.
+            // A client that is waiting for an answer does not count as idle.
             Err(ReadEnd::Idle(_))
                 if stranger_has.is_none()
                     && places.available_permits() + 1 < limits.pipeline_max =>
@@ -213,7 +213,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
             Err(end) => return end,
             Ok(frame) => frame,
         };
-        // Whoever took more than his quota is not heard for a while.
+        // The connection of a client above its quota is not read for a while.
         let pause = cx.connection.pause.left(cx.env().clock.now());
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;

@@ -42,7 +42,7 @@ pub(crate) fn is_throttle(name: &str) -> bool {
     throttle(name).is_some()
 }
 
-/// Whether edits of a node's settings touch nothing else. What else a tool takes away was never set.
+/// Whether the edits set only throttles. Deleting any other setting is harmless, because it was never set.
 pub(crate) fn are_all(configs: &[IncrementalAlterableConfig]) -> bool {
     let is_one = |config: &IncrementalAlterableConfig| {
         config.config_operation == DELETE || is_throttle(&config.name)
@@ -94,7 +94,7 @@ fn bytes(config: &IncrementalAlterableConfig) -> Result<Option<u64>, AdminError>
     let given = config.value.as_deref().unwrap_or_default().trim();
     match config.config_operation {
         DELETE => Ok(None),
-        // Kafka's numbers end there, and it means no limit.
+        // `i64::MAX`, the largest value in Kafka, means no limit.
         SET => match given.parse::<i64>().map(u64::try_from) {
             Ok(Ok(bytes)) => Ok((bytes < i64::MAX as u64).then_some(bytes)),
             _ => {

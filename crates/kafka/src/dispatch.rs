@@ -192,7 +192,7 @@ fn refuse(cx: &RequestContext, api_key: i16, version: i16) {
     }
 }
 
-/// Tells a client that asked for versions in too new a version which one to ask in.
+/// Answers an ApiVersions request whose version is too new with the versions that the client may use.
 fn downgrade(header: &RequestHeader) -> Answer {
     let response = api::api_versions::downgrade();
     frame::<ApiVersionsRequest>(&response, 0, header.correlation_id)

@@ -129,8 +129,8 @@ pub(crate) const NO_TRANSACTIONS: KafkaError = KafkaError::TRANSACTIONAL_ID_AUTH
 pub(crate) const NO_TRANSACTIONS_TEXT: &str =
     "transactions are not supported; producers without a transactional id are";
 
-/// What a client is told about rules of access, which are not there: Kafka's word for a broker
-/// without an authorizer, which tools know how to go on from.
+/// The answer to ACL requests while the cluster is open. Kafka gives it for a broker without an authorizer,
+/// so tools know to go on without ACLs.
 pub(crate) const NO_ACLS: KafkaError = KafkaError::SECURITY_DISABLED;
 
 /// Says so to people, as Kafka does.

@@ -55,7 +55,7 @@ pub(crate) struct RequestFrame {
 pub(crate) struct FrameReader<R> {
     stream: R,
     room: RequestRoom,
-    /// Counts instead while the peer is a stranger.
+    /// Used instead of the shared room until the peer has logged in.
     own_room: Option<RequestRoom>,
     limits: GatewayLimits,
 }
@@ -70,7 +70,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Keeps the frames of a stranger out of the room that users share: he could hold it by never ending them.
+    /// Keeps the frames of an unauthenticated peer out of the room that users share, because it could hold
+    /// that room by never finishing them.
     pub(crate) fn keep_apart(&mut self, is_stranger: bool) {
         if is_stranger != self.own_room.is_some() {
             self.own_room = is_stranger.then(|| RequestRoom::of_stranger(&self.limits));

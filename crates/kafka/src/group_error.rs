@@ -68,7 +68,7 @@ pub(crate) fn joined_group(name: &str) -> Result<GroupName, KafkaError> {
     group_name(name)
 }
 
-/// The member that a request names. No member has an id that is none.
+/// The member that a request names. An invalid id is answered as an unknown member.
 pub(crate) fn member_id(id: &str) -> Result<MemberId, KafkaError> {
     MemberId::new(id).map_err(|_| KafkaError::UNKNOWN_MEMBER_ID)
 }

@@ -117,8 +117,8 @@ impl Login {
         }
     }
 
-    /// Makes a stranger of whoever is nobody while the cluster is closed, whenever he came: he has `limit` to log
-    /// in, and `end` is cancelled when he must make way.
+    /// Treats a connection without a user as a stranger while the cluster is closed, even if it connected
+    /// earlier. It has `limit` to log in, and `end` is cancelled when it must make room for another.
     pub(crate) fn follow_closing(
         &mut self,
         cx: &RequestContext,
@@ -133,7 +133,7 @@ impl Login {
         }
     }
 
-    /// How long a stranger at a closed cluster still has; nobody else is pressed.
+    /// How long a stranger at a closed cluster has left to log in; other connections have no deadline.
     pub(crate) fn time_left(&self, now: Duration) -> Option<Duration> {
         let left = || self.deadline.saturating_sub(now);
         self.place.as_ref().map(|_| left())
@@ -165,7 +165,7 @@ impl Login {
             }
             // It tells nothing but what is served, and every client begins with it.
             (Stage::Stranger, Some(ApiKey::ApiVersions)) => Admission::Request(received),
-            // Whoever is somebody already is so by his certificate.
+            // A connection that has a user before any login got it from its certificate.
             (Stage::Stranger, _) if cx.is_open() || cx.asker.user.is_some() => {
                 Admission::Request(received)
             }
@@ -184,7 +184,8 @@ impl Login {
         }
     }
 
-    /// What whoever has logged in may do: log in anew where logins end, and all else until then.
+    /// Admits a request of a logged-in client. If its session expires, it may log in again, and is turned
+    /// away once the session is over.
     fn admit_user(
         &mut self,
         cx: &RequestContext,
@@ -248,7 +249,7 @@ impl Login {
         true
     }
 
-    /// Whether this user may log in here: whoever did before stays the same, in the same way.
+    /// Whether this user may log in on this connection: a repeated login must keep the user and the mechanism.
     fn may_become(&self, cx: &RequestContext, user: &UserName, mechanism: SaslMechanism) -> bool {
         let is_same = |session: &Session| {
             session.mechanism == mechanism && cx.asker.user.as_ref() == Some(user)
@@ -485,7 +486,8 @@ async fn plain(cx: &RequestContext, message: &[u8]) -> Step {
     }
 }
 
-/// What comes between the steps of a login. Only its own requests have room for a word about it.
+/// Answers a request that arrives in the middle of a login. Only SaslHandshake gets an error code; the
+/// connection closes in any case.
 fn illegal_state(cx: &RequestContext, received: &RawRequest) -> Answer {
     if received.header.api() != Some(ApiKey::SaslHandshake) {
         return Answer::Close;

@@ -354,7 +354,7 @@ impl RequestContext {
     }
 }
 
-/// Kafka's code for a refusal. One that nobody has confirmed is none yet.
+/// Kafka's code for a refusal. A refusal that the controller has not confirmed gets a retriable code.
 fn refusal(denial: &Denial, kind: ResourceKind, asked: RequestFamily) -> KafkaError {
     match kind {
         _ if !denial.is_certain => kafka_error(ErrorCode::NotController, asked),

@@ -91,7 +91,7 @@ impl Cluster {
         self.admin.chaos(&addr, request).await.ok()
     }
 
-    /// Whatever ends of these from now until the next call is no trouble.
+    /// Until the next call, these nodes may exit without that counting as a trouble.
     pub(crate) fn excuse(&mut self, nodes: &BTreeSet<u32>) {
         self.excused.clone_from(nodes);
     }

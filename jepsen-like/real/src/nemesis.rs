@@ -131,7 +131,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// How often it landed: of a death once for each, else once at most.
+    /// Carries out a strike and returns how often it landed: once for each death of a node, otherwise at most once.
     async fn perform(&mut self, strike: &Strike) -> Result<u64, Failure> {
         match strike.kind {
             FaultKind::Kill => self.kill(strike).await,

@@ -44,7 +44,7 @@ table bridge faults {
   }
 }
 ";
-/// Every TCP packet that arrives at a node is answered by a reset, but resets themselves.
+/// Rules that answer every TCP packet arriving at a node with a reset, except resets and loopback traffic.
 const REJECTION: &str = "
 table inet resets {
   chain arriving {

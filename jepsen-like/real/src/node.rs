@@ -25,7 +25,7 @@ const DEATH_LIMIT: Duration = Duration::from_secs(10);
 const PORT: u32 = 9192;
 /// Where all share one: node `i` takes ten from here plus ten times `i`.
 const SHARED_PORT: u32 = 27_100;
-/// From a port of a node there to the one at which its proxy takes its place.
+/// The distance from a node's port to the port of its proxy.
 const TO_PROXY: u32 = 5;
 const CLIENT: u32 = 0;
 const KAFKA: u32 = 1;

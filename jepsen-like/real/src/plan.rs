@@ -35,7 +35,7 @@ pub(crate) struct Strike {
     pub(crate) length: Duration,
     /// How often in a row; of a death.
     pub(crate) times: u64,
-    /// A number of chance for what the kind leaves open.
+    /// A random number for the choices that the kind leaves open.
     pub(crate) dice: u64,
     /// Whether all nodes must serve before it begins.
     pub(crate) waits: bool,

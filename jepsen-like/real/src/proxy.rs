@@ -44,7 +44,7 @@ struct State {
     resets: u64,
 }
 
-/// Before one or more listeners of a node; clones are the same.
+/// A gate in front of one or more listeners of a node. Clones share its state.
 #[derive(Clone)]
 pub(crate) struct Gate {
     state: Arc<watch::Sender<State>>,

@@ -250,7 +250,7 @@ impl Seat {
         self.vfs.set_capacity(if full { 0 } else { DISK_BYTES });
         let mut life = self.life.lock();
         life.is_disk_full = full;
-        // What met the full disk may give up a little later.
+        // The flag stays set, because a node that hit the full disk may give up a little later.
         life.has_bad_disk |= full;
     }
 

@@ -170,7 +170,7 @@ fn matrix(dir: &Path, seeds: std::ops::Range<u64>) -> Result<Verdict, Box<dyn Er
     })
 }
 
-/// Judges a saved history. Of what is none nothing is known.
+/// Judges a saved history. A file that cannot be read as one gets the verdict unknown.
 fn judge(path: &Path) -> Result<Verdict, Box<dyn Error>> {
     let file = File::open(path).map_err(|error| error.to_string());
     let read = |file| read_history(BufReader::new(file)).map_err(|error| error.to_string());

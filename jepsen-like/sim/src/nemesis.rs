@@ -114,7 +114,8 @@ impl Nemesis {
         }
     }
 
-    /// Every planned fault breaks something: a link, if its victim is down, perhaps for good.
+    /// Inflicts the fault, or cuts a link instead if it cannot land, so that every planned fault breaks
+    /// something. The victim may be down, perhaps for good.
     fn inflict_or_stand_in(&mut self, sim: &mut Sim<'_>, timed: &TimedFault) {
         let lasts = Duration::from_millis(timed.for_ms);
         if self.inflict(sim, timed.fault, lasts) {

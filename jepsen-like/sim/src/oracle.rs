@@ -173,7 +173,7 @@ impl Oracle {
             }
         }
         if sight.starts != starts {
-            // Of a start that nobody saw a replica of, the life before it counts.
+            // If no replica was seen during a life of the node, the sights from the life before still count.
             let ended = std::mem::take(&mut sight.replicas);
             sight.before.extend(ended);
             (sight.starts, sight.is_new) = (starts, true);

@@ -137,7 +137,7 @@ impl Run {
     }
 }
 
-/// How often what a run must show is seen at least, or it shows nothing.
+/// How often each required event must be seen for the run to count.
 fn least_seen(plan: &NemesisPlan) -> u64 {
     1 + plan.length_ms / 6_000
 }
@@ -191,7 +191,7 @@ fn seat_nodes(
     seats
 }
 
-/// Those who can be cut off from nodes, each on a host of its own.
+/// Starts the clients that faults can cut off from nodes, each on a host of its own.
 fn seat_clients(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: &Workload) {
     for client in 1..=CLIENTS {
         let (name, workload) = (client_name(client), workload.clone());

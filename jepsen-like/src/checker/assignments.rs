@@ -36,7 +36,7 @@ pub(super) fn check(operations: &[Operation], found: &mut FindingCollector) {
                 assignments.check_generation(join, operation.process, index, found);
                 assignments.give(join, operation.process, index);
             }
-            // Nobody knows what it has now, or it reads by itself.
+            // The process's assignment is now unknown, or it reads without a group.
             Action::Join(_) | Action::Subscribe(_) | Action::Assign(_) => {
                 assignments.given.remove(&operation.process);
             }
@@ -70,10 +70,10 @@ impl<'a> Assignments<'a> {
         }
     }
 
-    /// A process hears of one generation after the other, since it asks again only after an answer; and
-    /// the generations of a group grow for ever, also when it was deleted in between. Judged in groups of
-    /// KIP-848, where a coordinator refuses an epoch that it does not know: to a member of another group one
-    /// that was deposed may tell for a moment what it still has in memory, and takes no commit by it.
+    /// Checks that a member's generation never falls. A process asks again only after an answer, and a
+    /// group's generations grow even across a deletion. Only KIP-848 groups are judged, where a coordinator
+    /// refuses an epoch that it does not know. In other groups a deposed coordinator may briefly answer from
+    /// stale memory, though it accepts no commit in that generation.
     fn check_generation(
         &mut self,
         join: &'a Join,

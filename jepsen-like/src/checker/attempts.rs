@@ -71,7 +71,7 @@ pub(super) fn attempts<'a>(operations: &'a [Operation], completions: &[usize]) -
     groups
 }
 
-/// Whether a commit that nobody acknowledged must not have happened either.
+/// Whether a commit of unknown outcome cannot have been accepted, because a newer generation had fenced it.
 fn is_forestalled(generations: &Generations<'_>, operation: &Operation, key: &Key) -> bool {
     match &operation.action {
         Action::Commit {

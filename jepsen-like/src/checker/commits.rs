@@ -197,7 +197,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Judges where a reading found the group by who can have set it there.
+    /// Checks that some commit or reset can have put the group at the offset that was read.
     fn source(&mut self, operation: &Operation, group: &str, key: &Key, offset: Offset) {
         let keys = self.attempts.get(group);
         if keys.is_none() && !self.whole_logs {

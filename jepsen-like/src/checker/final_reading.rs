@@ -32,7 +32,8 @@ impl FinalReading {
         self.values.binary_search(&value).is_ok()
     }
 
-    /// Whether it came to an end that is not the beginning: nobody deleted the log before.
+    /// Whether the reading returned records up to the log's end. An empty reading does not count, because the
+    /// log may have been deleted.
     pub(super) fn is_complete(&self) -> bool {
         self.reached == Some(self.end)
     }

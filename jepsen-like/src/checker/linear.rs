@@ -61,7 +61,7 @@ impl Configuration {
         done.insert(done.partition_point(|known| *known < place), place);
         let is_write = |place: usize| matches!(calls[place].access, Access::Write { .. });
         let covered = if is_write(place) {
-            // One without a return need never take effect.
+            // A write that never returned need not take effect at all.
             let returns = |other: &usize| calls[*other].completed.is_some();
             let writes = open.iter().filter(|other| is_write(**other));
             let left = writes.filter(|other| returns(other) && !done.contains(other));
@@ -90,7 +90,7 @@ impl Configuration {
                 .copied()
                 .filter(|other| !self.done.contains(other))
         };
-        // What changes nothing and fits may always come first: it stands in nobody's way.
+        // A call that fits the state and changes nothing can always go first, because it blocks no other call.
         let fits = |other: &usize| {
             let call = &calls[*other];
             !changes(call) && apply(call, self.state).is_some()

@@ -160,8 +160,8 @@ fn check_lost(
     gone
 }
 
-/// Holes from behind `begin`, if it is known, within what was `seen` in the end: what stood before it was
-/// trimmed, and behind it nobody has read everything.
+/// Finds offset gaps after `begin`, if that is known, within the range `seen` at the end. Earlier offsets
+/// were trimmed, and later ones were not read completely.
 fn check_gaps(
     key: &Key,
     log: &KeyLog,

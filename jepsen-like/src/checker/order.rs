@@ -224,8 +224,9 @@ pub(super) fn check_sends(
     }
 }
 
-/// Values of one send of which nobody heard. They were given up together, so that none of them was
-/// sent anew behind another. One behind which something was acknowledged may have come late.
+/// Checks the order of the unacknowledged values of one send. They were given up together, so none was resent
+/// after another. A value that is followed by an acknowledged one is exempt, because it may have arrived
+/// late.
 fn check_unheard(
     operation: &Operation,
     logs: &BTreeMap<Key, KeyLog>,

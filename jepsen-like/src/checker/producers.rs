@@ -280,7 +280,7 @@ fn check_run(
         }
         let offset = placed.map(|(_, offset)| offset);
         let known = last.as_ref().map_or(Offset::ZERO, |last| last.offset);
-        // What may be there explains that nothing is missing; it proves nothing of offsets.
+        // A batch that may be in the log can fill a sequence gap, but proves nothing about offsets.
         if last.is_some() || placed.is_some() {
             last = Some(LastBatch {
                 epoch: any.producer.epoch,

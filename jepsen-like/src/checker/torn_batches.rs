@@ -48,7 +48,7 @@ fn torn(values: &[Value], log: &KeyLog, end: Option<Offset>) -> Option<[Offset; 
         let due = behind(Offset(base), place);
         let here = match log.place(*value) {
             Some(_) => log.offset_of(*value).filter(|here| *here != due)?,
-            // That nobody read it proves nothing, but that its place is taken.
+            // An unread value is evidence only if its offset is impossible, taken by another value, or cut off.
             None if due < Offset::ZERO || log.index(due).is_some() || is_cut(due) => due,
             None => return None,
         };

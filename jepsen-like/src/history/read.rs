@@ -57,7 +57,7 @@ pub enum HistoryError {
         /// The event.
         index: u64,
     },
-    /// An offset before the first one. Some clients say so that they do not know it: then it is left out.
+    /// A negative offset. Some clients use one for an unknown offset, which a history must leave out instead.
     #[error("event {index} has offset {offset}: one that nobody knows is left out")]
     NegativeOffset {
         /// The event.
@@ -111,7 +111,8 @@ pub fn read_history(mut input: impl BufRead) -> Result<History, HistoryError> {
         };
         match parse::<Event>(&bytes, line) {
             Ok(event) => pairing.add(event)?,
-            // Who wrote it was killed meanwhile. What the line would have ended is of unknown outcome.
+            // The writer was killed in mid-line. The operation that the line would have completed has an
+            // unknown outcome.
             Err(HistoryError::Parse { source, .. }) if source.is_eof() && is_cut(&bytes) => break,
             Err(error) => return Err(error),
         }

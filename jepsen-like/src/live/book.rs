@@ -66,7 +66,7 @@ impl Book {
         })
     }
 
-    /// The same history for one who knows that it is `elapsed` after the beginning.
+    /// A handle on the same history whose clock stands at `elapsed`.
     #[must_use]
     pub fn at(&self, elapsed: Duration) -> Self {
         Self {

@@ -1,6 +1,6 @@
 //! How far those who consume a topic have come, against what was acknowledged.
 //!
-//! Invariant: nobody falls back. Who starts over has been where he was.
+//! Invariant: a follower's progress never falls. A reader that starts over keeps the furthest position it reached.
 
 use std::collections::BTreeMap;
 use std::fmt;

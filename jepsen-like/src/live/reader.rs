@@ -9,7 +9,7 @@ use super::Follower;
 use super::run::{PollOutcome, RETRY, Run, assign, poll};
 use crate::{Action, PolledValues};
 
-/// A reader starts over while the topic has grown by no more records; then it would only read.
+/// A reader starts over only while the topic has grown by fewer records than this; otherwise it would never catch up.
 const STARTS_OVER_BELOW: i64 = 100_000;
 
 /// Reads as `follower` until the run is over.

@@ -21,7 +21,7 @@ const VALUES_PER_PROCESS: u64 = 1 << 24;
 const FIRST: Duration = Duration::from_millis(500);
 /// And this long for each further one.
 const FURTHER: Duration = Duration::from_millis(3);
-/// Messages of one poll; those of others count too.
+/// Most messages in one poll, including those that are not of this run.
 const POLL_MESSAGES_MAX: usize = 500;
 pub(super) const FETCH_WAIT: Duration = Duration::from_millis(200);
 

@@ -1,9 +1,8 @@
-//! One coordinator's time in office: from becoming the leader of an offsets partition to losing
-//! it.
+//! One coordinator's tenure: from gaining the leadership of an offsets partition to losing it.
 //!
-//! It begins with its epoch in metadata: from then on no earlier coordinator changes anything.
-//! Only then are the groups read, and each is fenced before a member hears of it. All membership
-//! is lost with the office; the next coordinator finds it in metadata.
+//! The coordinator first commits its epoch to metadata, so that no earlier coordinator can change anything.
+//! Only then does it read the groups, and it fences each before it answers a member. The membership in memory
+//! is lost with the leadership; the next coordinator restores it from metadata.
 
 mod members;
 mod report;
@@ -82,13 +81,13 @@ async fn refuse_until<T>(
 enum End {
     /// Metadata knows a newer coordinator.
     Fenced,
-    /// One of its proposals was superseded. Taking office again shows whether the whole tenure is.
+    /// A proposal was superseded. Committing the epoch again shows whether the whole tenure was.
     Again,
     /// The mailbox is closed.
     Closed,
 }
 
-/// Takes office and coordinates until something says that another node does.
+/// Commits this coordinator's epoch, then coordinates until it learns that another node may have taken over.
 async fn serve(
     core: &Arc<Core>,
     replica: &Arc<OffsetsReplica>,
@@ -173,7 +172,7 @@ struct Tenure {
     layout_version: u64,
     /// What was asked of metadata and the offsets log, by group.
     proposals: FuturesUnordered<BoxFuture<'static, (GroupName, Event)>>,
-    /// Outsiders who wait until their group is empty for certain.
+    /// Commits from non-members, which wait until their group is certainly empty.
     standalone: BTreeMap<GroupName, Vec<Reply<()>>>,
     /// Questions of members that are not answered yet.
     waiting: BTreeMap<Ticket, MemberReply>,
@@ -182,8 +181,8 @@ struct Tenure {
 }
 
 impl Tenure {
-    /// Reads what the former coordinator left. Groups with members are taken up at once, so that
-    /// members who died with it are missed; the others at their first use.
+    /// Reads what the former coordinator left. Groups with members are loaded at once, so that members that
+    /// died with it time out; the other groups are loaded on first use.
     fn begin(core: &Arc<Core>, replica: &Arc<OffsetsReplica>, epoch: LeaderEpoch) -> Self {
         let state = core.metadata.state();
         let mut tenure = Self {
@@ -374,7 +373,7 @@ impl Tenure {
     }
 
     fn standalone(&mut self, name: &GroupName, reply: Reply<()>) {
-        // A deletion that nobody waited for to the end leaves a membership whose fence is gone.
+        // A deletion whose caller stopped waiting leaves a membership whose fence is gone, so drop it first.
         self.let_go(name);
         if let Err(failure) = self.find_as_it_is(name) {
             return drop(reply.send(Err(failure)));

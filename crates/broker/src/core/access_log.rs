@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::WarningPace;
 
-/// Most entries of the list; of more nothing is kept.
+/// Most entries in the list; further ones are dropped.
 const LISTED_MAX: usize = 100;
 
 /// What a closed cluster would have refused.

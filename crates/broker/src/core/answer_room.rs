@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::byte_budget::{ByteBudget, shrink};
 
-/// How long readers wait before others who take nothing lose their room.
+/// How long readers wait for room before clients that do not read their answers lose theirs.
 const WANT: Duration = Duration::from_millis(100);
 
 /// The room of one node.
@@ -30,7 +30,7 @@ impl AnswerRoom {
         }
     }
 
-    /// The most that an answer may have now; nothing stands for one batch.
+    /// The most bytes that an answer may have now; 0 means a single batch.
     pub(crate) fn share_bytes(&self) -> usize {
         (self.budget.bytes_max() / 2).saturating_sub(self.budget.bytes_in_use())
     }
@@ -56,7 +56,7 @@ impl AnswerRoom {
     pub(crate) async fn is_wanted(&self) {
         let mut waiting = self.waiting.subscribe();
         loop {
-            // An error would mean that the room is gone, and `self` is here.
+            // The wait cannot fail, because `self` owns the sender.
             drop(waiting.wait_for(|&count| count > 0).await);
             let eased = waiting.wait_for(|&count| count == 0);
             if tokio::time::timeout(WANT, eased).await.is_err() {

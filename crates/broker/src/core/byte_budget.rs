@@ -36,7 +36,7 @@ impl ByteBudget {
         taken.expect("nobody closes the semaphore")
     }
 
-    /// Whether `taken` is as much as one gets who asks for `bytes`.
+    /// Whether `taken` has at least the permits that a request for `bytes` would get.
     pub(crate) fn covers(&self, taken: &OwnedSemaphorePermit, bytes: usize) -> bool {
         taken.num_permits() >= self.wanted(bytes) as usize
     }

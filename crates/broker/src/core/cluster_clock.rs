@@ -12,14 +12,13 @@ use parking_lot::Mutex;
 
 use super::peer_facts::PeerFacts;
 
-/// Clocks that are closer count as equal. Nobody is hurt by seconds, and the way of a message takes
-/// some time.
+/// Clocks closer than this count as equal: a few seconds do no harm, and messages take time to arrive.
 const TOLERANCE_MS: u64 = 10_000;
 /// So many clocks can outvote one.
 const MAJORITY_MIN: usize = 3;
 /// Between two comparisons.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// In this time every node that can be heard says anew what its clock shows.
+/// Within this time every reachable node reports its clock again.
 const HEARD_ANEW: Duration = Duration::from_secs(10);
 
 /// The clock. Its monotonic time is the machine's.
@@ -29,8 +28,7 @@ pub(crate) struct ClusterClock {
     middle: Mutex<Option<MedianTime>>,
 }
 
-/// Of all known clocks the one in the middle, or the two of an even number: between them nobody can
-/// tell which one is right.
+/// The median of all known clocks. An even number of clocks has two in the middle, and either may be right.
 #[derive(Clone, Copy)]
 struct MedianTime {
     /// What the earlier one showed when monotonic time was zero. So a jump of the own clock does not
@@ -191,7 +189,7 @@ impl Comparison {
         }
     }
 
-    /// Compares the own clock with the others. Answers when that ends otherwise than before.
+    /// Compares this node's clock with the others. Returns the verdict if it differs from the one returned last.
     fn go_on(&mut self, clock: &ClusterClock, offsets_ms: &[i64]) -> Option<Verdict> {
         let (now, former_ms) = (clock.now(), self.own_origin_ms);
         self.own_origin_ms = clock.own_origin_ms();

@@ -1,4 +1,4 @@
-//! Whether the disk was full a moment ago. One that had no room is not believed at once when it has.
+//! Whether the disk was full a moment ago. A disk that was full counts as full until it has had room for a while.
 
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ const HASHED_AT_A_TIME: usize = 2;
 
 /// What logins share.
 pub(crate) struct Logins {
-    /// What whoever owns this machine proves, once a password was made for that.
+    /// The credentials of the local administrator, once a password was made for it.
     pub(crate) local: OnceLock<ScramRecord>,
     /// Who hashes a password.
     pub(crate) hashing: Semaphore,

@@ -22,7 +22,7 @@ pub(crate) struct Objection {
 }
 
 impl Objections {
-    /// This node has joined: who refuses it still is in the wrong place.
+    /// Forgets all objections, because this node has joined: a seed that still refuses it is itself misplaced.
     pub(crate) fn forget(&self) {
         self.by_seed.lock().clear();
     }

@@ -1,7 +1,7 @@
 //! How much clients take of this node, and how long those wait who take more than their quota.
 //!
-//! Rates are those of the last eleven samples of a second, as in Kafka. Whoever is above his quota waits until
-//! his rate would be back at it; nothing is refused.
+//! Rates are measured over the last eleven one-second samples, as in Kafka. A client above its quota waits
+//! until its rate would be back at the quota; nothing is refused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use floe_rpc::{Excerpt, Failure, FailureDetail};
 use parking_lot::Mutex;
 
 const SAMPLES: usize = 11;
-/// Meters of a node; those who come when there are as many share one.
+/// Most meters on a node; clients beyond that share one meter.
 const METERS_MAX: usize = 10_000;
 /// Longest wait that is asked for at a time: clients give up what is silent for much longer.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// What a native client hears that is to ask again later.
+/// The failure that tells a native client above its quota to retry later.
 pub(crate) fn above_quota() -> Failure {
     let reason = Excerpt::new("this client is above its quota");
     Failure::new(ErrorCode::Busy, FailureDetail::Reason(reason))

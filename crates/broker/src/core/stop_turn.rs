@@ -18,7 +18,7 @@ pub(crate) struct StopTurn {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Turn {
     pub(crate) node: NodeId,
-    /// The process that asked: its successor has stopped already.
+    /// The process that asked. If the node has a newer incarnation, the stop has already happened.
     pub(crate) incarnation: Incarnation,
     pub(crate) since: Duration,
 }

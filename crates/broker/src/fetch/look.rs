@@ -45,7 +45,8 @@ impl Look {
         let mut look = Self {
             replies: Vec::with_capacity(found.len()),
             bytes: 0,
-            // More than an answer may hold would never come, and whole batches seldom fill it.
+            // Cap the minimum at half the maximum: whole batches seldom fill an answer, so the fetch would
+            // wait in vain.
             min_bytes: (bytes_max / 2).max(1).min(request.min_bytes as usize),
             failed: false,
             lacking_bytes: None,
@@ -128,7 +129,7 @@ async fn read(partition: &Partition, part: &FetchPart, asked: usize, last: bool)
             ErrorCode::OffsetNotAvailable.into()
         })
     } else if part.offset > high_watermark {
-        // Appended and not committed yet: it will be soon, or never have been.
+        // The offset is appended but not committed: it will either be committed soon or be truncated.
         if last {
             Err(ErrorCode::OffsetNotAvailable.into())
         } else {
@@ -139,7 +140,7 @@ async fn read(partition: &Partition, part: &FetchPart, asked: usize, last: bool)
     } else {
         let read = log.fetch(part.offset, asked, high_watermark).await;
         read.map_err(|error| {
-            // What was to be read may have been removed meanwhile: the reader is told from where on.
+            // The records may have been removed meanwhile, so tell the reader the current log start.
             log_start_offset = partition.log_start_offset();
             read_failure(partition, &error)
         })

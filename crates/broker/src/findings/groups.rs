@@ -42,8 +42,8 @@ enum Lack {
     Replicas,
 }
 
-/// All groups of the cluster, looked at once. Partitions that no living node has are for the living to
-/// tell of, too.
+/// A survey of all groups of the cluster. It includes partitions without a live replica, since only the live
+/// nodes can report them.
 #[derive(Default)]
 pub(crate) struct Survey {
     /// Partitions without a leader that is alive.

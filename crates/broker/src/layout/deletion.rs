@@ -39,7 +39,7 @@ impl Follower {
         if group == RaftGroupId::METADATA || is_open {
             return false;
         }
-        // What rotted is for its successor to set aside.
+        // A damaged replica with a successor is not deleted here: the successor sets it aside.
         let log = core.journal.group(group);
         let is_succeeded = placed.is_some() && log.is_some_and(|log| log.is_damaged().is_some());
         let stored = core.raft.stored_spec(group);

@@ -104,8 +104,8 @@ async fn run(
     })
 }
 
-/// Whether this is a new replica of a group of which an earlier one left this disk. Only the newest
-/// metadata tells it from that earlier one, which must never begin again: it has voted.
+/// Whether this is a new replica of a group whose earlier replica left this disk. Only the newest metadata
+/// can tell the two apart, and the earlier one must never restart empty, because it has voted.
 async fn comes_back(core: &Core, place: Place) -> bool {
     if !core.journal.is_deleted(place.group) {
         return false;

@@ -10,12 +10,12 @@ use floe_record::{Entry, EntryBody};
 
 use super::view::{MetadataPublisher, MetadataWatch};
 
-/// Deals with an entry that this build cannot read. At the first level it is skipped, as the first release
-/// skips it: nobody wrote anything there that matters. Later it is what newer builds wrote, and a
-/// replica that skipped it would drift apart from theirs without a word.
+/// Handles an entry that this build cannot read. At the first level it is skipped, as the first release does,
+/// because no such entry matters there. At later levels a newer build wrote it, and a replica that skipped it
+/// would silently diverge.
 ///
 /// # Errors
-/// The replica has to stop in front of it.
+/// The replica must stop before the entry.
 fn skip_or_stop_at(level: Level, entry: &Entry, reason: &str) -> Result<(), UnreadableEntry> {
     let log_id = entry.log_id();
     if level > Level::FIRST {

@@ -27,9 +27,9 @@ pub(crate) struct MetadataPublisher {
 #[derive(Clone)]
 pub(crate) struct MetadataWatch(watch::Receiver<MetadataView>, Arc<KnownPhase>);
 
-/// How far the cluster has come with users and rules, and whether there are quotas, for those who ask with every
-/// request. Nobody is told how far before it is known that the metadata here are new: the cluster may have been
-/// closed while this node was away.
+/// The access phase and whether there are quotas, cached because every request needs them. The phase stays
+/// unknown until the metadata here is known to be current: the cluster may have been closed while this node
+/// was away.
 #[derive(Default)]
 struct KnownPhase {
     phase: AtomicU8,

@@ -17,12 +17,12 @@ pub(crate) struct DueQueue {
 }
 
 impl DueQueue {
-    /// Something happened there that retention could not foresee.
+    /// Makes a partition due, because something happened there that retention could not foresee.
     pub(crate) fn add(&self, group: RaftGroupId) {
         self.due_ms.lock().insert(group, i64::MIN);
     }
 
-    /// Nothing is to be done there before `at_ms`, unless something happens or did meanwhile.
+    /// Schedules the partition for `at_ms`, unless it was queued again meanwhile.
     pub(crate) fn postpone(&self, group: RaftGroupId, at_ms: i64) {
         self.due_ms.lock().entry(group).or_insert(at_ms);
     }

@@ -1,11 +1,10 @@
 //! Producers whose next batch the leader waits for.
 //!
-//! A batch may overtake the one before it: that one was refused for now, or went to a leader that
-//! is gone. A leader that knows nothing of the producer could take any batch for the next one,
-//! and one that knows it would call it a gap, which producers take for lost records. Instead the
-//! producer is told to try again, until the missing batch comes or time is up; then a leader
-//! that knows nothing of the producer takes the first batch that it has seen, as of one that it has
-//! forgotten.
+//! A batch may overtake its predecessor, if that was refused for now or went to a leader that is gone. A
+//! leader that does not know the producer could accept any batch as the next one. A leader that knows it
+//! would report a gap, which producers treat as lost records. Instead the producer is told to retry until the
+//! missing batch arrives or time is up. After that, a leader that does not know the producer accepts the
+//! first batch it has seen, as it does for an expired producer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -105,8 +104,8 @@ impl MissingBatches {
         })
     }
 
-    /// Whether `batch` is to be taken for the next one of a producer that nothing is known of, in
-    /// `epoch`: whatever may come before it was waited for long enough.
+    /// Whether to accept `batch` in `epoch` as the next batch of an unknown producer, because the leader has
+    /// waited long enough for any earlier batch.
     pub(crate) fn may_be_next(
         &self,
         batch: &BatchIdentity,

@@ -62,7 +62,7 @@ impl Partition {
             let offer_when_ready = async move {
                 let mut role = partition.raft.watch_role();
                 let ready = role.wait_for(|role| role.state != RoleState::Leader { ready: false });
-                // Running out is a refusal, like any other end of the wait but being ready.
+                // After a timeout the waiting requests are refused, as they are whenever the leader did not get ready.
                 drop(tokio::time::timeout(EARLY_LIMIT, ready).await);
                 let mut sequencer = partition.sequencer.lock();
                 partition.offer_early(&mut sequencer);

@@ -15,8 +15,8 @@ use floe_record::BatchHeader;
 /// that disagreed on it would disagree on what is a duplicate.
 pub(crate) const PRODUCER_EXPIRATION_MS: i64 = 24 * 3_600_000;
 
-/// Most of what lies between two entries that counts as silence. One entry of a leader whose clock
-/// is days ahead must not make a partition forget its producers, and repeat what they retry.
+/// The most that the log time between two entries counts as silence. Otherwise one entry from a leader whose
+/// clock is days ahead would expire all producers, and their retries would be duplicated.
 pub(crate) const SILENCE_STEP_MAX_MS: i64 = 3_600_000;
 
 /// Who wrote a batch and as which of its batches.
@@ -123,7 +123,7 @@ impl Producers {
         });
     }
 
-    /// Makes all of them `ms` less silent. Nothing happens when that is not positive.
+    /// Moves every producer's last-seen time `ms` forward. Does nothing unless `ms` is positive.
     pub(crate) fn overlook(&mut self, ms: i64) {
         if ms <= 0 {
             return;

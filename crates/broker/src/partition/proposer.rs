@@ -22,7 +22,7 @@ struct EntryInFlight {
     ids: Vec<BatchId>,
     epoch: LeaderEpoch,
     proposed_at: Duration,
-    /// Told when this node's disk has it, where somebody waits for no more.
+    /// Signalled when the entry is on this node's disk, if a producer waits only for that.
     local: Option<oneshot::Receiver<LocallyDurableEntry>>,
     committed: BoxFuture<'static, Result<AppliedEntry, ProposeError>>,
 }
@@ -65,7 +65,7 @@ impl Partition {
         }
     }
 
-    /// Proposes an entry. Of one that was refused nothing is in flight.
+    /// Proposes an entry. Returns `None` if it was refused, since nothing is in flight then.
     fn propose(&self, sequencer: &mut Sequencer, entry: NextEntry) -> Option<EntryInFlight> {
         let NextEntry {
             epoch,

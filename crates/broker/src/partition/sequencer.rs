@@ -170,7 +170,8 @@ impl Sequencer {
         self.missing.refused(identity, now);
     }
 
-    /// Nothing is known of the producer of a batch that is not its first.
+    /// Handles a batch that is not the first of an unknown producer: refuses it until the earlier batches
+    /// were waited for long enough.
     fn wait_for_the_one_before(
         &mut self,
         identity: &BatchIdentity,
@@ -258,7 +259,7 @@ impl Sequencer {
         }
     }
 
-    /// The entry was certainly not appended, and so must none be that was judged behind it.
+    /// The entry was certainly not appended, so no batch that was judged after it may be appended either.
     pub(crate) fn refused(
         &mut self,
         ids: &[BatchId],
@@ -301,8 +302,8 @@ impl Sequencer {
         }
     }
 
-    /// The leader may serve no more: what is queued is refused, of what is in flight nobody
-    /// knows. In the same epoch nothing is accepted before all of it is settled.
+    /// The leader may no longer serve: queued batches are refused, and those in flight have an unknown
+    /// outcome. In the same epoch nothing is accepted until all of them are settled.
     pub(crate) fn let_go(&mut self, now: Duration) {
         self.refuse_queue(&ErrorCode::NotLeader.into(), now);
         for accepted in std::mem::take(&mut self.accepted).into_values() {
@@ -340,12 +341,12 @@ impl Sequencer {
         waiting
     }
 
-    /// Waits for a batch that is on its way together with whoever sent it first.
+    /// Makes a retry wait for the outcome of the same batch that is already on its way.
     fn join(&mut self, id: BatchId, acks: Acks) -> Result<OfferOutcome, ErrorCode> {
         // A batch whose outcome is unknown has closed the epoch; its producer asks again.
         let accepted = self.accepted.get_mut(&id).ok_or(ErrorCode::NotLeader)?;
         let (answer, waiting) = oneshot::channel();
-        // Whether it is on this disk already was told before: wait for the commit.
+        // The local write may already have been signalled, so wait for the commit instead.
         let acks = if acks == Acks::None {
             acks
         } else {

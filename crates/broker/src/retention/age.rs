@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::core::DeletionTime;
 
-/// Less is a correction of the clock, or a short rest of the machine.
+/// A smaller jump is a clock correction or a short suspension of the machine.
 const JUMP_MIN_MS: i64 = 3_600_000;
 
 /// Looks for jumps between one reading of the time and the next.

@@ -22,7 +22,8 @@ pub(super) async fn step(core: &Core, state: &State) {
 
 fn candidates(core: &Core, state: &State) -> Vec<voters::Candidate> {
     let (now, patience) = (core.env.clock.now(), core.config.steward.succeeded_after);
-    // One voter is a danger; more of them can wait until newcomers have proved themselves.
+    // With fewer than three voters one failure stops the metadata, so new nodes may vote at once. Otherwise
+    // they must prove stable first.
     let is_alone = state.metadata_votes() < 3;
     let candidate = |node: &floe_metadata::NodeRecord| {
         let node_id = node.registration.node_id;

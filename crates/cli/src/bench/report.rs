@@ -139,7 +139,7 @@ pub(super) fn all_done(tally: &Tally, connection: &Connection) -> Result<(), Com
         return Ok(());
     };
     let shown = connection.explain(cause);
-    // What helps is for a topic that stays, and that of a benchmark does not.
+    // The usual advice changes the topic, which does not help when the benchmark's topic is temporary.
     let shown = match cause.kind() {
         ErrorKind::TooLarge => shown.next(
             "send smaller ones:  --record-size SIZE,  or use a topic that takes them:  --topic TOPIC",

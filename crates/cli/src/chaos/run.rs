@@ -107,7 +107,7 @@ async fn shown<T>(workload: &Workload, work: impl Future<Output = T>) -> T {
     }
 }
 
-/// An empty history. Nothing has been made or broken yet: where none can be written, nothing is.
+/// Opens an empty history. This comes first, so that nothing is created or broken if the history cannot be written.
 fn open_book(
     args: &ChaosArgs,
     is_scratch: bool,

@@ -168,14 +168,14 @@ fn refuse_double_seeds(settings: &Settings) -> Result<(), CommandError> {
         .next(settings.args.serve_with(path, "1@HOST:PORT,2@HOST:PORT")))
 }
 
-/// On the default directory a node of a cluster would be a new disk, and take the place of the one
-/// that it has. A file that was cut off looks like that.
+/// Refuses a cluster node without an explicit data directory, as a truncated file would describe it. On the
+/// default directory the node would register as a new disk and replace its real one.
 fn refuse_unnamed_data_dir(settings: &Settings) -> Result<(), CommandError> {
     let is_set = |key: &Key| settings.setting(key).source != Source::Default;
     let names_cluster = [&keys::CLUSTER_SEEDS, &keys::CLUSTER_NAME]
         .into_iter()
         .find(|key| is_set(key) && !settings.setting(key).text.is_empty());
-    // Only one of several nodes needs a number. Typed, it was not cut off.
+    // A node id in the file implies a cluster. An id from a flag or the environment says nothing of a truncated file.
     let is_numbered = matches!(settings.setting(&keys::NODE_ID).source, Source::File(..));
     let names_cluster = names_cluster.or(is_numbered.then_some(&keys::NODE_ID));
     let Some(key) = names_cluster.filter(|_| !is_set(&keys::DATA_DIR)) else {

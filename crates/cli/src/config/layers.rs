@@ -119,7 +119,8 @@ impl Settings {
             let place = format!("{}:{}", path.display(), fault.line);
             unknown(format!("{place}: {}", fault.what), fault.meant)
         })?;
-        // One of comments only may be meant to be filled in; a whole one ends with a line.
+        // A file with only comments may be a template. It counts as truncated only if it is blank or lacks
+        // the final newline.
         if entries.is_empty() && (text.trim().is_empty() || !text.ends_with('\n')) {
             let what = format!("{} sets nothing: is it cut off?", path.display());
             return Err(CommandError::usage(what)

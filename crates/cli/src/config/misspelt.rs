@@ -9,7 +9,7 @@ use crate::nearest::nearest;
 /// Shorter names are near to too many words.
 const NAME_LEN_MIN: usize = 4;
 
-/// The key that somebody wanted to set who set the variable `name`.
+/// The key that the variable `name` was probably meant to set.
 pub(super) fn meant_by(name: &str) -> Option<&'static Key> {
     let typed = name.strip_prefix("FLOE_")?.to_lowercase();
     let is_named = |key: &&Key| key.name().contains('_') && key.name() == typed;

@@ -116,7 +116,7 @@ fn peer_port(settings: &Settings) -> Result<Option<PeerPort>, CommandError> {
     }))
 }
 
-/// What keeps others than nodes from the port for nodes: certificates, or that nobody else reaches it.
+/// What protects the peer port from outsiders: certificates, or an address that they cannot reach.
 pub(crate) fn peer_guard(settings: &Settings) -> Result<PeerGuard, CommandError> {
     let is_loopback = |host: &str| {
         let host = host.trim_matches(['[', ']']);

@@ -123,7 +123,7 @@ impl Source {
 
     /// Lets a reader without a group have the partitions, too, that the topic did not have before.
     pub(super) async fn follow(&mut self, topic: &str, timeout: Duration) {
-        // Whoever cannot be asked now is asked again.
+        // An error is ignored, since the next call asks again.
         let Ok(info) = self
             .admin
             .clone()

@@ -113,7 +113,7 @@ pub(crate) fn explain_failure(failure: &NodeFailure, home: &Home) -> CommandErro
         }
         NodeFailure::NodeIdTaken { .. } => failed
             .at("each node of a cluster has a node.id of its own")
-            // What is in its directory by now is that number's.
+            // The directory already belongs to the taken node id, so the node must start with an empty one.
             .next(format!(
                 "give this one another, and begin empty:  {} --set node.id=N",
                 home.elsewhere
@@ -155,7 +155,7 @@ fn verify(data_dir: &Path) -> String {
     )
 }
 
-/// What to do with a directory whose loss the other nodes make good.
+/// Advice for a data directory that the other nodes can restore.
 pub(crate) fn begin_empty(failed: CommandError, data_dir: &Path) -> CommandError {
     let dir = data_dir.display();
     failed

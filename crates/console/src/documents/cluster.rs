@@ -43,7 +43,7 @@ pub struct StatusDocument {
     pub metadata_version: u64,
     /// Findings that something does not work.
     pub errors: usize,
-    /// Findings that the next failure would do that.
+    /// Findings that the next failure would stop something or lose data.
     pub warnings: usize,
     /// `open`, `prepared` or `closed`, where somebody asked: see `docs/security.md`.
     #[serde(skip_serializing_if = "Option::is_none")]

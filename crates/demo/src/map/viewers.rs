@@ -60,7 +60,7 @@ impl Viewers {
         }
     }
 
-    /// Until there are no news any more. The last ones reach everybody.
+    /// Runs until the news channel closes. The last news still reaches every viewer.
     pub(super) async fn run(mut self, mut arriving: mpsc::Receiver<Viewer>) {
         let mut timer = tokio::time::interval(TICK);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -21,7 +21,7 @@ pub(crate) async fn handle(
         Ok(()) => edits(&request.entries),
         Err(error) => vec![Err(denied(error)); request.entries.len()],
     };
-    // What makes sense happens all or none; the rest is answered by itself.
+    // The valid entries are applied all or none; each invalid entry gets its own error.
     let good: Vec<_> = edits.iter().flatten().flatten().cloned().collect();
     let altered = match good.is_empty() || request.validate_only {
         true => Ok(()),

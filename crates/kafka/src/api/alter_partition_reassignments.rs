@@ -104,12 +104,12 @@ fn check_count(
                 text,
             ))
         }
-        // Whether there is such a partition the controller knows better.
+        // An unknown partition passes here, because the controller has newer metadata and decides.
         Some(_) | None => Ok(()),
     }
 }
 
-/// What is wrong with the replicas has one code here, whatever else it is elsewhere.
+/// Maps errors about the replicas to `INVALID_REPLICA_ASSIGNMENT`, the one code that this API has for them.
 fn refused(error: AdminError) -> AdminError {
     let code = match error.code {
         KafkaError::INVALID_REPLICATION_FACTOR | KafkaError::INVALID_CONFIG => {

@@ -49,7 +49,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// What makes sense happens all or none; the rest is answered by itself.
+/// Applies the valid changes all or none; each invalid change gets its own error.
 async fn alter(
     cx: &RequestContext,
     request: AlterUserScramCredentialsRequest,

@@ -49,7 +49,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// Members tell of topics: they are shown to those who may know of all of them.
+/// Hides the members unless the client may describe all the topics that they name.
 async fn hide_members(
     cx: &RequestContext,
     group: DescribedConsumerGroup,

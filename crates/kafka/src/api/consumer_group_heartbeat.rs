@@ -133,7 +133,7 @@ fn heartbeat(
         }
     };
     let owned = request.topic_partitions.map(identities).transpose()?;
-    // A topic cannot have any other name, so that nobody waits for it in vain.
+    // Drop invalid names: no topic can ever have one, so the group need not wait for it.
     let names = |names: Vec<String>| {
         names
             .into_iter()

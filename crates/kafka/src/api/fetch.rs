@@ -28,7 +28,7 @@ pub(crate) async fn handle(
     version: i16,
     request: FetchRequest,
 ) -> FetchResponse {
-    // Whoever has read more than his quota waits, however much he asks for.
+    // A client above its quota is throttled, however little it asks for.
     let throttle_ms = cx.charge(QuotaKey::ConsumerByteRate, 0.0);
     let is_session = request.session_epoch > 0;
     if throttle_ms > 0 && !is_session {
@@ -228,7 +228,7 @@ async fn read(
             })
         })
         .collect();
-    // What failed already must not wait for what did not; and nothing comes of nothing.
+    // Answer at once if a partition has already failed, or if there is no partition to wait for.
     let at_once = parts.len() < wanted.len() || parts.is_empty();
     let (user, client_id) = (cx.asker.name(), cx.client_id.as_deref().unwrap_or_default());
     let bytes_max = unsigned(request.max_bytes);

@@ -42,7 +42,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// Partitions of which nobody knows which place is meant.
+/// Partitions that the request names more than once, which makes it ambiguous.
 fn named_twice(topics: &[ListOffsetsTopic]) -> BTreeSet<(String, i32)> {
     let mut seen = BTreeSet::new();
     let names = topics.iter().flat_map(|topic| {

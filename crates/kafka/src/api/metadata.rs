@@ -112,7 +112,7 @@ async fn named(
         if let Some(error_code) = allowed.refusal(wanted) {
             topics.push(MetadataResponseTopic {
                 error_code,
-                // Whoever names a topic by its id does not learn its name.
+                // A refused client that asked by id must not learn the topic's name.
                 name: wanted.name.clone().filter(|_| wanted.topic_id == NO_TOPIC),
                 topic_id: wanted.topic_id,
                 ..MetadataResponseTopic::default()

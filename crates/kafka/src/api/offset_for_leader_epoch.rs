@@ -70,7 +70,7 @@ async fn look_up(
     let asked = LeaderEpoch(wanted.leader_epoch);
     let found = cx.broker().epoch_end(key, current, asked).await;
     let found = found.map_err(|failure| partition_error(&failure))?;
-    // Whoever has no epoch asks for none; that is not one from before the log.
+    // A negative epoch means that the client has none, not that its epoch precedes the log.
     Ok(found.filter(|_| asked.0 >= 0))
 }
 

@@ -14,7 +14,7 @@ use crate::plan::Strike;
 
 /// Between two power cuts of one machine, at most: so that some come while it recovers.
 const LIFE_MAX: Duration = Duration::from_millis(1_500);
-/// A process may see its disk fail for as long before it is gone too.
+/// How long a process may outlive its disk in a power cut.
 const AFTERGLOW_MAX: Duration = Duration::from_millis(30);
 
 impl Nemesis {

@@ -26,7 +26,7 @@ impl Leaders {
     pub(super) fn compare(&mut self, now: Duration, nodes: &BTreeMap<u32, NodeSight>, book: &Book) {
         let mut overlaps = BTreeMap::new();
         let mut serving: BTreeMap<RaftGroupId, (NodeId, LeaderEpoch)> = BTreeMap::new();
-        // One that is held still serves nobody, and hears of its end when it goes on.
+        // A paused node serves nobody, and learns that it was replaced when it resumes.
         let up = nodes
             .values()
             .filter(|sight| sight.is_up && !sight.is_paused);

@@ -261,7 +261,7 @@ impl Dice {
             "torn-write" => Fault::TornWrite { victim },
             "power-cut-all" if self.rotten.is_none() => Fault::PowerCutAll { torn },
             "storm" => Fault::Storm,
-            // With two replicas, what is wrong on one disk would be right on one only.
+            // A migration may leave two replicas, and if one of them rots only one good copy remains.
             "migration" if self.rotten.is_none() => Fault::Migration,
             "skew" => self.skew(one_of(&self.rng, NODES)),
             _ => Fault::Kill { victim },

@@ -62,8 +62,8 @@ fn taking(applied: bool) -> Access {
     Access::Cas { from, to, applied }
 }
 
-/// No replacement of one state by another: who asks again, since no answer came, is told that the topic
-/// is gone, whoever deleted it.
+/// A deletion is a plain write, not a compare-and-set: a client that retries after a lost answer is told that
+/// the topic is gone, whoever deleted it.
 fn freeing() -> Access {
     Access::Write { value: None }
 }

@@ -22,8 +22,8 @@ const RECORDS: u64 = 8;
 const RECORD_BYTES: usize = 6_000;
 /// Records that stay.
 const KEPT: i64 = 60;
-/// Little more than a record takes in the log with all that stands around it: a segment too few must
-/// be too few records.
+/// Only slightly more than the stored size of a record with its overhead, so that a segment removed too early
+/// shows as too few records.
 const STORED_BYTES: i64 = 6_500;
 /// Whole segments go, so that more than `KEPT` stay, but never so many.
 const KEPT_MAX: i64 = 240;

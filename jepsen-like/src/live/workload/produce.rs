@@ -70,7 +70,7 @@ async fn build(workload: &Workload, rng: &Rng) -> Option<Producer> {
 struct Lane {
     workload: Workload,
     partition: PartitionIndex,
-    /// That of all its lanes, so that a request has batches of several; any of them may replace it.
+    /// The producer that all lanes share, so that a request has batches of several lanes. Any lane may replace it.
     producer: Arc<Mutex<Producer>>,
     records_max: u32,
     pause_max: Duration,

@@ -17,8 +17,8 @@ use crate::core::MemberReply;
 pub(super) enum Occupancy {
     /// It has members of another kind.
     Members,
-    /// It has no members, but is not free yet: that the last one left is not recorded, or one of another
-    /// kind is about to join.
+    /// The group has no members but is not free yet: the last member's leaving is not recorded, or a member
+    /// of another kind is about to join.
     Settling,
 }
 
@@ -78,8 +78,8 @@ impl Tenure {
         let state = self.core.metadata.state();
         let record = state.group(name);
         if kind == MembershipKind::Consumer {
-            // A member that was away may find its group deleted: it is to join again, while clients
-            // take an unknown group for a reason to end.
+            // A member that was away may find its group deleted. It gets "unknown member" so that it joins
+            // again, because clients treat an unknown group as fatal.
             let is_deleted = record.is_none() && state.generation_of(name).0 > 0;
             return match self.is_consumer(name) {
                 true => Ok(()),

@@ -20,7 +20,8 @@ impl Tenure {
         Ok(group.describe())
     }
 
-    /// Which of `topics` members of the group read. Of members that are no consumers nobody knows.
+    /// Which of `topics` the group's members read. Fails if the members are not consumers, because their
+    /// subscriptions are then unknown.
     pub(super) fn readership(
         &self,
         name: &GroupName,
@@ -54,7 +55,7 @@ impl Tenure {
             members: 0,
         };
         for group in self.replica.state.lock().groups() {
-            // Whoever only stores offsets is to Kafka a classic group of no type.
+            // Kafka treats a group that only stores offsets as a classic group without a type.
             listed.insert(group.clone(), empty(group, MembershipKind::Classic, ""));
         }
         for (name, record) in state.groups() {

@@ -7,7 +7,7 @@ use floe_env::Rng;
 use super::plan::pick;
 use crate::chaos::fault::FaultKind;
 
-/// Kinds in turn, for ever; of no kinds nothing.
+/// An endless rotation of fault kinds; it yields nothing if there are no kinds.
 #[derive(Debug)]
 pub(super) struct Rotation {
     kinds: Vec<FaultKind>,

@@ -101,7 +101,7 @@ impl Member<'_> {
         tokio::time::sleep(RETRY).await;
     }
 
-    /// Has `held` in `generation` from now on. What it says for the one before comes too late.
+    /// Takes `held` as the assignment in `generation`. From now on a commit in the former generation is too late.
     pub async fn is_given(&mut self, generation: i32, held: BTreeSet<u32>, rng: &Rng) {
         let former = Claim {
             generation: self.generation,

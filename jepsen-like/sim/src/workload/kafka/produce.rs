@@ -33,8 +33,8 @@ const IN_FLIGHT: u64 = 5;
 const BATCH_RECORDS: u64 = 4;
 /// Attempts before a batch is given up.
 const TRIES: u32 = 30;
-/// So many refusals in a row for the sequence of a batch whose predecessors are all acknowledged
-/// are not the word of a leader that is about to find out that it is none.
+/// A deposed leader may briefly refuse the sequence of a batch whose predecessors are all acknowledged. This
+/// many such refusals in a row cannot be explained that way.
 const REFUSALS_MAX: u32 = 20;
 
 /// A batch on its way.

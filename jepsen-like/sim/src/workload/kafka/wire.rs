@@ -88,7 +88,7 @@ impl<'a> Wire<'a> {
         }
     }
 
-    /// The connection to a node, taken out: who used it with success puts it back.
+    /// Takes the connection to a node out of the pool. The caller puts it back after a successful use.
     pub async fn take(&mut self, node: u32) -> io::Result<Line> {
         if let Some(line) = self.lines.remove(&node) {
             return Ok(line);
@@ -125,7 +125,7 @@ impl<'a> Wire<'a> {
         Ok(response)
     }
 
-    /// Asks one node what all of them know, and another one next time if it does not answer.
+    /// Sends a request that any node can answer. If the node does not answer, the next call goes to another.
     pub async fn ask<R: Request>(&mut self, version: i16, request: &R) -> Option<R::Response> {
         let answer = self.call(self.any, version, request, TIMEOUT).await;
         if answer.is_err() {
@@ -166,7 +166,7 @@ impl<'a> Wire<'a> {
         leader
     }
 
-    /// The leader that was asked is none, or did not answer; it may have said who is.
+    /// Notes that the node asked does not lead the partition or did not answer. `told` is its leader hint, if any.
     pub fn is_not_leader(&mut self, partition: u32, told: Option<&LeaderIdAndEpoch>) {
         match told.and_then(|told| u32::try_from(told.leader_id).ok()) {
             Some(leader @ 1..) => drop(self.leaders.insert(partition, leader)),
