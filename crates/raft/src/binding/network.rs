@@ -5,6 +5,7 @@
 //! stream makes way for a purge: openraft keeps what it may be sending.
 
 mod appends;
+mod commit_delay;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -166,13 +167,6 @@ impl ReplicaClient {
     fn note_probe(&self, prev: Option<LogId>) -> bool {
         let next = prev.map_or(0, |prev| prev.index.0 + 1);
         self.probed.fetch_max(next, Ordering::Relaxed) < next
-    }
-
-    /// Time to the next multiple of `period`.
-    fn until_next(&self, period: Duration) -> Duration {
-        let passed = self.clock.now().as_micros() % period.as_micros();
-        let passed = u64::try_from(passed).expect("less than the period");
-        period - Duration::from_micros(passed)
     }
 
     /// Queues an append on `link` before it returns.

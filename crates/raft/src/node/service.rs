@@ -18,7 +18,7 @@ use floe_rpc::{
     TransferReply, VoteReply, VoteRequest,
 };
 use futures::FutureExt as _;
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 
@@ -65,22 +65,27 @@ impl PeerService {
     }
 
     fn begin_appends(&self, requests: Vec<AppendEntries>) -> BoxFuture<'static, Vec<AppendReply>> {
-        let begun = requests.into_iter().map(|request| {
-            let group = request.route.group;
-            let begun = self.begin_append(request);
-            async move {
-                let outcome = match begun {
+        let begin = |request: AppendEntries| (request.route.group, self.begin_append(request));
+        let attempts: Vec<_> = requests.into_iter().map(begin).collect();
+        let replies = async move {
+            // A stuck group must not hold up the others in its call for longer.
+            let mut deadline = std::pin::pin!(tokio::time::sleep(APPEND_TIMEOUT));
+            let mut replies = Vec::with_capacity(attempts.len());
+            // Openraft has them all already, so waiting for one after the other delays none.
+            for (group, attempt) in attempts {
+                let outcome = match attempt {
                     AppendAttempt::Refused(outcome) => outcome,
-                    // A stuck group must not hold up the others in its call.
-                    AppendAttempt::Queued(outcome) => tokio::time::timeout(APPEND_TIMEOUT, outcome)
-                        .await
-                        .unwrap_or(AppendOutcome::Busy),
+                    AppendAttempt::Queued(outcome) => tokio::select! {
+                        biased;
+                        outcome = outcome => outcome,
+                        () = &mut deadline => AppendOutcome::Busy,
+                    },
                 };
-                AppendReply { group, outcome }
+                replies.push(AppendReply { group, outcome });
             }
-        });
-        let begun: Vec<_> = begun.collect();
-        join_all(begun).boxed()
+            replies
+        };
+        replies.boxed()
     }
 
     fn begin_append(&self, mut request: AppendEntries) -> AppendAttempt {

@@ -12,7 +12,6 @@
 
 use std::future::ready;
 use std::pin::Pin;
-use std::time::Duration;
 
 use floe_journal::{LogKind, ReadError};
 use floe_model::{LogId, LogIndex, Term};
@@ -23,14 +22,13 @@ use futures::stream::{FuturesOrdered, Peekable, Stream, StreamExt as _};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use tokio::time::Sleep;
 
+use super::commit_delay::CommitDelay;
 use super::{ReplicaClient, RpcResult, unreachable};
 use crate::binding::type_config::{LogEntry, RaftVote, Types, from_raft};
 use crate::copy_pace::LogGrowth;
 
 /// Appends of one group to one replica that may wait for their replies.
 const WINDOW: usize = 8;
-/// Commits without entries leave at the multiples of this time, those of all groups together.
-const COMMIT_PERIOD: Duration = Duration::from_millis(200);
 
 type Reply = RpcResult<StreamAppendResult<Types>>;
 
@@ -79,6 +77,7 @@ pub(super) struct Appends<S: Stream> {
     open: bool,
     /// An append with only a commit, held back until entries can carry the commit or the timer fires.
     commit: Option<(Append, Pin<Box<Sleep>>)>,
+    commit_delay: CommitDelay,
     reading: Option<AppendRead>,
     growth: LogGrowth,
 }
@@ -94,6 +93,7 @@ where
             link: None,
             open: true,
             commit: None,
+            commit_delay: CommitDelay::default(),
             reading: None,
             growth: LogGrowth::default(),
         }
@@ -152,8 +152,8 @@ where
         };
         let Some(last) = request.entries.last().map(LogEntry::id) else {
             if client.store.log().kind() == LogKind::Data && !is_alone {
-                let until = Box::pin(tokio::time::sleep(client.until_next(COMMIT_PERIOD)));
-                self.commit = Some((append, until));
+                let left = self.commit_delay.left(client.clock.now());
+                self.commit = Some((append, Box::pin(tokio::time::sleep(left))));
             } else {
                 self.send(client, link, append);
             }
@@ -176,6 +176,7 @@ where
                 self.growth = LogGrowth::default();
                 let (clock, pace) = (client.clock.clone(), client.copy_pace.clone());
                 let (sent, reply) = (clock.now(), client.send(link, append));
+                self.commit_delay.note_entries(sent);
                 self.in_flight.push_back(Box::pin(async move {
                     let reply = reply.await;
                     pace.answered(clock.now().saturating_sub(sent));

@@ -1,0 +1,73 @@
+//! How long a partition's commit waits for entries to travel with.
+//!
+//! A commit that travels alone costs leader and follower nearly as much as an entry. A partition that is written
+//! steadily has its next entry soon, so its commit waits for that one. Invariant: no commit waits longer than
+//! [`STEADY_WAIT_MAX`] and one [`PERIOD`].
+
+use std::time::Duration;
+
+/// Commits that found no entry leave at the multiples of this time, those of all groups together.
+const PERIOD: Duration = Duration::from_millis(200);
+/// A partition whose entries are further apart is not written steadily.
+const STEADY_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The rhythm in which one follower is sent entries.
+#[derive(Default)]
+pub(super) struct CommitDelay {
+    sent_at: Option<Duration>,
+    /// The longest of the recent gaps between entries; zero after a long silence.
+    gap: Duration,
+}
+
+impl CommitDelay {
+    pub(super) fn note_entries(&mut self, now: Duration) {
+        let gap = self.sent_at.replace(now).map(|at| now.saturating_sub(at));
+        let steady = gap.filter(|gap| *gap < STEADY_WAIT_MAX);
+        self.gap = steady.map_or(Duration::ZERO, |gap| gap.max(self.gap / 2));
+    }
+
+    /// The time from `now` until a commit leaves alone.
+    pub(super) fn left(&self, now: Duration) -> Duration {
+        let overdue_at = self.sent_at.unwrap_or(now) + (2 * self.gap).min(STEADY_WAIT_MAX);
+        let earliest = overdue_at.max(now);
+        let passed = earliest.as_micros() % PERIOD.as_micros();
+        let passed = u64::try_from(passed).expect("less than the period");
+        earliest - now + PERIOD - Duration::from_micros(passed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// When the commit of the last of these entries leaves alone.
+    fn leaves_at_ms(entries_at_ms: &[u64]) -> u128 {
+        let mut delay = CommitDelay::default();
+        let mut now = Duration::ZERO;
+        for &at_ms in entries_at_ms {
+            now = Duration::from_millis(at_ms);
+            delay.note_entries(now);
+        }
+        (now + delay.left(now)).as_millis()
+    }
+
+    #[test]
+    fn the_commit_of_a_lone_entry_or_a_burst_leaves_with_the_next_period() {
+        assert_eq!(leaves_at_ms(&[1_050]), 1_200);
+        assert_eq!(leaves_at_ms(&[1_010, 1_020, 1_030]), 1_200);
+        assert_eq!(leaves_at_ms(&[50, 1_050, 9_050]), 9_200);
+    }
+
+    #[test]
+    fn the_commit_of_a_steady_partition_waits_for_its_next_entry() {
+        assert_eq!(leaves_at_ms(&[50, 350, 650]), 1_400);
+        assert_eq!(leaves_at_ms(&[50, 1_050, 2_050]), 4_200);
+        // One entry that comes early does not end the rhythm.
+        assert_eq!(leaves_at_ms(&[50, 1_050, 1_060]), 2_200);
+    }
+
+    #[test]
+    fn no_commit_waits_much_longer_than_two_seconds() {
+        assert_eq!(leaves_at_ms(&[100, 2_000]), 4_200);
+    }
+}
