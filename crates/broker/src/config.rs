@@ -97,7 +97,8 @@ pub struct Seed {
 pub struct StewardTimings {
     /// Silence after which another node takes over what is small: a vote on metadata, a coordinator.
     pub succeeded_after: Duration,
-    /// Time that a node must have run to get back the groups that it should lead.
+    /// Time that a node must have run to get back the groups that it should lead. It is longer for a node that
+    /// keeps restarting.
     pub leaders_return_after: Duration,
     /// Silence after which a node's copies are made again elsewhere.
     pub gone_after: Duration,
@@ -109,7 +110,7 @@ impl Default for StewardTimings {
     fn default() -> Self {
         Self {
             succeeded_after: Duration::from_secs(60),
-            leaders_return_after: Duration::from_secs(30),
+            leaders_return_after: Duration::from_secs(2),
             gone_after: Duration::from_secs(30 * 60),
             upgrade_after: Duration::from_secs(86_400),
         }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use floe_metadata::{ReplicaSet, State};
 use floe_model::{NodeId, RaftGroupId};
 use floe_raft::RaftGroup;
+use futures::future::join;
 
 use crate::core::Core;
 use crate::fitness::{Fitness, fitness};
@@ -21,8 +22,12 @@ use crate::node_facts;
 
 /// Between two looks.
 const LOOK: Duration = Duration::from_secs(1);
-/// Groups that move in one look while nobody waits for it. Each takes no writes for some milliseconds.
-const MOVED_CALMLY: usize = 20;
+/// Between two moves that are not urgent. Each keeps its group from writing for some milliseconds.
+const MOVE_PAUSE: Duration = Duration::from_millis(50);
+/// Where many groups go home, the pauses are shorter: together they take no longer than this.
+const ALL_MOVED_WITHIN: Duration = Duration::from_secs(3);
+/// Groups that a leaving node hands over in one look. Its copies take longer anyway.
+const LEAVING_IN_ONE_LOOK: usize = 20;
 
 /// Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -50,17 +55,21 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Spreads the moves over the time until the next check, so that producers wait for one Raft group at a
-/// time. A node that can no longer write must check again at once.
+/// Moves one Raft group after the other, so that producers wait for one at a time. A node whose fitness changes
+/// must look again at once.
 async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
-    let pause = LOOK / u32::try_from(moves.len()).unwrap_or(u32::MAX);
+    let count = u32::try_from(moves.len()).unwrap_or(u32::MAX);
+    let pause = MOVE_PAUSE.min(ALL_MOVED_WITHIN / count);
     let mut moved = 0;
-    for one in moves {
-        moved += core.transfer_leaders(vec![one]).await;
+    for (group, _) in moves {
+        // Since the look, the target may have fallen behind, or somebody may have chosen a leader.
+        let node = place_of(core, &core.metadata.state(), group, begun);
+        let still_due = Vec::from_iter(node.map(|node| (group, node)));
+        let transfer = core.transfer_leaders(still_due);
+        moved += join(transfer, tokio::time::sleep(pause)).await.0;
         if fitness(core) != begun {
             break;
         }
-        tokio::time::sleep(pause).await;
     }
     moved
 }
@@ -69,25 +78,26 @@ async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId
 fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
     let state = core.metadata.state();
     let hosted = state.hosted_by(core.config.node_id);
-    let led = hosted.filter_map(|set| {
-        let raft = core.raft.group(set.raft_group)?;
-        raft.role().serving_epoch()?;
-        Some((set, raft))
-    });
-    let places = led.filter_map(|(set, raft)| {
-        let place = match fitness {
-            Fitness::Fit => first_before_this(core, set, &raft),
-            Fitness::Leaving | Fitness::Unfit => first_fit(core, set, &raft),
-        };
-        Some((set.raft_group, place?))
-    });
+    let groups = hosted.map(|set| set.raft_group);
+    let groups = groups.chain([RaftGroupId::METADATA]);
+    let places = groups.filter_map(|group| Some((group, place_of(core, &state, group, fitness)?)));
     match fitness {
-        Fitness::Fit => places.take(MOVED_CALMLY).collect(),
-        Fitness::Leaving => {
-            let all = places.chain(metadata_heir(core, &state));
-            all.take(MOVED_CALMLY).collect()
-        }
-        Fitness::Unfit => places.chain(metadata_heir(core, &state)).collect(),
+        Fitness::Leaving => places.take(LEAVING_IN_ONE_LOOK).collect(),
+        Fitness::Fit | Fitness::Unfit => places.collect(),
+    }
+}
+
+/// Where a group belongs, if it is led here and should not be.
+fn place_of(core: &Core, state: &State, group: RaftGroupId, fitness: Fitness) -> Option<NodeId> {
+    if group == RaftGroupId::METADATA {
+        return metadata_heir(core, state).filter(|_| fitness != Fitness::Fit);
+    }
+    let raft = core.raft.group(group)?;
+    raft.role().serving_epoch()?;
+    let set = state.replica_set(group)?;
+    match fitness {
+        Fitness::Fit => first_before_this(core, set, &raft),
+        Fitness::Leaving | Fitness::Unfit => first_fit(core, set, &raft),
     }
 }
 
@@ -113,19 +123,19 @@ fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<
 }
 
 /// Another voter for the metadata, which have no order but the voters' own.
-fn metadata_heir(core: &Core, state: &State) -> Option<(RaftGroupId, NodeId)> {
+fn metadata_heir(core: &Core, state: &State) -> Option<NodeId> {
     let raft = core
         .controller
         .group()
         .filter(|_| core.controller.is_here())?;
     let set = state.replica_set(RaftGroupId::METADATA)?;
-    Some((RaftGroupId::METADATA, first_fit(core, set, raft)?))
+    first_fit(core, set, raft)
 }
 
 fn has_settled(core: &Core, node: NodeId) -> bool {
     let known = core.peer_facts.get(node);
-    let enough_ms = core.config.steward.leaders_return_after.as_millis();
-    known.is_some_and(|known| u128::from(known.facts.running_ms) >= enough_ms)
+    let probation = core.config.steward.leaders_return_after;
+    known.is_some_and(|known| known.has_settled(probation, core.env.clock.now()))
 }
 
 /// Whether a node is alive, fit as far as it said, and has nearly all of the group's log.

@@ -12,6 +12,10 @@ use parking_lot::Mutex;
 
 /// What was said longer ago says nothing of a clock.
 const CLOCK_AGE_MAX: Duration = Duration::from_secs(60);
+/// A process that ends sooner may be one of many that crash.
+const SHORT_LIFE: Duration = Duration::from_secs(60);
+/// Probation doubles at most so often.
+const DOUBLINGS_MAX: u32 = 4;
 
 /// What one node said last.
 #[derive(Clone, Debug)]
@@ -21,6 +25,33 @@ pub(crate) struct HeardFacts {
     pub(crate) heard_at: Duration,
     /// Its wall clock then, minus this node's own.
     pub(crate) clock_offset_ms: i64,
+    /// How many of its processes in a row, before this one, had a short life.
+    short_lives: u32,
+}
+
+impl HeardFacts {
+    /// Whether the node has run long enough to lead again: for `probation`, which doubles with each short life
+    /// after the first.
+    pub(crate) fn has_settled(&self, probation: Duration, now: Duration) -> bool {
+        let doublings = self.short_lives.saturating_sub(1).min(DOUBLINGS_MAX);
+        let running = self.running() + now.saturating_sub(self.heard_at);
+        running >= probation * (1 << doublings)
+    }
+
+    fn running(&self) -> Duration {
+        Duration::from_millis(self.facts.running_ms)
+    }
+
+    /// The count of short lives once the node says `next`.
+    fn short_lives_with(&self, next: &NodeFacts, now: Duration) -> u32 {
+        let running = Duration::from_millis(next.running_ms);
+        let is_same_process = running >= now.saturating_sub(self.heard_at);
+        match (is_same_process, self.running() < SHORT_LIFE) {
+            (true, _) => self.short_lives,
+            (false, true) => self.short_lives.saturating_add(1),
+            (false, false) => 0,
+        }
+    }
 }
 
 /// What the other nodes said last.
@@ -60,12 +91,15 @@ impl PeerFacts {
     }
 
     pub(crate) fn note(&self, node: NodeId, facts: NodeFacts, now: Duration, own_wall_ms: i64) {
+        let mut all = self.heard.lock();
+        let before = all.get(&node);
         let heard = HeardFacts {
+            short_lives: before.map_or(0, |before| before.short_lives_with(&facts, now)),
             clock_offset_ms: facts.wall_ms.saturating_sub(own_wall_ms),
             heard_at: now,
             facts,
         };
-        self.heard.lock().insert(node, heard);
+        all.insert(node, heard);
     }
 
     pub(crate) fn note_silent(&self, nodes: &[NodeId], now: Duration) {
@@ -94,6 +128,36 @@ mod tests {
         known.note(NodeId(3), facts(900), 60 * SECOND, 1_000);
         assert_eq!(known.clock_offsets_ms(61 * SECOND), [500, -100]);
         assert_eq!(known.clock_offsets_ms(71 * SECOND), [-100]);
+    }
+
+    #[test]
+    fn a_node_that_keeps_restarting_waits_ever_longer_for_its_leaders() {
+        let known = PeerFacts::default();
+        let mut now = Duration::ZERO;
+        // Starts a process that lives so long, and gives the second in which it had settled.
+        let mut live = |life_s: u32| {
+            now += SECOND;
+            let mut settled_s = None;
+            for second in 0..life_s {
+                if second % 5 == 0 {
+                    let facts = NodeFacts {
+                        running_ms: u64::from(second) * 1000 + 100,
+                        ..NodeFacts::default()
+                    };
+                    known.note(NodeId(2), facts, now, 0);
+                }
+                let heard = known.get(NodeId(2));
+                if heard.is_some_and(|heard| heard.has_settled(2 * SECOND, now)) {
+                    settled_s.get_or_insert(second);
+                }
+                now += SECOND;
+            }
+            settled_s
+        };
+        let settled_s = [20, 20, 20, 20, 20, 20, 100, 20].map(&mut live);
+        let waits_s = [2, 2, 4, 8, 16].map(Some);
+        assert_eq!(settled_s[..5], waits_s);
+        assert_eq!(settled_s[5..], [None, Some(32), Some(2)]);
     }
 
     #[test]
