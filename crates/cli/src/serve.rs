@@ -15,6 +15,7 @@ use floe_broker::{Broker, Node, NodeConfig, start_node};
 use floe_console::{Console, ConsoleOptions};
 use floe_env::{
     Env, Faults, Listener, Supervisor, end_with_parent, is_hangup_ignored, lift_open_files_limit,
+    open_files_limit,
 };
 use floe_kafka::{Gateway, GatewayLimits};
 use floe_tls::NodeTls;
@@ -191,6 +192,9 @@ impl RunningNode {
         if let Err(error) = lift_open_files_limit() {
             tracing::warn!(%error, "few clients can connect at a time: the limit of open files stays");
         }
+        // Partition segments get an eighth of the files, so that most are left for clients.
+        let share = usize::try_from(open_files_limit() / 8).unwrap_or(usize::MAX);
+        config.journal.segment_files_open = config.journal.segment_files_open.max(share);
         let mut tasks = Vec::new();
         let tls = edges.tls.map(|tls| follow_files(tls, env, &mut tasks));
         let env = &tls

@@ -27,7 +27,7 @@ pub use chaos::{
 pub use clock::{Clock, RealClock, SimClock};
 pub use io_machine::{IoMachine, IoWake, Step};
 pub use net::{Connection, Listener, Net, RealNet, ReservedPort, Stream};
-pub use process::{end_with_parent, is_hangup_ignored, lift_open_files_limit};
+pub use process::{end_with_parent, is_hangup_ignored, lift_open_files_limit, open_files_limit};
 pub use rng::Rng;
 pub use sim::{CrashPlan, Gate, SimVfs};
 pub use spawn::{IoThread, Spawn};

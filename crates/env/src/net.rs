@@ -8,12 +8,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
-use crate::{CertificateState, Port, Tls};
+use crate::{CertificateState, Port, Tls, open_files_limit};
 
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -185,8 +184,7 @@ impl Listener for RealListener {
 /// that is free, so all below it are taken.
 fn files_left(newest: &TcpStream) -> u64 {
     let number = u64::try_from(newest.as_raw_fd()).unwrap_or(0);
-    let limit = getrlimit(Resource::Nofile).current;
-    limit.map_or(u64::MAX, |limit| limit.saturating_sub(number + 1))
+    open_files_limit().saturating_sub(number + 1)
 }
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {

@@ -32,6 +32,12 @@ pub fn lift_open_files_limit() -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, Rlimit { current, maximum })?)
 }
 
+/// How many files and connections this process may have open.
+#[must_use]
+pub fn open_files_limit() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
 /// Whether this process was started to outlive its terminal, as `nohup` does.
 #[must_use]
 pub fn is_hangup_ignored() -> bool {

@@ -35,6 +35,8 @@ pub struct JournalConfig {
     pub prewrite: bool,
     /// Longest time that applied entries stay out of synced partition segments.
     pub checkpoint_interval_ms: u64,
+    /// Partition segments that are kept open. With more busy partitions, each write opens its file again.
+    pub segment_files_open: usize,
 }
 
 impl JournalConfig {
@@ -61,6 +63,7 @@ impl Default for JournalConfig {
             disk_reserve_bytes: 256 * MIB,
             prewrite: true,
             checkpoint_interval_ms: 30_000,
+            segment_files_open: 512,
         }
     }
 }

@@ -37,8 +37,6 @@ use crate::writer::{JournalEnd, JournalWriter};
 use crate::{Damage, Journal, JournalConfig, NodeIdentity, OpenError};
 
 const SEGMENTS_MIN: u64 = 4;
-/// Partition segments kept open.
-const SEGMENT_FILES_OPEN: usize = 512;
 
 impl Journal {
     /// Takes the directory, recovers what is in it, and starts the machines.
@@ -90,7 +88,7 @@ impl Journal {
             ),
             work: SegmentWork::new(wakes.segments.clone()),
             budget: TailBudget::new(config.tail_bytes, config.journal_bytes),
-            cache: SegmentCache::new(SEGMENT_FILES_OPEN),
+            cache: SegmentCache::new(config.segment_files_open),
             counters: Counters::new(),
             cold_reads: ColdReads::new(),
             write_mode: WriteMode::default(),

@@ -36,7 +36,6 @@ const SPACE_HOLD: Duration = Duration::from_secs(2);
 pub(crate) struct SegmentMachine {
     node: Arc<Node>,
     checkpointer: Checkpointer,
-    buffer: Vec<u8>,
     linger: Duration,
     /// Since when something is not in a synced segment.
     unsynced_since: Option<Duration>,
@@ -63,7 +62,6 @@ impl SegmentMachine {
         Self {
             node,
             checkpointer,
-            buffer: Vec::new(),
             linger: LINGER.min(interval / 2),
             unsynced_since: None,
             write_up_to: None,
@@ -125,7 +123,7 @@ impl SegmentMachine {
         let Some(DirtyRaftGroup { group, since }) = self.node.work.pop_dirty() else {
             return Ok(());
         };
-        let written = write_piece(&self.node, &group, &mut self.buffer);
+        let written = write_piece(&self.node, &group);
         match written {
             Ok(piece) => {
                 let more = piece.more;

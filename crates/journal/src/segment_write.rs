@@ -4,7 +4,7 @@
 //! `written` moves after the write returned, under the group's lock, and only if no reset came
 //! in between. Repeating a piece after a crash or a full disk writes the same bytes again.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
@@ -79,12 +79,8 @@ struct WritePlan {
     epoch: (u64, u64),
 }
 
-/// Writes the next piece of `group`, using `buffer` for the bytes.
-pub(crate) fn write_piece(
-    node: &Node,
-    group: &Arc<RaftGroupCore>,
-    buffer: &mut Vec<u8>,
-) -> io::Result<Piece> {
+/// Writes the next piece of `group`.
+pub(crate) fn write_piece(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<Piece> {
     let plan = plan(&group.lock(), node.budget.piece_bytes());
     match plan {
         Plan::Nothing => Ok(Piece {
@@ -96,7 +92,7 @@ pub(crate) fn write_piece(
         }),
         Plan::Fill(first_index, walk, gap) => carry_out_fill(node, group, first_index, walk, gap),
         Plan::Roll(roll) => carry_out_roll(node, group, &roll),
-        Plan::Write(write) => carry_out_write(node, group, &write, buffer),
+        Plan::Write(write) => carry_out_write(node, group, &write),
     }
 }
 
@@ -273,7 +269,6 @@ fn carry_out_write(
     node: &Node,
     group: &Arc<RaftGroupCore>,
     write: &WritePlan,
-    buffer: &mut Vec<u8>,
 ) -> io::Result<Piece> {
     let dir = node.group_dir(group.id);
     let first_index = write.first.next_index();
@@ -282,21 +277,24 @@ fn carry_out_write(
     }
     let key = (group.id, first_index);
     let segment = node.cache.open(&*node.vfs, &dir, key, write.is_new)?;
-    buffer.clear();
-    let mut at = write.len_bytes;
-    if write.is_new {
-        // A file of that name can only be what a former life left behind unsynced.
+    // A file of that name can only be what a former life left behind unsynced. An empty one is not cut, since
+    // ext4 writes a file that was cut to the disk when it is closed.
+    if write.is_new && segment.file.len_bytes()? > 0 {
         segment.file.set_len(0)?;
-        buffer.extend_from_slice(&encode_header(group.id, &write.first));
-        at = 0;
     }
-    for entry in &write.entries {
-        entry.encode_into(buffer);
+    let file_header = write.is_new.then(|| encode_header(group.id, &write.first));
+    let entries = write.entries.iter();
+    let headers: Vec<_> = entries.clone().map(|entry| entry.header_bytes()).collect();
+    let mut slices = Vec::with_capacity(1 + 3 * headers.len());
+    slices.extend(file_header.as_ref().map(|header| IoSlice::new(header)));
+    for (entry, header) in entries.zip(&headers) {
+        slices.push(IoSlice::new(header));
+        slices.extend(entry.body_parts().map(IoSlice::new));
     }
-    segment.file.write_at(buffer, at)?;
-    let bytes = buffer.len() as u64;
+    let bytes = slices.iter().map(|slice| slice.len() as u64).sum();
+    let at = if write.is_new { 0 } else { write.len_bytes };
+    segment.file.write_vectored_at(&mut slices, at)?;
     Counters::add(&node.counters.segment_bytes_written, bytes);
-    buffer.shrink_to(2 * PIECE_BYTES_MAX as usize);
 
     let mut state = group.lock();
     let mut freed_bytes = 0;

@@ -186,16 +186,19 @@ impl Entry {
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         out.reserve(self.encoded_len());
         out.extend_from_slice(&self.header_bytes());
-        match &self.body {
-            EntryBody::Blank => {}
-            EntryBody::Membership(body) | EntryBody::Control(body) => out.extend_from_slice(body),
-            EntryBody::Data(batches) => {
-                for batch in batches {
-                    out.extend_from_slice(batch.prefix());
-                    out.extend_from_slice(batch.body());
-                }
-            }
-        }
+        self.body_parts()
+            .for_each(|part| out.extend_from_slice(part));
+    }
+
+    /// The bytes that follow [`Self::header_bytes`] in the encoded entry, as they lie in memory.
+    pub fn body_parts(&self) -> impl Iterator<Item = &[u8]> {
+        let whole = match &self.body {
+            EntryBody::Membership(body) | EntryBody::Control(body) => Some(&body[..]),
+            EntryBody::Blank | EntryBody::Data(_) => None,
+        };
+        let batches = self.batches().iter();
+        let batches = batches.flat_map(|batch| [&batch.prefix()[..], &batch.body()[..]]);
+        whole.into_iter().chain(batches)
     }
 
     /// Reads the entry at the start of `bytes` and how many bytes it takes. Bodies are slices of
