@@ -1,8 +1,8 @@
 //! Requests off the socket: a big-endian i32 size, then that many bytes.
 //!
-//! Invariant: a claim holds nothing. Memory grows with the bytes that arrive, and a frame gets its
-//! room among the requests in progress when it has begun to arrive; from then on every stretch of
-//! time must bring its share of it.
+//! Invariant: a claim holds nothing. A frame gets its room among the requests in progress, and its
+//! memory, when it has begun to arrive; from then on every stretch of time must bring its share of it.
+//! The memory of a large frame grows with the bytes that arrive.
 
 use std::time::Duration;
 
@@ -114,6 +114,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.fill(&mut frame, size.min(TRUSTED_BYTES), size).await?;
         let room = self.own_room.as_ref().unwrap_or(&self.room);
         let room = room.acquire(size, &frame).await;
+        // The room answers for this memory. Growing by doubling would copy an ordinary frame once more.
+        let ordinary = size.min(self.limits.first_frame_bytes_max);
+        frame.reserve(ordinary.saturating_sub(frame.len()));
         self.fill(&mut frame, size, size).await?;
         Ok(RequestFrame {
             bytes: frame.freeze(),

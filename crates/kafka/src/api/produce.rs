@@ -25,9 +25,6 @@ use crate::needs::AllowedTopics;
 use crate::produced_batch::{Refusal, check};
 use crate::topic_lookup::partition_key;
 
-/// A batch that takes less than this share of its frame is copied: it must not hold the frame.
-const FRAME_SHARE: usize = 4;
-
 /// What follows from a produce.
 pub(crate) enum Outcome {
     Respond(ProduceResponse),
@@ -90,7 +87,7 @@ pub(crate) fn begin(
                 (Ok(_), Ok(name), None) => BegunPartition::Unknown(name.clone()),
                 (Ok(_), Ok(_), Some(topic_id)) => {
                     let key = partition_key(topic_id, index).ok();
-                    match part_of(version, key, partition, all_bytes) {
+                    match part_of(version, key, partition) {
                         Ok(part) => {
                             let key = part.key;
                             parts.push(part);
@@ -104,6 +101,7 @@ pub(crate) fn begin(
         }
         topics.push(begun);
     }
+    release_frame(&mut parts, all_bytes);
     let silent = matches!(acks, Ok(Acks::None));
     let offered = acks.ok().filter(|_| !parts.is_empty()).map(|acks| {
         cx.broker().produce(Produce {
@@ -118,6 +116,17 @@ pub(crate) fn begin(
             None => Ok(Vec::new()),
         };
         settle(cx, topics, replies, silent, throttle_ms).await
+    }
+}
+
+/// Copies the batches out of their frame if others in it were refused. The broker takes the batches that it
+/// is given for the whole frame, and would not count the memory of the rest.
+fn release_frame(parts: &mut [ProducePart], all_bytes: usize) {
+    let offered = parts.iter().flat_map(|part| &part.batches);
+    if offered.map(|batch| batch.len()).sum::<usize>() < all_bytes {
+        for batch in parts.iter_mut().flat_map(|part| &mut part.batches) {
+            *batch = Bytes::copy_from_slice(batch).into();
+        }
     }
 }
 
@@ -137,15 +146,9 @@ fn part_of(
     version: i16,
     key: Option<PartitionKey>,
     partition: ProducePartition,
-    all_bytes: usize,
 ) -> Result<ProducePart, Refusal> {
     let key = key.ok_or_else(|| Refusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION))?;
     let batch = check(partition.records, version)?;
-    let batch = if batch.len() < all_bytes / FRAME_SHARE {
-        Bytes::copy_from_slice(&batch)
-    } else {
-        batch
-    };
     Ok(ProducePart {
         key,
         batches: vec![batch.into()],
@@ -293,5 +296,30 @@ async fn unknown(cx: &RequestContext, name: TopicName) -> Refusal {
         // It exists by now, and the batch was not kept.
         Ok(_) => Refusal::of(KafkaError::NOT_LEADER_OR_FOLLOWER),
         Err(failure) => Refusal::of(kafka_error(failure.code, RequestFamily::Produce)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn a_batch_holds_its_frame_only_if_nothing_in_it_was_refused() {
+        let frame = Bytes::from(vec![7; 1000]);
+        for (all_bytes, holds_frame) in [(100, true), (1000, false)] {
+            let mut parts = [ProducePart {
+                key: PartitionKey {
+                    topic_id: TopicId::default(),
+                    partition: PartitionIndex(0),
+                },
+                batches: vec![frame.slice(..100).into()],
+            }];
+            release_frame(&mut parts, all_bytes);
+            let batch = &parts[0].batches[0];
+            assert_eq!(batch[..], frame[..100]);
+            assert_eq!(batch.as_ptr() == frame.as_ptr(), holds_frame);
+        }
     }
 }
