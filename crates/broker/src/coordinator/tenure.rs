@@ -94,7 +94,7 @@ async fn serve(
     epoch: LeaderEpoch,
     asks: &mut mpsc::Receiver<CoordinatorRequest>,
 ) -> End {
-    if !take_office(core, replica.index, epoch, asks).await {
+    if !commit_epoch(core, replica.index, epoch, asks).await {
         return End::Fenced;
     }
     let mut tenure = Tenure::begin(core, replica, epoch);
@@ -118,7 +118,7 @@ async fn serve(
 }
 
 /// Commits the coordinator's epoch to metadata, and returns whether metadata accepted it.
-async fn take_office(
+async fn commit_epoch(
     core: &Core,
     offsets_partition: u32,
     epoch: LeaderEpoch,
@@ -141,7 +141,7 @@ async fn take_office(
             Ok(_) => return true,
             Err(ProposalError::Refused(Refusal::CoordinatorFenced { .. })) => return false,
             Err(error) => {
-                tracing::warn!(offsets_partition, %error, "coordinator not in office yet");
+                tracing::warn!(offsets_partition, %error, "the coordinator's epoch is not committed yet");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
