@@ -24,6 +24,6 @@ export async function ask(path, { method = "GET", body, signal } = {}) {
   throw Object.assign(error, { ...answer, status: response.status });
 }
 
-const numbers = new Intl.NumberFormat("en");
-/** 12,345 */
-export const count = (number) => numbers.format(number);
+/** 12,345. Not by `Intl`, whose start would delay a page's first figures. */
+export const count = (number) =>
+  String(+Number(number).toFixed(3)).replace(/\d+/, (whole) => whole.replace(/\B(?=(\d{3})+$)/g, ","));
