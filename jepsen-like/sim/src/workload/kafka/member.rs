@@ -2,7 +2,8 @@
 //! longer than its session and commits then, not knowing that its time is over.
 //!
 //! A member of a new generation sometimes commits in the former one too, as if that had been on its
-//! way for long; the checker knows that neither may succeed.
+//! way for long; the checker knows that neither may succeed. A KIP-848 member may commit late what it
+//! still holds, so it also commits late what it gave up.
 //!
 //! Invariant: after a commit whose answer did not come the member commits no more. It might be
 //! carried out late and undo a newer one.
@@ -57,6 +58,8 @@ pub struct Member<'a> {
     pub held: BTreeSet<u32>,
     /// The next offset of those whose place is known.
     positions: BTreeMap<u32, Offset>,
+    /// Where it stood in the partitions that were last revoked from it, and in which epoch.
+    revoked: Option<Claim>,
     coordinator: Option<u32>,
 }
 
@@ -73,6 +76,7 @@ pub async fn run(workload: &Workload, env: &Env, rng: &Rng) {
             generation: 0,
             held: BTreeSet::new(),
             positions: BTreeMap::new(),
+            revoked: None,
             coordinator: None,
         };
         let is_over = match workload.group_protocol {
@@ -110,6 +114,9 @@ impl Member<'_> {
         (self.generation, self.held) = (generation, held);
         self.positions
             .retain(|partition, _| self.held.contains(partition));
+        if self.workload.group_protocol == GroupProtocol::Consumer {
+            self.note_revoked(&former);
+        }
         let join = || {
             Action::Join(Join {
                 group: GROUP.to_owned(),
@@ -126,10 +133,28 @@ impl Member<'_> {
         self.workload.book.end(open, Stage::Ok, join(), None);
         let is_late = former.generation < generation && !former.positions.is_empty();
         if is_late && rng.chance(0.5) {
-            let process = self.workload.book.new_process();
-            if let Err(error) = self.store(process, &former).await {
-                tracing::debug!(%error, "no answer to a late commit");
-            }
+            self.commit_late(&former).await;
+        }
+    }
+
+    /// Remembers the part of `former` that the member holds no more.
+    fn note_revoked(&mut self, former: &Claim) {
+        let not_held = |claim: &Claim| {
+            let mut positions = claim.positions.clone();
+            positions.retain(|partition, _| !self.held.contains(partition));
+            (!positions.is_empty()).then_some(Claim {
+                generation: claim.generation,
+                positions,
+            })
+        };
+        self.revoked = not_held(former).or_else(|| self.revoked.as_ref().and_then(not_held));
+    }
+
+    /// Commits as another process, so that the member goes on whatever the answer is.
+    async fn commit_late(&mut self, claim: &Claim) {
+        let process = self.workload.book.new_process();
+        if let Err(error) = self.store(process, claim).await {
+            tracing::debug!(%error, "no answer to a late commit");
         }
     }
 
@@ -140,6 +165,11 @@ impl Member<'_> {
 
     /// One turn of reading and, sometimes, committing.
     pub async fn work(&mut self, rng: &Rng, tally: &mut Tally) -> Result<(), MembershipEnd> {
+        let generation = self.generation;
+        let is_due = |claim: &mut Claim| claim.generation < generation && rng.chance(0.2);
+        if let Some(claim) = self.revoked.take_if(is_due) {
+            self.commit_late(&claim).await;
+        }
         self.locate().await;
         if !self.positions.is_empty() {
             let book = &self.workload.book;
