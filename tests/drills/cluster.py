@@ -2,6 +2,8 @@
 
 import json
 import os
+import socket
+import struct
 import subprocess
 import time
 import urllib.request
@@ -12,6 +14,7 @@ from typing import Any
 
 LIMIT_S = 1800
 LIVE_TOPIC = "live"
+ENTRY_FIELDS = ("group", "index", "term", "kind", "base_offset", "records", "size_bytes", "appended_at_ms")
 LISTENERS = ("client", "kafka", "http", "peer")
 
 
@@ -105,6 +108,14 @@ class Cluster:
         with urllib.request.urlopen(request, timeout=60) as answer:
             return bytes(answer.read())
 
+    def layout(self, node: int) -> bytes:
+        """Nodes, topics, replicas and leaders from this node's own state: its answer to Kafka's Metadata, version 1."""
+        host, port = self.address(node, "kafka").split(":")
+        request = struct.pack(">hhihi", 3, 1, 0, -1, -1)
+        with socket.create_connection((host, int(port)), timeout=60) as connection, connection.makefile("rb") as answer:
+            connection.sendall(struct.pack(">i", len(request)) + request)
+            return answer.read(struct.unpack(">i", answer.read(4))[0])
+
     def command(self, *arguments: object) -> list[str]:
         servers = ",".join(map(self.address, self.nodes))
         return [self.binary, *map(str, arguments), "--server", servers, *self.client_options]
@@ -162,3 +173,17 @@ class Cluster:
         found = self.ask("bench", "consume", "--topic", topic)["records"]
         check(found == expected, f"{topic} has {found:,} records, {expected:,} were acknowledged")
         print(f"all {found:,} records of {topic} are there", flush=True)
+
+    def check_logs_are_equal(self) -> None:
+        """Kills all nodes, and compares the entries on their disks. Blank entries may be on their way."""
+        nodes = list(self.nodes)
+        for node in nodes:
+            self.kill(node)
+        logs = []
+        for node in nodes:
+            command = [self.binary, "log", "dump", f"{self.directory}/{node}/data", "-o", "json"]
+            entries = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=LIMIT_S).stdout)
+            logs.append({tuple(one[field] for field in ENTRY_FIELDS) for one in entries if one["kind"] != "blank"})
+        odd = set.union(*logs) - set.intersection(*logs)
+        check(bool(logs[0]) and not odd, f"{len(odd)} entries are not on every disk: {sorted(odd)[:3]}")
+        print(f"all disks have the same {len(logs[0]):,} entries", flush=True)

@@ -1,5 +1,6 @@
 """Upgrades, machines that come and go, full disks: none may fail an acknowledgement or lose a record."""
 
+import itertools
 import os
 import subprocess
 import time
@@ -14,14 +15,21 @@ def upgrade(cluster: Cluster) -> None:
     released = os.environ.get("FLOE_RELEASED_BIN")
     check(bool(released), "FLOE_RELEASED_BIN must name an earlier build; scripts/test cluster leaves one in target")
     cluster.start(1, 2, 3, binary=released)
+    steps = itertools.count()
     with cluster.writing("nine restarts and the rise of the level"):
         for binary in (cluster.binary, released, cluster.binary):
             for node in (1, 2, 3):
                 cluster.stop(node)
                 cluster.start(node, binary=binary)
-                time.sleep(1)
+                # Nodes of both releases apply these.
+                topic = f"step-{next(steps)}"
+                cluster.run("topic", "create", topic, "--partitions", 2)
+                cluster.run("topic", "alter", topic, "--partitions", 3)
+                until(lambda: len(set(map(cluster.layout, cluster.nodes))) == 1, "all nodes tell the same layout")
         cluster.run("cluster", "upgrade")
+    print("after each restart all nodes told the same layout, byte for byte")
     cluster.check_records()
+    cluster.check_logs_are_equal()
 
 
 def replace(cluster: Cluster) -> None:
