@@ -46,6 +46,13 @@ impl Member {
         signal::send(name, &self.child.id().to_string());
     }
 
+    /// Whether all its threads stand still. They go on after a STOP until one of them takes the signal.
+    fn is_stopped(&self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.child.id())).unwrap();
+        let mut states = threads.map(|thread| fs::read_to_string(thread?.path().join("status")));
+        states.all(|state| state.is_ok_and(|state| state.contains("State:\tT")))
+    }
+
     /// (partition, offset) of what it has printed, in order.
     fn printed(&self) -> Vec<(u32, i64)> {
         lines(&self.dir.path().join("read"))
@@ -140,6 +147,7 @@ async fn a_member_that_sleeps_past_its_session_neither_commits_nor_reads_as_owne
         })
         .await;
         zombie.signal("STOP");
+        until("the first member stops", async || zombie.is_stopped()).await;
         if committed(&client).await.values().sum::<i64>() < i64::from(produced) {
             break;
         }

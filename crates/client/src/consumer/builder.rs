@@ -115,7 +115,8 @@ impl ConsumerBuilder {
         self
     }
 
-    /// How long this member may take to give partitions up. Default 10 s.
+    /// How long this member may take to give partitions up. Default 10 s. A member that has not reached its
+    /// coordinator for so long returns no message until it does, since it may have been expelled.
     pub fn rebalance_timeout(mut self, rebalance_timeout: Duration) -> Self {
         self.rebalance_timeout = rebalance_timeout;
         self

@@ -57,7 +57,7 @@ pub(super) struct HeldPartitions {
     /// The partition whose message the caller is working on.
     in_hand: Option<(PartitionKey, u64)>,
     waker: Option<Waker>,
-    /// When the membership ends unless the group is heard of before.
+    /// From then on the member may have been expelled, unless it hears from the group before.
     pub(super) lease_until: Duration,
     pub(super) member_id: String,
     pub(super) generation: Generation,

@@ -5,7 +5,9 @@
 //! what was processed is committed, and only then it is missing from the next heartbeat, which lets
 //! the group hand it on. A new partition begins at its committed offset.
 
-use std::collections::BTreeMap;
+mod lease;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use floe_rpc::{
 };
 use futures::future::join_all;
 
+use self::lease::Lease;
 use super::partition::StartPosition;
 use super::{ConsumerCore, MembershipSettings, RebalanceEvent};
 use crate::routing::Call;
@@ -34,6 +37,7 @@ pub(super) struct Membership {
     beat_due: Duration,
     commit_due: Duration,
     is_member: bool,
+    lease: Lease,
     /// Whether it ever asked to join.
     has_asked: bool,
     /// The name under which this member was last heard of, if the group may still wait for it.
@@ -52,6 +56,7 @@ impl Membership {
             beat_due: now,
             commit_due: now,
             is_member: false,
+            lease: Lease::new(now, Duration::ZERO, Duration::ZERO),
             has_asked: false,
             former_id: None,
             leaving: BTreeMap::new(),
@@ -136,10 +141,10 @@ impl Membership {
         let reply = client
             .ask_coordinator(&group.coordinator, timeout, ask)
             .await?;
-        let lease_until = asked_at + group.session_timeout;
+        self.lease = Lease::new(asked_at, group.session_timeout, group.rebalance_timeout);
         let mut holding = self.shared.holding.lock();
         holding.generation = reply.generation;
-        holding.renew_lease(lease_until);
+        holding.renew_lease(self.lease.reading_end());
         drop(holding);
         let interval = Duration::from_millis(u64::from(reply.heartbeat_interval_ms));
         self.interval = interval.clamp(Duration::from_millis(20), Duration::from_secs(60));
@@ -150,32 +155,32 @@ impl Membership {
 
     async fn beat(&mut self) {
         let sent_at = self.now();
-        let (request, lease_until) = {
+        let request = {
             let holding = self.shared.holding.lock();
-            let request = GroupHeartbeat {
+            GroupHeartbeat {
                 group: self.group().coordinator.group.clone(),
                 member_id: holding.member_id.clone(),
                 generation: holding.generation,
                 held: holding.partitions.keys().copied().collect(),
-            };
-            (request, holding.lease_until)
+            }
         };
         let ask = |call: Call| {
             let request = request.clone();
             async move { call.api.group_heartbeat(call.context, request).await }
         };
-        let left = lease_until.saturating_sub(sent_at).max(self.interval);
+        let left = self.lease.session_end().saturating_sub(sent_at);
+        let left = left.max(self.interval);
         let client = &self.shared.client;
         let outcome = client
             .ask_coordinator(&self.group().coordinator, left, ask)
             .await;
         match outcome {
             Ok(reply) => {
-                let session_timeout = self.group().session_timeout;
-                self.shared
-                    .holding
-                    .lock()
-                    .renew_lease(sent_at + session_timeout);
+                let assigned: BTreeSet<_> = reply.assigned.iter().map(|one| one.key).collect();
+                let owes = request.held.iter().any(|key| !assigned.contains(key));
+                self.lease.renew(sent_at, owes);
+                let reading_end = self.lease.reading_end();
+                self.shared.holding.lock().renew_lease(reading_end);
                 let pause = if reply.rebalancing {
                     REBALANCE_INTERVAL.min(self.interval)
                 } else {
@@ -197,7 +202,7 @@ impl Membership {
     fn missed(&mut self, error: &Error) {
         let now = self.now();
         self.beat_due = now + REBALANCE_INTERVAL;
-        let is_over = self.shared.holding.lock().lease_until <= now;
+        let is_over = self.lease.session_end() <= now;
         if !is_over && !is_out(error) && error.is_retriable() {
             tracing::debug!(%error, "heartbeat failed");
             return;

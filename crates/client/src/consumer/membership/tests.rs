@@ -19,6 +19,7 @@ fn reader(auto_commit: Option<Duration>) -> Membership {
         beat_due: Duration::ZERO,
         commit_due: Duration::ZERO,
         is_member: false,
+        lease: Lease::new(Duration::ZERO, Duration::ZERO, Duration::ZERO),
         has_asked: false,
         former_id: None,
         leaving: BTreeMap::new(),
