@@ -31,10 +31,11 @@ const REST: Duration = Duration::from_secs(1);
 /// Time between adjustments of the pace: normally, and when there are hardly any appends.
 const JUDGED_EVERY: Duration = Duration::from_secs(20);
 const JUDGED_EVERY_ALONE: Duration = Duration::from_secs(3);
-/// How much longer the slowest appends may take beside copies.
-const SLOWER_MAX: f64 = 1.5;
+/// How much longer the slowest appends may take beside copies. Producers' p99 grows faster than that, and is
+/// not to double.
+const SLOWER_MAX: f64 = 1.25;
 /// No producer notices a delay of less.
-const UNNOTICED_S: f64 = 0.001;
+const UNNOTICED_S: f64 = 0.000_25;
 /// Fewer appends than these say nothing; then nobody waits for them either.
 const APPENDS_MIN: u64 = 100;
 /// Without copies for so long, appends are not measured, and the next copy begins at the first pace.
@@ -159,7 +160,7 @@ impl State {
             std::mem::take(&mut self.copying),
         );
         self.judged_at = now;
-        let factor = match resting.p95().zip(copying.p95()) {
+        let factor = match resting.p98().zip(copying.p98()) {
             Some((resting, copying)) if copying > resting * SLOWER_MAX + UNNOTICED_S => 0.5,
             Some(_) => 1.25,
             None => 2.0,
@@ -223,14 +224,14 @@ impl Durations {
         self.counts.iter().sum()
     }
 
-    /// The 95th percentile in seconds; `None` of too few. The 99th would blame the copies for every rare stall of
+    /// The 98th percentile in seconds; `None` of too few. The 99th would blame the copies for every rare stall of
     /// the machine, since nine of ten fall outside the rest.
-    fn p95(&self) -> Option<f64> {
+    fn p98(&self) -> Option<f64> {
         let all = self.count();
         if all < APPENDS_MIN {
             return None;
         }
-        let mut above = all / 20;
+        let mut above = all / 50;
         let found = self.counts.iter().rposition(|&count| {
             let is_here = count > above;
             above = above.saturating_sub(count);
@@ -272,7 +273,7 @@ mod tests {
     fn the_pace_falls_when_producers_wait_longer_beside_copies_and_grows_else() {
         assert!(pace_after(2 * MS) > PACE_FIRST);
         assert!(pace_after(2 * MS) < 1.5 * PACE_FIRST);
-        assert!(pace_after(5 * MS) < PACE_FIRST);
+        assert!(pace_after(3 * MS) < PACE_FIRST);
     }
 
     #[test]
@@ -328,12 +329,12 @@ mod tests {
     fn a_rare_stall_does_not_count_and_frequent_ones_do() {
         let mut durations = Durations::default();
         (0..99).for_each(|_| durations.add(MS));
-        assert_eq!(durations.p95(), None);
-        (0..841).for_each(|_| durations.add(MS));
-        (0..30).for_each(|_| durations.add(100 * MS));
-        assert!(durations.p95().unwrap() < 0.0012);
-        (0..30).for_each(|_| durations.add(100 * MS));
-        let p95 = durations.p95().unwrap();
-        assert!((0.08..0.12).contains(&p95), "{p95}");
+        assert_eq!(durations.p98(), None);
+        (0..871).for_each(|_| durations.add(MS));
+        (0..15).for_each(|_| durations.add(100 * MS));
+        assert!(durations.p98().unwrap() < 0.0012);
+        (0..15).for_each(|_| durations.add(100 * MS));
+        let p98 = durations.p98().unwrap();
+        assert!((0.08..0.12).contains(&p98), "{p98}");
     }
 }
