@@ -167,7 +167,7 @@ impl Run for Workload {
     }
 
     async fn pause(&self, rng: &Rng) {
-        pause(rng).await;
+        member_pause(self, rng).await;
     }
 
     fn polls(&self, rng: &Rng) -> u64 {
@@ -191,6 +191,15 @@ pub async fn client_host(workload: Workload, env: Env) {
         );
     }
     workload.signals.worker_finished();
+}
+
+/// What a member of a group does between two turns. It takes no long rest while the run counts its commits
+/// against a time limit, or a few rests in a row would be blamed on the cluster.
+async fn member_pause(workload: &Workload, rng: &Rng) {
+    match workload.signals.phase() {
+        Phase::Converge => tokio::time::sleep(rng.jitter(Duration::ZERO, BREATH)).await,
+        _ => pause(rng).await,
+    }
 }
 
 /// What a worker does between two operations. Operations come in bursts: what races needs them

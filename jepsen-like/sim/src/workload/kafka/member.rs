@@ -26,7 +26,7 @@ use super::tally::Tally;
 use super::wire::{TIMEOUT, Wire};
 use super::{GroupProtocol, NODES, classic, consumer};
 use crate::signals::Phase;
-use crate::workload::{RETRY, Workload, pause};
+use crate::workload::{RETRY, Workload, member_pause};
 
 /// The group of all Kafka consumers.
 pub const GROUP: &str = "ledger";
@@ -184,7 +184,7 @@ impl Member<'_> {
         if is_asleep || rng.chance(0.5) {
             self.commit(tally).await?;
         }
-        pause(rng).await;
+        member_pause(self.workload, rng).await;
         Ok(())
     }
 
