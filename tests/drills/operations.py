@@ -93,6 +93,24 @@ def drain(cluster: Cluster) -> None:
     cluster.check_records("large", records)
 
 
+def recovery(cluster: Cluster) -> None:
+    """a node of an idle cluster returns and lacks 2 GB"""
+    records = 2_000_000
+    cluster.start(1, 2, 3)
+    cluster.fill("large", 12, 12)
+    cluster.stop(3)
+    cluster.fill("large", 12, records)
+    time.sleep(QUIET_S)
+    os.sync()
+    begun = time.monotonic()
+    # A restarted node is ready when it has caught up.
+    cluster.start(3)
+    took_s = time.monotonic() - begun
+    stored_mb = sum(file.stat().st_size for file in (cluster.directory / "3/data/p").rglob("*.log")) / 1e6
+    check(stored_mb > 0.8 * records / 1000, f"node 3 is ready with only {stored_mb:.0f} MB")
+    print(f"ready after {took_s:.1f} s: {records * 1024 / 1e6 / took_s:.0f} MB/s")
+
+
 def drain_faults(cluster: Cluster) -> None:
     """a drain meets a full disk, a dead target and a dead controller (takes root)"""
     records = 400_000

@@ -15,6 +15,7 @@ DRILLS = {
     "replace": operations.replace,
     "leaders": operations.leaders,
     "drain": operations.drain,
+    "recovery": operations.recovery,
     "drain-faults": operations.drain_faults,
     "restart": operations.restart,
     "viewers": console.viewers,

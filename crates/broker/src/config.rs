@@ -55,7 +55,7 @@ pub struct NodeConfig {
     pub retention_check: Duration,
     /// How long offsets of a group without members are kept.
     pub offsets_retention: Duration,
-    /// Produce requests in progress on this node, bytes; more are answered `Busy`.
+    /// Produce requests in progress on this node, bytes. Further requests wait.
     pub produce_bytes_max: usize,
     /// Records read for clients that have not taken them yet, bytes; other readers wait.
     pub answer_bytes_max: usize,
@@ -126,6 +126,8 @@ pub struct RaftTimings {
     pub suspect_after: Duration,
     /// Time without a majority after which a leader serves no more.
     pub fence_after: Duration,
+    /// Unacknowledged bytes of replica recovery to one peer.
+    pub recovery_window_bytes: usize,
 }
 
 impl Default for RaftTimings {
@@ -134,6 +136,7 @@ impl Default for RaftTimings {
             beat_interval: Duration::from_millis(150),
             suspect_after: Duration::from_millis(500),
             fence_after: Duration::from_millis(600),
+            recovery_window_bytes: 16 << 20,
         }
     }
 }

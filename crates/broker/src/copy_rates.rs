@@ -1,6 +1,6 @@
 //! The most that copies of replicas may take of a node, as an operator says it while the cluster runs.
 //!
-//! The node that sends a copy keeps to it (`raft/src/copy_pace.rs`), below what it judges to be harmless itself.
+//! The node that sends a copy keeps to it (`raft/src/recovery.rs`), below what it judges to be harmless itself.
 
 use floe_metadata::{Command, MoveRate, State};
 use floe_model::NodeId;

@@ -91,10 +91,10 @@ impl RaftGroupCore {
             let usage = node.space.usage();
             usage.used > usage.max
         };
-        if !node.queue.has_room(bytes)
-            || node.budget.is_far_over(bytes)
-            || (self.kind == LogKind::Data && journal_use_over())
-        {
+        // Records must not keep the metadata and committed offsets from being replicated.
+        let is_pressed = self.kind == LogKind::Data
+            && (node.budget.is_writer_far_behind(bytes) || journal_use_over());
+        if is_pressed || !node.queue.has_room(bytes) {
             return Err(AppendError::Full);
         }
         let mut state = self.state.lock();
@@ -147,7 +147,7 @@ impl RaftGroupCore {
         // not block a group that has nothing uncommitted.
         let pressed = self.kind == LogKind::Data
             && (node.health.is_full()
-                || node.budget.is_full(bytes)
+                || node.budget.is_writer_behind(bytes)
                 || (uncommitted > 0 && node.budget.is_uncommitted_full(bytes)));
         let over = uncommitted > 0 && uncommitted + bytes > node.config.uncommitted_group_bytes;
         if pressed || over || !node.queue.has_room(bytes) {
@@ -159,6 +159,22 @@ impl RaftGroupCore {
     pub(crate) fn has_room_for_sent(&self, bytes: u64) -> bool {
         self.node()
             .is_ok_and(|node| !node.health.is_journal_full() && !node.budget.is_full(bytes))
+    }
+
+    pub(crate) fn keeps_up_with_sent(&self, is_recovery: bool) -> bool {
+        let Ok(node) = self.node() else { return false };
+        let (budget, state) = (&node.budget, self.state.lock());
+        let committed_bytes = || {
+            state
+                .unwritten_bytes()
+                .saturating_sub(state.uncommitted_bytes)
+        };
+        // A leader has far fewer uncommitted bytes, so only one that does not report its commit reaches this.
+        let config = &node.config;
+        let uncommitted_max = (2 * config.tail_bytes).max(4 * config.uncommitted_group_bytes);
+        let must_wait = (is_recovery && budget.is_recovery_ahead(committed_bytes))
+            || state.uncommitted_bytes > uncommitted_max;
+        !must_wait
     }
 
     /// Refuses all changes from now on. On return nobody but the segment machine writes to the

@@ -119,6 +119,13 @@ impl RaftGroupLog {
         self.core.has_room_for_sent(bytes)
     }
 
+    /// Whether a store that is not full has the memory for entries that a leader has already appended.
+    /// `is_recovery` says that they were committed long ago, so they yield to newer entries.
+    #[must_use]
+    pub fn keeps_up_with_sent(&self, is_recovery: bool) -> bool {
+        self.core.keeps_up_with_sent(is_recovery)
+    }
+
     /// Saves the vote; durable when `done` is called.
     ///
     /// # Errors

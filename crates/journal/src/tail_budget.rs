@@ -63,11 +63,23 @@ impl TailBudget {
         unwritten > 0 && unwritten + bytes > self.limit_bytes
     }
 
-    /// Whether they exceed twice the limit: the last stop for entries from other nodes, which
-    /// bound themselves by their own leaders' budgets.
-    pub(crate) fn is_far_over(&self, bytes: u64) -> bool {
-        let unwritten = self.unwritten_bytes();
-        unwritten > 0 && unwritten + bytes > self.limit_bytes * 2
+    /// Whether `bytes` more must wait for the segment writer. Nothing waits for memory that the writer is not
+    /// about to free: uncommitted entries are freed only by a commit, which may need exactly these bytes.
+    pub(crate) fn is_writer_behind(&self, bytes: u64) -> bool {
+        self.is_full(bytes) && self.is_write_due()
+    }
+
+    /// The same at twice the limit, for entries that another node's leader has already accepted.
+    pub(crate) fn is_writer_far_behind(&self, bytes: u64) -> bool {
+        self.unwritten_bytes() + bytes > self.limit_bytes * 2 && self.is_write_due()
+    }
+
+    /// Whether a recovering replica with `group_bytes` of unwritten entries must wait for the segment writer.
+    /// Recovery leaves half of the memory to producers, but each replica gets a small share so that it progresses.
+    pub(crate) fn is_recovery_ahead(&self, group_bytes: impl FnOnce() -> u64) -> bool {
+        self.unwritten_bytes() > self.limit_bytes / 2
+            && self.is_write_due()
+            && group_bytes() > self.limit_bytes / 256
     }
 
     /// Whether more committed entries have gathered than should: the oldest are to be written.

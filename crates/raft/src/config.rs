@@ -31,6 +31,9 @@ pub struct RaftConfig {
     pub group_proposal_bytes: usize,
     /// The same over all groups of records of the node.
     pub node_proposal_bytes: usize,
+    /// Unacknowledged bytes of replica recovery to one peer. Divided by the round-trip time, this is the
+    /// highest rate at which a distant replica catches up.
+    pub recovery_window_bytes: usize,
     /// A group of kind State saves its state after this many entries.
     pub state_entries: u64,
 }
@@ -49,6 +52,7 @@ impl RaftConfig {
             idle_heartbeat: Duration::from_secs(6 * 3600),
             group_proposal_bytes: 8 << 20,
             node_proposal_bytes: 128 << 20,
+            recovery_window_bytes: 16 << 20,
             state_entries: 1000,
         }
     }

@@ -16,7 +16,6 @@ use floe_journal::{AppendError, LogKind, RaftGroupLog, StoreStatus};
 use floe_model::{LeaderEpoch, LogId, NodeId, Offset, RaftGroupId, ReplicaId, Term, limits};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
@@ -32,6 +31,10 @@ use crate::{
 
 /// Time for a majority to confirm a leader.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The first proposer in the queue for room checks the store this often.
+const ROOM_POLL: Duration = Duration::from_millis(2);
+/// After this many checks it goes to the end of the queue, because the cause may lie in its own group.
+const ROOM_POLLS_MAX: u32 = 25;
 
 /// A replica of a group, and through it the group. Clones share it.
 #[derive(Clone)]
@@ -240,6 +243,31 @@ impl RaftGroup {
         }
     }
 
+    /// Waits, after [`ProposeError::Busy`], until a proposal of this size is worth another try. Groups wait in
+    /// the order of their calls, and only the first one polls, so a thousand waiting groups cost no more than one.
+    pub fn room_for(&self, size_bytes: usize) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            // The cause may be a limit that is not checked below, so the caller must not retry at once.
+            tokio::time::sleep(ROOM_POLL).await;
+            let _first = self.core.room_queue.lock().await;
+            let node_share = size_bytes.min(self.core.config.node_proposal_bytes);
+            for _ in 0..ROOM_POLLS_MAX {
+                let is_busy = matches!(self.check_store(size_bytes), Err(ProposeError::Busy))
+                    || self.core.budget.available_permits() < node_share;
+                if !is_busy || self.role().serving_epoch().is_none() {
+                    return;
+                }
+                tokio::time::sleep(ROOM_POLL).await;
+            }
+        })
+    }
+
+    /// Reports how long an entry of records took from its proposal to its commit. The recovery throttle
+    /// protects this latency.
+    pub fn note_commit_latency(&self, latency: Duration) {
+        self.core.recovery.throttle.committed(latency);
+    }
+
     fn check_store(&self, size_bytes: usize) -> Result<(), ProposeError> {
         let admitted = self.replica.log.admit(size_bytes as u64);
         admitted.map_err(|error| match error {
@@ -268,15 +296,14 @@ impl RaftGroup {
     /// See [`ReadIndexError`].
     pub fn read_index(&self) -> BoxFuture<'_, Result<(), ReadIndexError>> {
         Box::pin(async move {
-            let role = self.role();
-            if role.serving_epoch().is_none() {
+            let Some(epoch) = self.role().serving_epoch() else {
                 return Err(ReadIndexError::NotLeader {
                     leader: other_leader(&self.replica),
                 });
-            }
-            let read = self.replica.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+            };
+            let read = self.replica.confirm_leadership(epoch.term());
             match tokio::time::timeout(READ_TIMEOUT, read).await {
-                Ok(Ok(_)) => Ok(()),
+                Ok(Ok(())) => Ok(()),
                 Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
                     Err(ReadIndexError::NotLeader {
                         leader: other_leader(&self.replica),

@@ -13,7 +13,6 @@
 
 mod binding;
 mod config;
-mod copy_pace;
 mod error;
 mod group;
 mod group_spec;
@@ -21,6 +20,7 @@ mod links;
 mod liveness;
 mod node;
 mod proposal;
+mod recovery;
 mod replica;
 mod role;
 mod state_machine;

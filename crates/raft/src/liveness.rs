@@ -73,6 +73,17 @@ pub(crate) struct Effects {
     pub(crate) fences: Vec<RaftGroupId>,
 }
 
+/// How much a leader's commits depend on one of its replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    /// The replica does not vote.
+    None,
+    /// The replica votes, and a majority is reachable without it.
+    Voter,
+    /// Nothing is committed without the replica.
+    Essential,
+}
+
 /// Something that is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DueAction {
@@ -396,6 +407,18 @@ impl Liveness {
             self.doubt(group, now);
         }
         fenced
+    }
+
+    pub(crate) fn need_of(&self, group: RaftGroupId, node: NodeId) -> Need {
+        let Some(facts) = self.groups.get(&group).map(|view| &view.facts) else {
+            return Need::None;
+        };
+        let is_other_live = |one| one != node && (one == self.me || self.detector.reaches(one));
+        match facts.has_voter_on(node) {
+            false => Need::None,
+            true if facts.is_majority(is_other_live) => Need::Voter,
+            true => Need::Essential,
+        }
     }
 
     /// Whether this node may serve as leader of a group, as far as its peers say.

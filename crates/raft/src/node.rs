@@ -128,9 +128,10 @@ impl RaftNode {
         self.core.connections.end_below(level);
     }
 
-    /// Allows entries that are no longer in memory to be sent at most so fast, or as fast as does no harm.
+    /// Sets or removes the operator's limit on replica recovery. It does not apply to a replica that commits
+    /// are waiting for.
     pub fn set_copy_ceiling(&self, bytes_per_s: Option<u64>) {
-        self.core.copy_pace.set_ceiling(bytes_per_s);
+        self.core.recovery.throttle.set_ceiling(bytes_per_s);
     }
 
     /// The highest level that a peer named whose disk is marked for more than this node's.

@@ -9,8 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use floe_journal::RaftGroupLog;
 use floe_model::{LeaderEpoch, LogId, NodeId, ReplicaId, Term};
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::metrics::RaftServerMetrics;
-use openraft::{Raft, ServerState};
+use openraft::{Raft, ReadPolicy, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -103,6 +105,30 @@ impl Replica {
 
     pub(crate) fn is_stopped(&self) -> bool {
         self.signals.stopped.load(Ordering::Acquire) || self.signals.is_damaged()
+    }
+
+    /// Returns when a majority has confirmed, after this call, that this replica leads in `term` or later, and
+    /// everything committed before the call is applied. The caller sets the timeout.
+    pub(crate) async fn confirm_leadership(
+        &self,
+        term: Term,
+    ) -> Result<(), RaftError<Types, LinearizableReadError<Types>>> {
+        let round = self.acknowledged.begin_round();
+        self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
+        let is_majority = |followers: &[ReplicaId]| {
+            let confirms =
+                |id: &&u64| **id == self.spec.replica_id.0 || followers.contains(&ReplicaId(**id));
+            let metrics = self.raft.server_metrics();
+            let metrics = metrics.borrow_watched();
+            let mut configs = metrics
+                .membership_config
+                .membership()
+                .get_joint_config()
+                .iter();
+            configs.all(|voters| voters.iter().filter(confirms).count() > voters.len() / 2)
+        };
+        self.acknowledged.confirmed(round, term, is_majority).await;
+        Ok(())
     }
 
     pub(crate) fn read(&self, metrics: &RaftServerMetrics<Types>, me: NodeId) -> ReplicaReading {

@@ -43,8 +43,10 @@ pub struct LinkLimits {
     pub append_bytes: usize,
     /// Time for an append call to be answered.
     pub append_timeout: Duration,
-    /// Append calls in flight.
+    /// Append calls in flight, beyond which a call leaves only when it is full.
     pub append_calls: usize,
+    /// Append calls in flight at most. Times `call_bytes`, this is the link's window.
+    pub full_calls: usize,
     /// Appends in one call.
     pub call_appends: usize,
     /// Bytes in one call, exceeded only by a single append.
@@ -57,6 +59,7 @@ impl Default for LinkLimits {
             append_bytes: 64 << 20,
             append_timeout: Duration::from_secs(5),
             append_calls: 2,
+            full_calls: 24,
             call_appends: 512,
             call_bytes: 1 << 20,
         }

@@ -1,7 +1,8 @@
 //! Moves appends of all groups to one peer, many in a call.
 //!
 //! There is no timer: while all calls of the window are in flight the queue grows, and the next
-//! call takes what has gathered. Invariant: appends start at the receiver in the order in which
+//! call takes what has gathered. A full call gains nothing by waiting, so it leaves beyond that window, which keeps
+//! a link with a long round-trip time busy. Invariant: appends start at the receiver in the order in which
 //! they were queued, as far as they are sent on one connection; each is answered or failed once;
 //! the queue and the calls together hold at most the link's bytes.
 
@@ -41,8 +42,9 @@ pub(crate) struct Pump {
     line: Arc<Line>,
     limits: LinkLimits,
     queue: mpsc::Receiver<QueuedAppend>,
-    /// Taken from the queue, not sent yet.
-    next: Option<QueuedAppend>,
+    /// Taken from the queue for the next call. Only the last one can exceed the limits of a call.
+    gathered: Vec<QueuedAppend>,
+    gathered_bytes: usize,
 }
 
 impl Pump {
@@ -55,7 +57,8 @@ impl Pump {
             line,
             limits,
             queue,
-            next: None,
+            gathered: Vec::new(),
+            gathered_bytes: 0,
         }
     }
 
@@ -74,48 +77,63 @@ impl Pump {
         let mut calls = FuturesUnordered::new();
         let timeout = self.limits.append_timeout;
         loop {
-            let may_send = calls.len() < self.limits.append_calls.max(1);
+            let calls_max = match self.is_call_full() {
+                true => self.limits.full_calls.max(self.limits.append_calls),
+                false => self.limits.append_calls,
+            };
+            let may_send = calls.len() < calls_max.max(1) && !self.gathered.is_empty();
+            let may_gather = !self.is_call_full();
             tokio::select! {
                 // Polling the calls first also starts them in order.
                 biased;
                 Some(()) = calls.next(), if !calls.is_empty() => {}
-                ready = self.line.ready(), if may_send && self.next.is_some() => match ready {
+                ready = self.line.ready(), if may_send => match ready {
                     Ok(stub) => {
                         let (requests, waiters) = self.batch();
                         calls.push(send(stub.with_timeout(timeout), requests, waiters));
                     }
                     Err(error) => self.fail_queued(&error),
                 },
-                queued = self.queue.recv(), if self.next.is_none() => match queued {
-                    Some(queued) => self.next = Some(queued),
+                queued = self.queue.recv(), if may_gather => match queued {
+                    Some(queued) => self.gather(queued),
                     None => return,
                 },
             }
         }
     }
 
+    fn is_call_full(&self) -> bool {
+        self.gathered_bytes >= self.limits.call_bytes
+            || self.gathered.len() >= self.limits.call_appends
+    }
+
+    fn gather(&mut self, queued: QueuedAppend) {
+        self.gathered_bytes += queued.size_bytes;
+        self.gathered.push(queued);
+    }
+
     /// Takes what fits one call.
     fn batch(&mut self) -> (Vec<AppendEntries>, Vec<Waiter>) {
-        let (mut requests, mut waiters) = (Vec::new(), Vec::new());
-        let mut size_bytes = 0;
-        while let Some(queued) = self.next.take().or_else(|| self.queue.try_recv().ok()) {
-            let fits = size_bytes + queued.size_bytes <= self.limits.call_bytes;
-            if !requests.is_empty() && !fits {
-                self.next = Some(queued);
-                break;
-            }
-            size_bytes += queued.size_bytes;
-            requests.push(queued.request);
-            waiters.push(queued.waiter);
-            if requests.len() >= self.limits.call_appends {
-                break;
-            }
+        while !self.is_call_full()
+            && let Ok(queued) = self.queue.try_recv()
+        {
+            self.gather(queued);
         }
-        (requests, waiters)
+        let is_over = self.gathered_bytes > self.limits.call_bytes && self.gathered.len() > 1;
+        let left_over = self.gathered.pop_if(|_| is_over);
+        let taken = self.gathered.drain(..);
+        let call = taken.map(|queued| (queued.request, queued.waiter)).unzip();
+        self.gathered_bytes = 0;
+        if let Some(queued) = left_over {
+            self.gather(queued);
+        }
+        call
     }
 
     fn fail_queued(&mut self, error: &LinkError) {
-        while let Some(queued) = self.next.take().or_else(|| self.queue.try_recv().ok()) {
+        self.gathered_bytes = 0;
+        let queued = std::iter::from_fn(|| self.queue.try_recv().ok());
+        for queued in self.gathered.drain(..).chain(queued) {
             queued.waiter.tell(Err(error.clone()));
         }
     }

@@ -48,6 +48,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
             beat_interval: time(settings, &keys::BEAT_INTERVAL),
             suspect_after: time(settings, &keys::SUSPECT_AFTER),
             fence_after: time(settings, &keys::FENCE_AFTER),
+            ..RaftTimings::default()
         },
         classic_groups: ClassicGroupLimits {
             initial_rebalance_delay_ms: small(settings, &keys::INITIAL_REBALANCE_DELAY),

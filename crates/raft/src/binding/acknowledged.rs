@@ -5,21 +5,35 @@
 //! term never takes back what it gave. So a replica that comes back with less has lost something.
 //! It is noted where the reply arrives, before openraft counts it. A reply that was on its way
 //! while the replica restarted and its log was checked is void: what it promises may be gone.
+//!
+//! Linearizable reads are confirmed here as well. Openraft credits a reply with the time of the newest request
+//! that ends at the same entry, even if that request was never sent, so its confirmation can be stale. Each read
+//! therefore begins a round, and only replies to requests sent in that round or a later one confirm it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use floe_model::{LogId, ReplicaId, Term};
 use floe_rpc::LogEnd;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 /// The acknowledgements that one replica got from the others of its group.
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledgements {
     /// Few: a group has a handful of replicas.
     replicas: Mutex<Vec<Promise>>,
+    /// The newest round of reads.
+    round: AtomicU64,
+    round_answered: Notify,
 }
 
-/// How often a replica's log had been checked when it was asked for something.
+/// The moment at which a request was sent to a replica.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ChecksBefore(u64);
+pub(crate) struct Asked {
+    /// How often the replica's log had been checked.
+    checks: u64,
+    round: u64,
+}
 
 #[derive(Debug)]
 struct Promise {
@@ -32,14 +46,59 @@ struct Promise {
     /// the term, the voter may have to truncate that entry.
     voted_at: Option<LogId>,
     checks: u64,
+    /// The term and the round of the newest append for which it accepted this replica as its leader.
+    followed: (Term, u64),
 }
 
 impl Acknowledgements {
     /// To be called before `replica` is asked for what it may acknowledge.
-    pub(crate) fn ask(&self, replica: ReplicaId) -> ChecksBefore {
+    pub(crate) fn ask(&self, replica: ReplicaId) -> Asked {
         let replicas = self.replicas.lock();
         let known = replicas.iter().find(|known| known.replica == replica);
-        ChecksBefore(known.map_or(0, |known| known.checks))
+        Asked {
+            checks: known.map_or(0, |known| known.checks),
+            round: self.round.load(Ordering::SeqCst),
+        }
+    }
+
+    /// Begins a round for a read.
+    pub(crate) fn begin_round(&self) -> u64 {
+        self.round.fetch_add(1, Ordering::SeqCst) + 1
+    }
+
+    /// `replica` answered an append as a follower of this replica in `term`.
+    pub(crate) fn note_followed(&self, replica: ReplicaId, asked: Asked, term: Term) {
+        let mut replicas = self.replicas.lock();
+        let promised = entry(&mut replicas, replica);
+        if promised.followed < (term, asked.round) {
+            promised.followed = (term, asked.round);
+            self.round_answered.notify_waiters();
+        }
+    }
+
+    /// Waits until `is_majority` holds for the replicas that followed this one in `term` after `round` began.
+    pub(crate) async fn confirmed(
+        &self,
+        round: u64,
+        term: Term,
+        is_majority: impl Fn(&[ReplicaId]) -> bool,
+    ) {
+        loop {
+            let answered = self.round_answered.notified();
+            let followers: Vec<_> = {
+                let replicas = self.replicas.lock();
+                let is_fresh = |one: &&Promise| one.followed.0 >= term && one.followed.1 >= round;
+                replicas
+                    .iter()
+                    .filter(is_fresh)
+                    .map(|one| one.replica)
+                    .collect()
+            };
+            if is_majority(&followers) {
+                return;
+            }
+            answered.await;
+        }
     }
 
     /// `replica` voted for us in `term`, and its log ended with `voted_at`, which we have. Returns
@@ -47,7 +106,7 @@ impl Acknowledgements {
     pub(crate) fn note_vote(
         &self,
         replica: ReplicaId,
-        asked: ChecksBefore,
+        asked: Asked,
         term: Term,
         voted_at: Option<LogId>,
     ) -> bool {
@@ -64,13 +123,13 @@ impl Acknowledgements {
     pub(crate) fn note(
         &self,
         replica: ReplicaId,
-        asked: ChecksBefore,
+        asked: Asked,
         term: Term,
         end: Option<LogId>,
     ) -> bool {
         let mut replicas = self.replicas.lock();
         let promised = entry(&mut replicas, replica);
-        if promised.checks != asked.0 {
+        if promised.checks != asked.checks {
             return false;
         }
         if term > promised.term {
@@ -109,6 +168,7 @@ fn entry(replicas: &mut Vec<Promise>, replica: ReplicaId) -> &mut Promise {
             end: None,
             voted_at: None,
             checks: 0,
+            followed: (Term(0), 0),
         });
         replicas.len() - 1
     });
@@ -182,6 +242,21 @@ mod tests {
         noted(&acknowledged, 5, None);
         assert!(acknowledged.is_lost(&restarted(4, Some(id(4, 100)))));
         assert!(!acknowledged.is_lost(&restarted(5, None)));
+    }
+
+    #[tokio::test]
+    async fn a_read_is_confirmed_only_by_a_request_that_was_sent_after_it() {
+        let acknowledged = Acknowledgements::default();
+        let before = acknowledged.ask(REPLICA);
+        let round = acknowledged.begin_round();
+        let confirmed = acknowledged.confirmed(round, Term(2), |all| all.contains(&REPLICA));
+        let mut confirmed = std::pin::pin!(confirmed);
+        acknowledged.note_followed(REPLICA, acknowledged.ask(REPLICA), Term(1));
+        assert!(futures::poll!(&mut confirmed).is_pending());
+        acknowledged.note_followed(REPLICA, before, Term(2));
+        assert!(futures::poll!(&mut confirmed).is_pending());
+        acknowledged.note_followed(REPLICA, acknowledged.ask(REPLICA), Term(2));
+        assert!(futures::poll!(&mut confirmed).is_ready());
     }
 
     #[test]

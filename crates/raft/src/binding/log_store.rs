@@ -26,7 +26,6 @@ use super::layout;
 use super::type_config::{
     Home, LogEntry, RaftLogId, RaftMembership, RaftVote, Types, from_raft, invalid_data, to_raft,
 };
-use crate::copy_pace::PIECE_BYTES;
 use crate::{LocallyDurableEntry, Voter};
 
 /// Bytes of entries that one read brings into memory.
@@ -59,8 +58,12 @@ impl LogStore {
     ///
     /// # Errors
     /// See [`RaftGroupLog::read_entries`].
-    pub(crate) async fn read_unread(self, range: Range<LogIndex>) -> Result<Vec<Entry>, ReadError> {
-        let read = self.log.read_entries(range, PIECE_BYTES).await;
+    pub(crate) async fn read_unread(
+        self,
+        range: Range<LogIndex>,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, ReadError> {
+        let read = self.log.read_entries(range, bytes_max).await;
         if let Err(error @ (ReadError::Damaged(_) | ReadError::Io { .. })) = &read {
             // The first reason stays.
             drop(self.unreadable.set(error.clone()));

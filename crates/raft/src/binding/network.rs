@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::Clock;
-use floe_model::{LogId, RaftGroupId, ReplicaId, Term};
+use floe_model::{LogId, NodeId, RaftGroupId, ReplicaId, Term};
 use floe_rpc::{
     AppendEntries, AppendOutcome, AppendReply, LinkError, PeerLink, Route, SnapshotChunk,
     SnapshotReply, TransferLeader, TransferReply, VoteReply, WireEntry,
@@ -37,8 +37,9 @@ use super::acknowledged::Acknowledgements;
 use super::layout;
 use super::log_store::LogStore;
 use super::type_config::{Home, RaftLogId, RaftVote, Types, from_raft, to_raft};
-use crate::copy_pace::CopyPace;
 use crate::links::Links;
+use crate::liveness::Need;
+use crate::recovery::Recovery;
 
 /// Least time for a vote or transfer to be answered.
 const CONTROL_TIMEOUT: Duration = Duration::from_millis(500);
@@ -53,6 +54,9 @@ const PARKED_CHECK: Duration = Duration::from_secs(3);
 /// Tells something about the replica on this node.
 pub(crate) type Fact = Arc<dyn Fn() -> bool + Send + Sync>;
 
+/// Reports how much the group's commits depend on its replica on a node.
+pub(crate) type NeedOf = Arc<dyn Fn(NodeId) -> Need + Send + Sync>;
+
 type RpcResult<T> = Result<T, RPCError<Types>>;
 
 /// Makes the clients of one replica.
@@ -61,12 +65,13 @@ pub(crate) struct RaftGroupNetwork {
     pub(crate) replica_id: ReplicaId,
     pub(crate) links: Arc<Links>,
     pub(crate) transfers: Arc<AtomicU64>,
-    pub(crate) copy_pace: Arc<CopyPace>,
+    pub(crate) recovery: Arc<Recovery>,
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) store: LogStore,
     pub(crate) clock: Arc<dyn Clock>,
     /// It may ask for votes.
     pub(crate) may_ask: Fact,
+    pub(crate) need_of: NeedOf,
     /// It holds entries that should be purged by now.
     pub(crate) purge_overdue: Fact,
 }
@@ -85,13 +90,14 @@ impl RaftNetworkFactory<Types> for RaftGroupNetwork {
             home: *home,
             links: self.links.clone(),
             transfers: self.transfers.clone(),
-            copy_pace: self.copy_pace.clone(),
+            recovery: self.recovery.clone(),
             acknowledged: self.acknowledged.clone(),
             store: self.store.clone(),
             clock: self.clock.clone(),
             probed: AtomicU64::new(0),
             is_doubted: AtomicBool::new(false),
             may_ask: self.may_ask.clone(),
+            need_of: self.need_of.clone(),
             purge_overdue: self.purge_overdue.clone(),
         }
     }
@@ -103,7 +109,7 @@ pub(crate) struct ReplicaClient {
     home: Home,
     links: Arc<Links>,
     transfers: Arc<AtomicU64>,
-    copy_pace: Arc<CopyPace>,
+    recovery: Arc<Recovery>,
     acknowledged: Arc<Acknowledgements>,
     store: LogStore,
     clock: Arc<dyn Clock>,
@@ -112,6 +118,7 @@ pub(crate) struct ReplicaClient {
     /// The replica's log was found to differ from what it is known to have.
     is_doubted: AtomicBool,
     may_ask: Fact,
+    need_of: NeedOf,
     purge_overdue: Fact,
 }
 
@@ -169,6 +176,18 @@ impl ReplicaClient {
         self.probed.fetch_max(next, Ordering::Relaxed) < next
     }
 
+    /// Openraft gives a new leader's streams no commit until an entry of the new term is on a majority. A
+    /// follower that is far behind could then apply nothing, and would run out of memory before it reached that
+    /// entry. Everything that this replica has applied is committed, so the follower may apply it too.
+    fn commit_to_send(&self, commit: Option<LogId>, term: Term) -> Option<LogId> {
+        if commit.is_some_and(|commit| commit.term == term) {
+            return commit;
+        }
+        let applied = self.store.log().progress().applied;
+        // An entry that was applied under a later leader may differ from what this stream has sent.
+        commit.max(applied.filter(|_| self.is_still_in(term)))
+    }
+
     /// Queues an append on `link` before it returns.
     fn send(
         &self,
@@ -183,7 +202,7 @@ impl ReplicaClient {
             route: self.route,
             vote: layout::encode_vote(&append.vote).into(),
             prev: append.prev,
-            commit: append.commit,
+            commit: self.commit_to_send(append.commit, term),
             entries: append.entries.into_iter().map(WireEntry).collect(),
         };
         let (acknowledged, to) = (self.acknowledged.clone(), self.route.to);
@@ -191,6 +210,9 @@ impl ReplicaClient {
         let reply = link.append(message);
         async move {
             let result = append_result(reply.await, prev, last)?;
+            if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+                acknowledged.note_followed(to, asked, term);
+            }
             if let Ok(upto) = &result {
                 let upto = upto.as_ref().map(from_raft);
                 if !acknowledged.note(to, asked, term, upto) {

@@ -53,14 +53,14 @@ pub(super) async fn reopened(vfs: &SimVfs) -> (Journal, RaftGroupLog) {
     (journal, log)
 }
 
-pub(super) fn id(index: u64) -> LogId {
+pub(crate) fn id(index: u64) -> LogId {
     LogId {
         term: Term(1),
         index: LogIndex(index),
     }
 }
 
-pub(super) fn entry(index: u64) -> Entry {
+pub(crate) fn entry(index: u64) -> Entry {
     Entry {
         term: Term(1),
         index: LogIndex(index),

@@ -37,6 +37,11 @@ impl RaftGroupFacts {
         Some((member.node_id, member.node_uuid))
     }
 
+    pub(crate) fn has_voter_on(&self, node: NodeId) -> bool {
+        let mut voters = self.configs.iter().flatten();
+        voters.any(|replica| self.home(*replica).is_some_and(|(home, _)| home == node))
+    }
+
     /// Whether the replicas for which `counts` holds are a majority of every config.
     pub(crate) fn is_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         !self.configs.is_empty()

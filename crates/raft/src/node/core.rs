@@ -21,9 +21,9 @@ use tokio_util::task::TaskTracker;
 use super::ClusterHandler;
 use super::peer_listener::PeerConnections;
 use crate::binding::settings::openraft_config;
-use crate::copy_pace::CopyPace;
 use crate::links::Links;
-use crate::liveness::{Effects, Liveness, NodeHealth};
+use crate::liveness::{Effects, Liveness, Need, NodeHealth};
+use crate::recovery::Recovery;
 use crate::replica::Replica;
 use crate::{RaftConfig, RoleState, StartError};
 
@@ -56,7 +56,9 @@ pub(crate) struct NodeCore {
     pub(crate) healths: watch::Sender<BTreeMap<NodeId, NodeHealth>>,
     pub(crate) budget: Arc<Semaphore>,
     pub(crate) transfers: Arc<AtomicU64>,
-    pub(crate) copy_pace: Arc<CopyPace>,
+    pub(crate) recovery: Arc<Recovery>,
+    /// Held by the one proposer that polls for room in the store; the others queue behind it.
+    pub(crate) room_queue: tokio::sync::Mutex<()>,
     pub(crate) openings: Vec<tokio::sync::Mutex<()>>,
     openraft_configs: BTreeMap<(LogKind, bool), Arc<openraft::Config>>,
     pub(crate) stop: CancellationToken,
@@ -82,7 +84,7 @@ impl NodeCore {
             }
         }
         let incarnation = links.me().incarnation;
-        let copy_pace = Arc::new(CopyPace::new(env.clock.clone()));
+        let recovery = Recovery::new(env.clock.clone(), config.recovery_window_bytes);
         Ok(Self {
             liveness: Mutex::new(Liveness::new(&config, incarnation, env.rng.fork())),
             budget: Arc::new(Semaphore::new(config.node_proposal_bytes)),
@@ -104,7 +106,8 @@ impl NodeCore {
             waiting_wake: Notify::new(),
             healths: watch::Sender::default(),
             transfers: Arc::default(),
-            copy_pace,
+            recovery: Arc::new(recovery),
+            room_queue: tokio::sync::Mutex::default(),
             openings: (0..OPENING_LANES)
                 .map(|_| tokio::sync::Mutex::default())
                 .collect(),
@@ -158,6 +161,18 @@ impl NodeCore {
 
     pub(crate) fn replica_count(&self) -> usize {
         self.replicas.lock().len()
+    }
+
+    /// How much the commits of a group that this node leads depend on its replica on `node`.
+    pub(crate) fn need_of(&self, group: RaftGroupId, node: NodeId) -> Need {
+        // A leader takes no writes during a transfer, until its successor has the whole log.
+        let is_transferring = self
+            .replica(group)
+            .is_some_and(|replica| replica.transfer.available_permits() == 0);
+        match self.liveness.lock().need_of(group, node) {
+            Need::Voter if is_transferring => Need::Essential,
+            need => need,
+        }
     }
 
     // -- roles

@@ -13,7 +13,6 @@ use floe_rpc::{AgreeLeaderless, LeaderlessQuestion, LeaderlessVerdict, Route};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use openraft::ReadPolicy;
 use tokio::time::{Timeout, timeout};
 
 use super::core::NodeCore;
@@ -92,10 +91,7 @@ async fn confirm(core: &NodeCore, group: RaftGroupId) {
         return;
     };
     let epoch = replica.role.borrow().epoch;
-    let confirmed = replica
-        .raft
-        .ensure_linearizable(ReadPolicy::ReadIndex)
-        .await;
+    let confirmed = replica.confirm_leadership(epoch.term()).await;
     if confirmed.is_ok() && core.liveness.lock().confirmed(group, epoch) {
         replica.signals.wake.notify_one();
         core.beat_early.send_replace(());

@@ -27,6 +27,7 @@ use crate::binding::layout::{self, RaftGroupMeta};
 use crate::binding::log_store::LogStore;
 use crate::binding::network::RaftGroupNetwork;
 use crate::binding::type_config::invalid_data;
+use crate::liveness::Need;
 use crate::replica::{Replica, Signals};
 use crate::{OpenRaftGroupError, RaftGroupSpec, Role, StateMachine};
 
@@ -162,6 +163,11 @@ impl NodeCore {
             let core = core.upgrade();
             core.is_some_and(|core| core.liveness.lock().may_vote(group))
         };
+        let core = Arc::downgrade(self);
+        let need_of = move |node| match core.upgrade() {
+            Some(core) => core.need_of(group, node),
+            None => Need::None,
+        };
         let config = self.openraft_config(spec.kind, spec.timers);
         let kept = config.max_in_snapshot_log_to_keep;
         let of_log = log.clone();
@@ -171,11 +177,12 @@ impl NodeCore {
             replica_id: spec.replica_id,
             links: self.links.clone(),
             transfers: self.transfers.clone(),
-            copy_pace: self.copy_pace.clone(),
+            recovery: self.recovery.clone(),
             acknowledged: acknowledged.clone(),
             store: store.clone(),
             clock: self.env.clock.clone(),
             may_ask: Arc::new(may_ask),
+            need_of: Arc::new(need_of),
             purge_overdue: Arc::new(move || {
                 let start = of_log.log_start().map_or(LogIndex(0), |id| id.index.next());
                 let purgeable = of_log.purgeable();

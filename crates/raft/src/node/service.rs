@@ -30,6 +30,8 @@ use crate::replica::Replica;
 
 /// Time for one append to be durable, less than its caller waits.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
+/// An append that ends more than this many entries before the leader's commit is part of a recovery.
+const RECOVERY_LAG_ENTRIES: u64 = 64;
 
 /// Serves one connection of one peer.
 #[derive(Clone)]
@@ -99,13 +101,12 @@ impl PeerService {
         if !self.core.liveness.lock().may_take_from(group, sender) {
             return AppendAttempt::Refused(AppendOutcome::Busy);
         }
-        // A full store keeps voting and committing what it has, but takes no more than it can hold:
-        // entries that wait for room behind openraft would fill the memory instead.
-        let is_full = matches!(*self.core.store_status.borrow(), StoreStatus::Full { .. });
-        let left_out = is_full
-            && replica.log.kind() == LogKind::Data
-            && !replica.log.has_room_for_sent(request.size_bytes() as u64)
-            && !std::mem::take(&mut request.entries).is_empty();
+        // A store without room keeps voting and committing what it has, but takes no more entries: those that
+        // wait for room behind openraft would fill the memory instead.
+        let left_out = !request.entries.is_empty() && !self.has_room(&replica, &request);
+        if left_out {
+            request.entries.clear();
+        }
         let Ok(request) = append_request(request) else {
             return AppendAttempt::Refused(AppendOutcome::Stopped);
         };
@@ -130,6 +131,21 @@ impl PeerService {
             }
         };
         queue_now(append.boxed()).map_or_else(AppendAttempt::Refused, AppendAttempt::Queued)
+    }
+
+    fn has_room(&self, replica: &Replica, request: &AppendEntries) -> bool {
+        let (log, size_bytes) = (&replica.log, request.size_bytes() as u64);
+        if log.kind() != LogKind::Data {
+            return true;
+        }
+        if matches!(*self.core.store_status.borrow(), StoreStatus::Full { .. }) {
+            return log.has_room_for_sent(size_bytes);
+        }
+        let end = request.entries.last().map_or(0, |entry| entry.0.index.0);
+        let is_recovery = request
+            .commit
+            .is_some_and(|commit| commit.index.0 > end + RECOVERY_LAG_ENTRIES);
+        log.keeps_up_with_sent(is_recovery)
     }
 
     /// The replica that a message is for, if it is here and on this disk.

@@ -186,6 +186,31 @@ async fn a_link_comes_back_with_its_peer() {
     node.stop().await;
 }
 
+/// Over a long round trip, two calls at a time would limit a link to a few megabytes per second.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_calls_leave_without_waiting_for_replies() {
+    let calls = Arc::new(AtomicU32::new(0));
+    let counted = Arc::clone(&calls);
+    let node = peer_node("127.0.0.1:0", identity(2), move |_, _| {
+        counted.fetch_add(1, Ordering::Relaxed);
+        pending()
+    })
+    .await;
+    let limits = LinkLimits {
+        call_bytes: 3 * append(1, 0).size_bytes(),
+        full_calls: 6,
+        append_timeout: PATIENCE * 2,
+        ..LinkLimits::default()
+    };
+    let link = link_to(&node.addr.to_string(), 2, limits);
+    let _waiting: Vec<_> = (0..100)
+        .map(|index| link.append(append(1, index)))
+        .collect();
+    eventually("six calls", || calls.load(Ordering::Relaxed) == 6).await;
+    link.shutdown().await;
+    node.stop().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stuck_peer_fills_the_link_and_no_more() {
     let node = peer_node("127.0.0.1:0", identity(2), |_, _| pending()).await;

@@ -12,6 +12,7 @@
 
 use std::future::ready;
 use std::pin::Pin;
+use std::time::Duration;
 
 use floe_journal::{LogKind, ReadError};
 use floe_model::{LogId, LogIndex, Term};
@@ -25,10 +26,14 @@ use tokio::time::Sleep;
 use super::commit_delay::CommitDelay;
 use super::{ReplicaClient, RpcResult, unreachable};
 use crate::binding::type_config::{LogEntry, RaftVote, Types, from_raft};
-use crate::copy_pace::LogGrowth;
+use crate::liveness::Need;
+use crate::recovery::{CommitStall, LogGrowth, Piece, size_bytes};
 
-/// Appends of one group to one replica that may wait for their replies.
+/// Appends from memory of one group to one replica that may wait for their replies. Appends from disk are
+/// bounded in bytes, by the peer's recovery window.
 const WINDOW: usize = 8;
+/// A throttled read checks this often whether commits have begun to wait for its replica.
+const RECHECK_THROTTLE: Duration = Duration::from_millis(100);
 
 type Reply = RpcResult<StreamAppendResult<Types>>;
 
@@ -44,27 +49,26 @@ pub(super) struct Append {
 struct AppendRead {
     append: Append,
     last: LogId,
-    is_paced: bool,
-    entries: BoxFuture<'static, Result<Vec<Entry>, ReadError>>,
+    piece: BoxFuture<'static, Result<Piece, ReadError>>,
+    /// While the read is throttled: when to check whether it still may be.
+    recheck: Option<Pin<Box<Sleep>>>,
 }
 
 impl AppendRead {
-    /// Reads the next piece of the entries up to and including `last`, and waits for its turn.
-    fn new(client: &ReplicaClient, append: Append, last: LogId, is_paced: bool) -> Self {
+    /// Reads the next piece of the entries up to and including `last` when it may be sent.
+    fn new(client: &ReplicaClient, append: Append, last: LogId, is_throttled: bool) -> Self {
         let next = append.prev.map_or(LogIndex(0), |prev| prev.index.next());
-        let (store, pace) = (client.store.clone(), client.copy_pace.clone());
-        let entries = async move {
-            let entries = store.read_unread(next..last.index.next()).await?;
-            if is_paced {
-                pace.turn(size_bytes(&entries)).await;
-            }
-            Ok(entries)
+        let (store, recovery) = (client.store.clone(), client.recovery.clone());
+        let peer = client.home.node_id;
+        let piece = async move {
+            let read = |bytes_max| store.read_unread(next..last.index.next(), bytes_max);
+            recovery.next_piece(peer, is_throttled, read).await
         };
         Self {
             append,
             last,
-            is_paced,
-            entries: entries.boxed(),
+            piece: piece.boxed(),
+            recheck: is_throttled.then(|| Box::pin(tokio::time::sleep(RECHECK_THROTTLE))),
         }
     }
 }
@@ -80,6 +84,7 @@ pub(super) struct Appends<S: Stream> {
     commit_delay: CommitDelay,
     reading: Option<AppendRead>,
     growth: LogGrowth,
+    stall: CommitStall,
 }
 
 impl<S> Appends<S>
@@ -96,6 +101,7 @@ where
             commit_delay: CommitDelay::default(),
             reading: None,
             growth: LogGrowth::default(),
+            stall: CommitStall::default(),
         }
     }
 
@@ -119,11 +125,11 @@ where
                     Some(request) => self.take(client, &link, request),
                     None => self.open = false,
                 },
-                entries = entries_of(&mut self.reading), if has_room && self.reading.is_some() => {
-                    if let Err(error) = self.read(client, &link, entries) {
-                        return Some(Err(unreachable(&error)));
-                    }
-                }
+                piece = piece_of(&mut self.reading), if self.reading.is_some() => match piece {
+                    Some(Ok(piece)) => self.send_piece(client, &link, piece),
+                    Some(Err(error)) => return Some(Err(unreachable(&error))),
+                    None => self.recheck_throttle(client),
+                },
                 () = due(&mut self.commit), if self.commit.is_some() => {
                     if let Some((commit, _)) = self.commit.take() {
                         self.send(client, &link, commit);
@@ -174,42 +180,29 @@ where
             Ok(entries) => {
                 append.entries = entries;
                 self.growth = LogGrowth::default();
-                let (clock, pace) = (client.clock.clone(), client.copy_pace.clone());
-                let (sent, reply) = (clock.now(), client.send(link, append));
-                self.commit_delay.note_entries(sent);
-                self.in_flight.push_back(Box::pin(async move {
-                    let reply = reply.await;
-                    pace.answered(clock.now().saturating_sub(sent));
-                    reply
-                }));
+                self.commit_delay.note_entries(client.clock.now());
+                self.send(client, link, append);
             }
             Err(_) => self.read_next(client, append, last),
         }
     }
 
-    fn read(
-        &mut self,
-        client: &ReplicaClient,
-        link: &PeerLink,
-        entries: Result<Vec<Entry>, ReadError>,
-    ) -> Result<(), ReadError> {
-        let Some(AppendRead {
-            append,
-            last,
-            is_paced,
-            ..
-        }) = self.reading.take()
-        else {
-            return Ok(());
+    fn send_piece(&mut self, client: &ReplicaClient, link: &PeerLink, piece: Piece) {
+        let Some(AppendRead { append, last, .. }) = self.reading.take() else {
+            return;
         };
-        let entries = entries?;
-        if !is_paced {
+        let Piece {
+            entries,
+            is_throttled,
+            share,
+        } = piece;
+        if !is_throttled {
             self.growth.spend(size_bytes(&entries));
         }
         if !client.is_still_in(Term(append.vote.leader_id.term)) {
             // These may be the entries of a successor, which do not follow the entry before.
             self.open = false;
-            return Ok(());
+            return;
         }
         let read = entries.last().map(Entry::log_id);
         if read < Some(last) {
@@ -220,15 +213,45 @@ where
             };
             self.read_next(client, rest, last);
         }
-        self.send(client, link, Append { entries, ..append });
-        Ok(())
+        let reply = client.send(link, Append { entries, ..append });
+        self.in_flight.push_back(Box::pin(async move {
+            let _until_answered = share;
+            reply.await
+        }));
     }
 
-    /// Reads on. Metadata and offsets wait for no turn: they are small, and all else depends on them.
     fn read_next(&mut self, client: &ReplicaClient, append: Append, last: LogId) {
+        let is_throttled = self.is_throttled(client);
+        self.reading = Some(AppendRead::new(client, append, last, is_throttled));
+    }
+
+    fn recheck_throttle(&mut self, client: &ReplicaClient) {
+        let Some(mut reading) = self.reading.take() else {
+            return;
+        };
+        self.reading = Some(if self.is_throttled(client) {
+            reading.recheck = Some(Box::pin(tokio::time::sleep(RECHECK_THROTTLE)));
+            reading
+        } else {
+            AppendRead::new(client, reading.append, reading.last, false)
+        });
+    }
+
+    /// Whether the next piece waits for the throttle. Metadata and committed offsets never do: they are small,
+    /// and everything else depends on them.
+    fn is_throttled(&mut self, client: &ReplicaClient) -> bool {
         let log = client.store.log();
-        let is_paced = log.kind() == LogKind::Data && !self.growth.covers_piece(log.size_bytes());
-        self.reading = Some(AppendRead::new(client, append, last, is_paced));
+        if log.kind() != LogKind::Data || self.growth.covers_piece(log.size_bytes()) {
+            return false;
+        }
+        match (client.need_of)(client.home.node_id) {
+            Need::None => true,
+            Need::Voter => {
+                let (log, now) = (log.progress(), client.clock.now());
+                !self.stall.is_stalled(log.applied, log.last, now)
+            }
+            Need::Essential => false,
+        }
     }
 
     /// Whether nothing follows the request just taken.
@@ -243,14 +266,18 @@ where
     }
 }
 
-fn size_bytes(entries: &[Entry]) -> u64 {
-    entries.iter().map(Entry::encoded_len).sum::<usize>() as u64
-}
-
-async fn entries_of(reading: &mut Option<AppendRead>) -> Result<Vec<Entry>, ReadError> {
-    match reading {
-        Some(reading) => (&mut reading.entries).await,
-        None => std::future::pending().await,
+/// The piece that is being read, or `None` when it is time to check the throttle again.
+async fn piece_of(reading: &mut Option<AppendRead>) -> Option<Result<Piece, ReadError>> {
+    let Some(AppendRead { piece, recheck, .. }) = reading else {
+        return std::future::pending().await;
+    };
+    match recheck {
+        None => Some(piece.await),
+        Some(recheck) => tokio::select! {
+            biased;
+            piece = piece => Some(piece),
+            () = recheck => None,
+        },
     }
 }
 

@@ -132,11 +132,12 @@ async fn client(env: &Env, addr: String, log: RaftGroupLog) -> ReplicaClient {
         replica_id: ReplicaId(1),
         links,
         transfers: Arc::default(),
-        copy_pace: Arc::new(CopyPace::new(env.clock.clone())),
+        recovery: Arc::new(Recovery::new(env.clock.clone(), 16 << 20)),
         acknowledged: Arc::default(),
         store,
         clock: env.clock.clone(),
         may_ask: Arc::new(|| true),
+        need_of: Arc::new(|_| Need::Voter),
         purge_overdue: Arc::new(|| false),
     };
     let home = Home {
@@ -294,4 +295,20 @@ async fn what_is_read_after_a_successor_was_elected_is_not_sent() {
     let mut replies = send(&mut pair.client, stream::iter([unread(4, 9)])).await;
     assert!(replies.next().await.is_none());
     assert!(pair.got.try_recv().is_err());
+}
+
+/// Openraft has no commit for a new leader's stream until the follower reaches the end of the log.
+#[tokio::test]
+async fn a_new_leader_reports_what_it_has_applied_as_committed() {
+    let (journal, log) = log_of(0..12).await;
+    (0..=8).for_each(|index| log.applied(id(index), &mut Bytes::new));
+    let mut pair = pair(AppendOutcome::Appended, (journal, log)).await;
+    let mut replies = send(&mut pair.client, stream::iter([request(3, 4..6)])).await;
+    next(replies.next()).await.unwrap().unwrap();
+    drop(replies);
+    assert_eq!(next(pair.got.recv()).await.commit, Some(id(8)));
+
+    let mut store = pair.client.store.clone();
+    store.save_vote(&RaftVote::new(2, 2)).await.unwrap();
+    assert_eq!(pair.client.commit_to_send(None, Term(1)), None, "deposed");
 }

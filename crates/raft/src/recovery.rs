@@ -1,0 +1,176 @@
+//! Replica recovery: sends entries that are no longer in memory to replicas that are new or that lag.
+//!
+//! Recovery shares disks and links with the appends that producers wait for, so it is limited twice: by a
+//! [`Throttle`] for the whole node, and by a window of unacknowledged bytes for each peer.
+//!
+//! Invariants:
+//! - A replica that commits are waiting for is never throttled, and never queues behind a throttled one.
+//! - All groups together have at most one window in flight to a peer on each of the two lanes, so recovery
+//!   cannot fill the link's queue and does not hold more memory when more groups recover.
+
+mod latencies;
+mod progress;
+mod throttle;
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::{Arc, Weak};
+
+use floe_env::Clock;
+use floe_model::NodeId;
+use floe_record::Entry;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+pub(crate) use progress::{CommitStall, LogGrowth};
+pub(crate) use throttle::Throttle;
+
+/// The size of one recovery append beside producers, whose appends wait behind it on the link and in the journal.
+pub(crate) const PIECE_BYTES: usize = 240 << 10;
+/// The size of one recovery append where only throughput counts.
+const LARGE_PIECE_BYTES: usize = 1000 << 10;
+
+/// The recovery limits of one node.
+pub(crate) struct Recovery {
+    pub(crate) throttle: Throttle,
+    window_bytes: usize,
+    /// The lanes that are in use, by peer and by whether they are throttled. Held for one lookup.
+    lanes: Mutex<BTreeMap<(NodeId, bool), Weak<Lane>>>,
+}
+
+/// The pieces on their way to one peer.
+struct Lane {
+    /// Held from before a read until the piece fits the window, so that only one piece waits in memory.
+    reading: tokio::sync::Mutex<()>,
+    window: Arc<Semaphore>,
+}
+
+/// Entries that may be sent now.
+pub(crate) struct Piece {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) is_throttled: bool,
+    /// Must be kept until the replica has answered.
+    pub(crate) share: WindowShare,
+}
+
+/// A piece's share of its peer's window.
+pub(crate) struct WindowShare {
+    _bytes: OwnedSemaphorePermit,
+    _lane: Arc<Lane>,
+}
+
+impl Recovery {
+    pub(crate) fn new(clock: Arc<dyn Clock>, window_bytes: usize) -> Self {
+        Self {
+            throttle: Throttle::new(clock),
+            window_bytes: window_bytes.clamp(1, u32::MAX as usize),
+            lanes: Mutex::default(),
+        }
+    }
+
+    /// Waits until a piece may be sent to `peer`, and reads it. `read` gets the largest size in bytes.
+    ///
+    /// # Errors
+    /// The error of `read`.
+    pub(crate) async fn next_piece<E, F>(
+        &self,
+        peer: NodeId,
+        is_throttled: bool,
+        read: impl FnOnce(usize) -> F,
+    ) -> Result<Piece, E>
+    where
+        F: Future<Output = Result<Vec<Entry>, E>>,
+    {
+        let lane = self.lane(peer, is_throttled);
+        let reading = lane.reading.lock().await;
+        let turn = match is_throttled {
+            true => Some(self.throttle.turn().await),
+            false => None,
+        };
+        let piece_bytes = match self.throttle.has_producers() {
+            true => PIECE_BYTES,
+            false => LARGE_PIECE_BYTES,
+        };
+        let entries = read(piece_bytes.min(self.window_bytes)).await?;
+        let size_bytes = size_bytes(&entries);
+        if let Some(turn) = turn {
+            turn.charge(size_bytes);
+        }
+        let share = u32::try_from(size_bytes.min(self.window_bytes as u64)).unwrap_or(u32::MAX);
+        let bytes = Arc::clone(&lane.window).acquire_many_owned(share).await;
+        drop(reading);
+        Ok(Piece {
+            entries,
+            is_throttled,
+            share: WindowShare {
+                _bytes: bytes.expect("nobody closes a window"),
+                _lane: lane,
+            },
+        })
+    }
+
+    fn lane(&self, peer: NodeId, is_throttled: bool) -> Arc<Lane> {
+        let mut lanes = self.lanes.lock();
+        if let Some(lane) = lanes.get(&(peer, is_throttled)).and_then(Weak::upgrade) {
+            return lane;
+        }
+        lanes.retain(|_, lane| lane.strong_count() > 0);
+        let lane = Arc::new(Lane {
+            reading: tokio::sync::Mutex::default(),
+            window: Arc::new(Semaphore::new(self.window_bytes)),
+        });
+        lanes.insert((peer, is_throttled), Arc::downgrade(&lane));
+        lane
+    }
+}
+
+pub(crate) fn size_bytes(entries: &[Entry]) -> u64 {
+    entries.iter().map(Entry::encoded_len).sum::<usize>() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::convert::Infallible;
+
+    use floe_env::{Rng, SimVfs};
+    use futures::FutureExt as _;
+
+    use super::*;
+    use crate::binding::sim_log::{entry, sim_env};
+
+    fn recovery(window_entries: usize) -> Recovery {
+        let clock = sim_env(&SimVfs::new(Rng::from_seed(1), 1 << 20)).clock;
+        Recovery::new(clock, window_entries * entry(1).encoded_len())
+    }
+
+    fn piece_now(recovery: &Recovery, peer: u32, is_throttled: bool) -> Option<Piece> {
+        let read = |_| async { Ok::<_, Infallible>(vec![entry(1)]) };
+        let piece = recovery.next_piece(NodeId(peer), is_throttled, read);
+        piece.now_or_never().map(Result::unwrap)
+    }
+
+    #[tokio::test]
+    async fn the_window_counts_bytes_for_each_peer() {
+        let recovery = recovery(20);
+        let mut sent: Vec<_> = std::iter::from_fn(|| piece_now(&recovery, 2, false)).collect();
+        assert_eq!(sent.len(), 20);
+        assert!(piece_now(&recovery, 3, false).is_some());
+        sent.pop();
+        assert!(piece_now(&recovery, 2, false).is_some());
+    }
+
+    #[tokio::test]
+    async fn an_unthrottled_piece_passes_one_that_waits_for_the_throttle() {
+        let recovery = recovery(20);
+        recovery.throttle.set_ceiling(Some(1));
+        assert!(piece_now(&recovery, 2, true).is_some());
+        let read = |_| async { Ok::<_, Infallible>(vec![entry(1)]) };
+        let mut waiting = std::pin::pin!(recovery.next_piece(NodeId(2), true, read));
+        assert!(futures::poll!(&mut waiting).is_pending());
+        assert!(piece_now(&recovery, 2, false).is_some());
+        recovery.throttle.set_ceiling(None);
+        assert!(futures::poll!(&mut waiting).is_ready());
+    }
+}

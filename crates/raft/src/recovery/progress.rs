@@ -1,0 +1,96 @@
+//! Observes a log during a recovery, to find the pieces that must not be throttled.
+
+use std::time::Duration;
+
+use floe_model::LogId;
+
+use super::PIECE_BYTES;
+
+/// An entry that is uncommitted for this long means that the other replicas cannot commit it.
+const STALLED_AFTER: Duration = Duration::from_millis(300);
+
+/// The bytes that a log has grown by during a recovery. That many bytes bypass the throttle, because the
+/// recovery of a partition that is written faster than the throttle allows would otherwise never end.
+#[derive(Default)]
+pub(crate) struct LogGrowth {
+    log_bytes: Option<u64>,
+    /// Negative after a piece that was larger than the credit.
+    credit_bytes: i64,
+}
+
+impl LogGrowth {
+    /// Whether the next piece bypasses the throttle, now that the log has this size.
+    pub(crate) fn covers_piece(&mut self, log_bytes: u64) -> bool {
+        let before = self.log_bytes.replace(log_bytes).unwrap_or(log_bytes);
+        let grown_bytes = log_bytes.saturating_sub(before);
+        self.credit_bytes = self.credit_bytes.saturating_add_unsigned(grown_bytes);
+        self.credit_bytes >= PIECE_BYTES as i64
+    }
+
+    /// Notes a piece that bypassed the throttle. Pieces that did so for another reason use no credit.
+    pub(crate) fn spend(&mut self, size_bytes: u64) {
+        if self.credit_bytes >= PIECE_BYTES as i64 {
+            self.credit_bytes = self.credit_bytes.saturating_sub_unsigned(size_bytes);
+        }
+    }
+}
+
+/// Detects that a leader's entries are not being committed, for example because the follower that is in sync has
+/// a full or stuck disk.
+#[derive(Default)]
+pub(crate) struct CommitStall {
+    /// An entry that was uncommitted, and when that was seen.
+    waiting: Option<(LogId, Duration)>,
+}
+
+impl CommitStall {
+    pub(crate) fn is_stalled(
+        &mut self,
+        applied: Option<LogId>,
+        last: Option<LogId>,
+        now: Duration,
+    ) -> bool {
+        self.waiting = self.waiting.filter(|(entry, _)| Some(*entry) > applied);
+        let newest = last.filter(|_| last > applied).map(|last| (last, now));
+        self.waiting = self.waiting.or(newest);
+        self.waiting
+            .is_some_and(|(_, since)| now >= since + STALLED_AFTER)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::binding::sim_log::id;
+
+    #[test]
+    fn the_growth_of_a_partition_bypasses_the_throttle() {
+        let piece = PIECE_BYTES as u64;
+        let mut growth = LogGrowth::default();
+        assert!(!growth.covers_piece(100 * piece));
+        assert!(!growth.covers_piece(100 * piece + 1));
+        for _ in 0..3 {
+            assert!(growth.covers_piece(103 * piece));
+            growth.spend(piece);
+        }
+        assert!(!growth.covers_piece(103 * piece));
+        // Retention has removed a segment.
+        assert!(!growth.covers_piece(50 * piece));
+        assert!(growth.covers_piece(51 * piece));
+        growth.spend(4 * piece);
+        assert!(!growth.covers_piece(54 * piece));
+        assert!(growth.covers_piece(55 * piece));
+    }
+
+    #[test]
+    fn a_log_is_stalled_while_one_entry_stays_uncommitted() {
+        let mut stall = CommitStall::default();
+        let mut is_stalled = |applied, last, at_s| {
+            stall.is_stalled(Some(id(applied)), Some(id(last)), Duration::from_secs(at_s))
+        };
+        assert!(!is_stalled(5, 5, 0) && !is_stalled(5, 5, 10), "idle");
+        assert!(!is_stalled(5, 7, 11) && !is_stalled(7, 9, 12), "committing");
+        assert!(is_stalled(8, 11, 13));
+        assert!(!is_stalled(11, 11, 14));
+    }
+}

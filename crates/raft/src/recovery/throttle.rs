@@ -1,0 +1,303 @@
+//! Limits the rate of replica recovery on one node, so that producers keep their latency.
+//!
+//! A node without producers is not limited. Otherwise the throttle compares the commit latency during recovery
+//! with a baseline, and lowers or raises the rate. The baseline is measured whenever no recovery runs, and a
+//! long recovery pauses from time to time to refresh it. All nodes pause in the same part of the wall clock's
+//! period, because the recovery that one node sends also delays the commits of the others.
+//!
+//! Invariants:
+//! - Pieces get their turns in the order in which they asked.
+//! - The rate never falls below a floor, except by an operator's ceiling.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_env::Clock;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::latencies::Latencies;
+
+const MIB: f64 = (1 << 20) as f64;
+/// Bytes per second beside producers: at the start, at least and at most.
+const RATE_FIRST: f64 = 32.0 * MIB;
+const RATE_MIN: f64 = 16.0 * MIB;
+const RATE_MAX: f64 = 4096.0 * MIB;
+/// The factor by which recovery may raise the 98th percentile of commit latency.
+const SLOWDOWN_MAX: f64 = 2.0;
+/// No producer notices a smaller increase.
+const UNNOTICED_S: f64 = 0.001;
+/// The rate is adjusted at most this often.
+const ADJUSTED_EVERY: Duration = Duration::from_secs(1);
+/// A percentile of fewer samples means nothing. With fewer commits than this in [`SAMPLED_FOR_MAX`], the rate doubles.
+const SAMPLES_MIN: u32 = 100;
+const SAMPLED_FOR_MAX: Duration = Duration::from_secs(3);
+/// The baseline forgets half of its samples when it has this many.
+const BASELINE_SAMPLES_MAX: u32 = 4000;
+/// A node that has committed no records for this long has no producers.
+const NO_PRODUCERS_AFTER: Duration = Duration::from_secs(2);
+/// Recovery pauses for the first part of each period.
+const PERIOD: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(500);
+/// A recovery that has sent nothing for this long has ended.
+const ENDED_AFTER: Duration = Duration::from_secs(5);
+/// Time that a late timer may make up for.
+const BURST: Duration = Duration::from_millis(2);
+
+/// The throttle of one node.
+pub(crate) struct Throttle {
+    clock: Arc<dyn Clock>,
+    /// Held by the piece whose turn it is, or is next.
+    queue: tokio::sync::Mutex<()>,
+    /// Held for one read or change.
+    state: Mutex<State>,
+    ceiling_change: Notify,
+}
+
+/// The right to send one piece.
+pub(crate) struct Turn<'a> {
+    throttle: &'a Throttle,
+    _first_in_queue: tokio::sync::MutexGuard<'a, ()>,
+}
+
+/// A reading of both clocks.
+#[derive(Clone, Copy)]
+struct Moment {
+    now: Duration,
+    /// The wall clock's position in [`PERIOD`].
+    in_period: Duration,
+}
+
+struct State {
+    bytes_per_s: f64,
+    /// The operator's limit in bytes per second.
+    ceiling: Option<f64>,
+    /// When the next piece may leave; `None` before the first.
+    free_at: Option<Duration>,
+    committed_at: Option<Duration>,
+    adjusted_at: Duration,
+    /// Bytes sent since the last adjustment.
+    sent_bytes: u64,
+    baseline: Latencies,
+    recovering: Latencies,
+}
+
+impl Throttle {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            queue: tokio::sync::Mutex::default(),
+            state: Mutex::new(State::new()),
+            ceiling_change: Notify::new(),
+        }
+    }
+
+    /// Sets or removes the operator's limit.
+    pub(crate) fn set_ceiling(&self, bytes_per_s: Option<u64>) {
+        let ceiling = bytes_per_s.map(|bytes| bytes.max(1) as f64);
+        let mut state = self.state.lock();
+        if state.ceiling != ceiling {
+            // Under a low ceiling the next turn may be days ahead.
+            (state.ceiling, state.free_at) = (ceiling, None);
+            self.ceiling_change.notify_waiters();
+        }
+    }
+
+    /// Notes how long an entry of records took from its proposal to its commit.
+    pub(crate) fn committed(&self, latency: Duration) {
+        let moment = self.moment();
+        self.state.lock().committed(latency, moment);
+    }
+
+    pub(super) fn has_producers(&self) -> bool {
+        let now = self.clock.now();
+        self.state.lock().has_producers(now)
+    }
+
+    /// Waits until a piece may be sent.
+    pub(super) async fn turn(&self) -> Turn<'_> {
+        let first_in_queue = self.queue.lock().await;
+        loop {
+            let change = self.ceiling_change.notified();
+            let moment = self.moment();
+            let wait = self.state.lock().wait(moment);
+            if wait.is_zero() || tokio::time::timeout(wait, change).await.is_err() {
+                return Turn {
+                    throttle: self,
+                    _first_in_queue: first_in_queue,
+                };
+            }
+        }
+    }
+
+    fn moment(&self) -> Moment {
+        let in_period_ms = self.clock.wall_ms().rem_euclid(PERIOD.as_millis() as i64);
+        Moment {
+            now: self.clock.now(),
+            in_period: Duration::from_millis(in_period_ms.unsigned_abs()),
+        }
+    }
+}
+
+impl Turn<'_> {
+    /// Ends the turn; the next one comes when a piece of this size is paid for.
+    pub(super) fn charge(self, size_bytes: u64) {
+        let now = self.throttle.clock.now();
+        self.throttle.state.lock().charge(size_bytes, now);
+    }
+}
+
+impl State {
+    fn new() -> Self {
+        Self {
+            bytes_per_s: RATE_FIRST,
+            ceiling: None,
+            free_at: None,
+            committed_at: None,
+            adjusted_at: Duration::ZERO,
+            sent_bytes: 0,
+            baseline: Latencies::default(),
+            recovering: Latencies::default(),
+        }
+    }
+
+    fn has_producers(&self, now: Duration) -> bool {
+        self.committed_at
+            .is_some_and(|at| now < at + NO_PRODUCERS_AFTER)
+    }
+
+    fn is_recovering(&self, now: Duration) -> bool {
+        self.free_at.is_some_and(|at| now < at + ENDED_AFTER)
+    }
+
+    /// The time until the next piece may leave.
+    fn wait(&self, moment: Moment) -> Duration {
+        let paid = self.free_at.unwrap_or_default().saturating_sub(moment.now);
+        // The first piece does not wait for the pause to end, so a short recovery is not delayed.
+        match self.has_producers(moment.now) && self.is_recovering(moment.now) {
+            true => paid.max(PAUSE.saturating_sub(moment.in_period)),
+            false => paid,
+        }
+    }
+
+    fn charge(&mut self, size_bytes: u64, now: Duration) {
+        if !self.is_recovering(now) {
+            self.bytes_per_s = RATE_FIRST;
+            self.begin_sampling(now);
+        }
+        self.sent_bytes += size_bytes;
+        self.adjust(now);
+        let adaptive = match self.has_producers(now) {
+            true => self.bytes_per_s,
+            false => f64::INFINITY,
+        };
+        let rate = adaptive.min(self.ceiling.unwrap_or(f64::INFINITY));
+        let from = self
+            .free_at
+            .map_or(now, |at| at.max(now.saturating_sub(BURST)));
+        self.free_at = Some(from + Duration::from_secs_f64(size_bytes as f64 / rate));
+    }
+
+    fn committed(&mut self, latency: Duration, moment: Moment) {
+        self.committed_at = Some(moment.now);
+        if self.is_recovering(moment.now) && moment.in_period >= PAUSE {
+            self.recovering.add(latency);
+            return;
+        }
+        self.baseline.add(latency);
+        if self.baseline.count() >= BASELINE_SAMPLES_MAX {
+            self.baseline.decay();
+        }
+    }
+
+    fn adjust(&mut self, now: Duration) {
+        let sampled_for = now.saturating_sub(self.adjusted_at);
+        let has_samples = self.recovering.count() >= SAMPLES_MIN;
+        if sampled_for < ADJUSTED_EVERY || (!has_samples && sampled_for < SAMPLED_FOR_MAX) {
+            return;
+        }
+        let tolerated_s = self.baseline.p98_s() * SLOWDOWN_MAX + UNNOTICED_S;
+        let factor = match has_samples {
+            false => 2.0,
+            true if self.baseline.count() < SAMPLES_MIN => 1.0,
+            true if self.recovering.p98_s() > tolerated_s => 0.75,
+            true => 1.25,
+        };
+        // A rate far above what was really sent would limit nothing, and would take long to come down.
+        let reached = self.sent_bytes as f64 / sampled_for.as_secs_f64();
+        let rate = (self.bytes_per_s * factor).min((2.0 * reached).max(RATE_FIRST));
+        self.bytes_per_s = rate.clamp(RATE_MIN, RATE_MAX);
+        tracing::debug!(
+            bytes_per_s = self.bytes_per_s,
+            reached,
+            baseline_p98_s = self.baseline.p98_s(),
+            p98_s = self.recovering.p98_s(),
+            "recovery rate adjusted"
+        );
+        self.begin_sampling(now);
+    }
+
+    fn begin_sampling(&mut self, now: Duration) {
+        (self.adjusted_at, self.sent_bytes) = (now, 0);
+        self.recovering = Latencies::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    fn at(ms: u32) -> Moment {
+        Moment {
+            now: ms * MS,
+            in_period: (ms % 10_000) * MS,
+        }
+    }
+
+    /// Recovers for 30 s beside one commit per millisecond, which takes `latency_ms(rate)` while pieces are
+    /// being sent and 2 ms otherwise. Returns the final rate in MiB/s.
+    fn settled_rate(latency_ms: impl Fn(f64) -> u32) -> f64 {
+        let mut state = State::new();
+        (0..1000).for_each(|ms| state.committed(2 * MS, at(ms)));
+        for ms in 1000..31_000 {
+            while state.wait(at(ms)).is_zero() {
+                state.charge(1 << 20, at(ms).now);
+            }
+            let latency_ms = match at(ms).in_period < PAUSE {
+                true => 2,
+                false => latency_ms(state.bytes_per_s / MIB),
+            };
+            state.committed(latency_ms * MS, at(ms));
+        }
+        state.bytes_per_s / MIB
+    }
+
+    #[test]
+    fn the_rate_settles_where_commit_latency_begins_to_suffer() {
+        assert!(settled_rate(|_| 3) > 1000.0);
+        let rate = settled_rate(|rate| if rate > 100.0 { 20 } else { 3 });
+        assert!((70.0..130.0).contains(&rate), "{rate}");
+        assert_eq!(settled_rate(|_| 20), RATE_MIN / MIB);
+    }
+
+    #[test]
+    fn a_node_without_producers_is_limited_only_by_the_ceiling() {
+        let mut state = State::new();
+        state.charge(1 << 30, at(0).now);
+        assert_eq!(state.wait(at(0)), Duration::ZERO);
+        state.ceiling = Some(MIB);
+        state.charge(3 << 20, at(0).now);
+        assert_eq!(state.wait(at(0)), Duration::from_secs(3));
+    }
+
+    #[test]
+    fn recovery_pauses_at_the_start_of_each_period_beside_producers() {
+        let mut state = State::new();
+        state.committed(MS, at(9_900));
+        state.charge(1, at(9_900).now);
+        assert_eq!(state.wait(at(9_990)), Duration::ZERO);
+        assert_eq!(state.wait(at(10_000)), PAUSE);
+    }
+}
