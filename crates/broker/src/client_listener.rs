@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use floe_env::{Listener, Port, Strangers};
 use floe_rpc::{
-    ClientApi as _, ClientApiRequest, ClientApiResponse, ClientPort, Context, Failure, Serve as _,
-    ServerError, ServerLimits, serve_client,
+    ClientApi as _, ClientApiRequest, ClientApiResponse, ClientPort, Context, Failure, ReadGate,
+    Serve as _, ServerError, ServerLimits, serve_client,
 };
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -54,14 +54,17 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
             let room = &served.answer_room;
             let wanted = || room.is_wanted();
             let (me, tls) = (served.identity_now(), served.env.net.tls(Port::Client));
+            let read_gate = ReadGate::default();
             let port = ClientPort {
                 me: &me,
                 tls: tls.as_ref(),
                 gate: Some(&broker),
+                read_gate: Some(&read_gate),
             };
             let make_handler = |caller| {
                 drop(stranger);
                 let service = ClientService::new(broker.clone(), caller, peer_addr.ip());
+                let service = service.with_read_gate(read_gate.clone());
                 let (core, hang_up) = (Arc::clone(&served), stop.clone());
                 move |context, request| answer(&core, &service, &hang_up, context, request)
             };

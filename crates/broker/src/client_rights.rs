@@ -6,18 +6,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{Asker, Need, Operation, Phase, Resource, ResourceKind};
 use floe_metadata::State;
 use floe_model::{ErrorCode, GroupName, TopicId, TopicName};
 use floe_rpc::{
-    Caller, CommittedOffset, Failure, GroupDescription, GroupPositions, PartitionKey, TopicInfo,
-    TopicsRequest,
+    Caller, CommittedOffset, Failure, GroupDescription, GroupPositions, PartitionKey, ReadGate,
+    TopicInfo, TopicsRequest,
 };
 
 use crate::core::METADATA_TIMEOUT;
-use crate::{Broker, Judgement};
+use crate::{Broker, Judgement, ProducerAccount};
 
 /// A node as one client may use it.
 #[derive(Clone)]
@@ -28,6 +29,8 @@ pub(crate) struct ClientService {
     must_exist: bool,
     /// When the client must log in anew, if ever.
     ends_at: Option<Duration>,
+    pub(crate) producer: Arc<ProducerAccount>,
+    pub(crate) read_gate: ReadGate,
 }
 
 impl ClientService {
@@ -50,7 +53,13 @@ impl ClientService {
             asker,
             must_exist,
             ends_at,
+            producer: Arc::default(),
+            read_gate: ReadGate::default(),
         }
+    }
+
+    pub(crate) fn with_read_gate(self, read_gate: ReadGate) -> Self {
+        Self { read_gate, ..self }
     }
 
     /// Whose quotas count.

@@ -95,12 +95,20 @@ impl ClientApi for ClientService {
             timeout_ms,
             parts,
         } = request;
+        // Later requests stay in the socket until this one is queued, which keeps their order.
+        let not_reading = self.read_gate.close().await;
+        let (broker, size_bytes) = (self.for_all(), crate::produce::size_bytes(&parts));
+        let admitting = broker.admit_produce(&self.producer, size_bytes, timeout_ms, || usize::MAX);
+        let admission = admitting.await;
         let produce = |broker: &Broker, parts| {
-            broker.produce(Produce {
+            let request = Produce {
                 acks,
                 timeout_ms,
                 parts,
-            })
+            };
+            let produced = broker.produce_admitted(request, admission);
+            drop(not_reading);
+            produced
         };
         let refuse = |key, failure| ProducePartReply {
             key,

@@ -70,7 +70,7 @@ mod survivor;
 mod topic_rules;
 mod topics;
 
-pub use crate::core::{GatewayMetrics, LetThroughRequest, WarningPace};
+pub use crate::core::{GatewayMetrics, LetThroughRequest, ProducerAccount, WarningPace};
 pub use access::{Denial, Judgement};
 pub use broker::Broker;
 pub use config::{NodeConfig, RaftTimings, Seed, StewardTimings};
@@ -81,5 +81,6 @@ pub use floe_rpc::PeerGuard;
 pub use inspection::ReplicatedState;
 pub use logins::LoginRefusal;
 pub use node::{Node, start_node};
+pub use produce::ProduceAdmission;
 pub use status::{NodeStatus, NotReadyReason, PartitionStatus};
 pub use survivor::{KeptPartition, Survival, SurvivalError, survive};

@@ -1,7 +1,7 @@
 //! Produce: batches in, offsets out.
 //!
-//! Everything up to the queue of each partition happens without an await, so that requests of
-//! one connection that are begun in order are appended in order.
+//! A request first waits for the node's memory. From there to the queue of each partition everything happens
+//! without an await, so that requests of one connection that are begun in order are appended in order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +12,11 @@ use floe_rpc::{
     Failure, PartitionKey, Payload, Produce, ProducePart, ProducePartReply, ProduceReceipt,
     WaitTarget,
 };
-use tokio::sync::OwnedSemaphorePermit;
+use futures::FutureExt as _;
 
 use crate::Broker;
 use crate::broker::Location;
+use crate::core::{ProduceMemory, ProducerAccount};
 use crate::failure_facts::{no_produce_room, timed_out};
 use crate::intake::Intake;
 use crate::partition::{
@@ -46,9 +47,67 @@ enum PartRefusal {
     Unknown,
 }
 
+/// The result of a request's wait for the node's memory.
+pub struct ProduceAdmission {
+    memory: Result<ProduceMemory, Failure>,
+    waited: Duration,
+}
+
 impl Broker {
+    /// Waits until a produce request of `size_bytes` fits the node's memory, at most for its timeout. The caller
+    /// must not begin another request of the connection meanwhile. `free_elsewhere_bytes` is what is left of the
+    /// caller's own memory for the requests of all connections.
+    pub async fn admit_produce(
+        &self,
+        account: &Arc<ProducerAccount>,
+        size_bytes: usize,
+        timeout_ms: u32,
+        free_elsewhere_bytes: impl Fn() -> usize,
+    ) -> ProduceAdmission {
+        let taking = account.take(&self.core.produce_room, size_bytes, free_elsewhere_bytes);
+        let mut taking = std::pin::pin!(taking);
+        if let Some(memory) = taking.as_mut().now_or_never() {
+            return ProduceAdmission {
+                memory: Ok(memory),
+                waited: Duration::ZERO,
+            };
+        }
+        // A producer that wants no response often sends no timeout, and is to be slowed down all the same.
+        let limit = match timeout_ms {
+            0 => TIMEOUT_MAX,
+            _ => timeout_of(timeout_ms),
+        };
+        let begun = self.core.env.clock.now();
+        let memory = tokio::time::timeout(limit, taking).await;
+        let waited = self.core.env.clock.now().saturating_sub(begun);
+        self.core.metrics.throttled.inc_by(waited.as_secs_f64());
+        ProduceAdmission {
+            memory: memory.map_err(|_| self.no_produce_room()),
+            waited,
+        }
+    }
+
     /// Appends record batches. The parts fail or succeed one by one, in request order. The
     /// batches are queued when this returns, before the future is polled.
+    ///
+    /// # Errors
+    /// The whole request was refused; nothing was written.
+    pub fn produce_admitted(
+        &self,
+        request: Produce,
+        admission: ProduceAdmission,
+    ) -> impl Future<Output = Result<Vec<ProducePartReply>, Failure>> + Send + 'static + use<> {
+        let acks = request.acks;
+        let limit = timeout_of(request.timeout_ms).saturating_sub(admission.waited);
+        let count = |failure: &Failure| self.core.metrics.failed("produce", failure);
+        let offered = self.offer_parts(request, admission.memory);
+        let offered = offered.inspect_err(count);
+        let broker = self.clone();
+        async move { Ok(broker.settle_parts(offered?, acks, limit).await) }
+    }
+
+    /// Like [`produce_admitted`](Self::produce_admitted), for a caller without a connection, which does not
+    /// wait for memory.
     ///
     /// # Errors
     /// The whole request was refused; nothing was written.
@@ -56,39 +115,33 @@ impl Broker {
         &self,
         request: Produce,
     ) -> impl Future<Output = Result<Vec<ProducePartReply>, Failure>> + Send + 'static + use<> {
-        let acks = request.acks;
-        let limit = Duration::from_millis(request.timeout_ms.into()).min(TIMEOUT_MAX);
-        let count = |failure: &Failure| self.core.metrics.failed("produce", failure);
-        let offered = self.offer_parts(request).inspect_err(count);
-        let broker = self.clone();
-        async move { Ok(broker.settle_parts(offered?, acks, limit).await) }
+        let permit = self.core.produce_room.take(size_bytes(&request.parts));
+        let admission = ProduceAdmission {
+            memory: permit.map(Into::into).ok_or_else(|| self.no_produce_room()),
+            waited: Duration::ZERO,
+        };
+        self.produce_admitted(request, admission)
     }
 
-    /// Waits until a produce of `bytes` would find room, at most `limit`. Another may take it
-    /// first.
-    pub async fn produce_room(&self, bytes: usize, limit: Duration) {
-        let begun = self.core.env.clock.now();
-        // A timeout is no error here: the produce itself reports a lack of room.
-        drop(tokio::time::timeout(limit, self.core.produce_room.wait(bytes)).await);
-        let waited = self.core.env.clock.now().saturating_sub(begun);
-        self.core.metrics.throttled.inc_by(waited.as_secs_f64());
-    }
-
-    fn offer_parts(&self, request: Produce) -> Result<Vec<OfferedPart>, Failure> {
-        self.check_serving()?;
-        let batches = request.parts.iter().flat_map(|part| &part.batches);
-        let bytes = batches.map(|batch| batch.len()).sum();
+    fn no_produce_room(&self) -> Failure {
         let room = &self.core.produce_room;
-        let Some(admitted) = room.take(bytes) else {
+        no_produce_room(room.bytes_in_use(), room.bytes_max())
+    }
+
+    fn offer_parts(
+        &self,
+        request: Produce,
+        memory: Result<ProduceMemory, Failure>,
+    ) -> Result<Vec<OfferedPart>, Failure> {
+        self.check_serving()?;
+        let admitted = memory.map(Arc::new).inspect_err(|_| {
             for part in &request.parts {
                 if let Location::Here(partition) = self.locate(part.key) {
                     partition.remember_refused(identities(&part.batches));
                 }
             }
-            return Err(no_produce_room(room.bytes_in_use(), room.bytes_max()));
-        };
-        let admitted = Arc::new(admitted);
-        let acks = request.acks;
+        })?;
+        let (acks, bytes) = (request.acks, size_bytes(&request.parts));
         let offer = |part| self.offer_part(part, acks, bytes, &admitted);
         Ok(request.parts.into_iter().map(offer).collect())
     }
@@ -120,7 +173,7 @@ impl Broker {
         part: ProducePart,
         acks: Acks,
         request_bytes: usize,
-        admitted: &Arc<OwnedSemaphorePermit>,
+        admitted: &Arc<ProduceMemory>,
     ) -> OfferedPart {
         let (key, batches) = (part.key, part.batches.len());
         let nowhere = |refusal| OfferedPart {
@@ -158,7 +211,7 @@ impl Broker {
         intake: &Intake,
         batches: Vec<Payload>,
         acks: Acks,
-        admitted: &Arc<OwnedSemaphorePermit>,
+        admitted: &Arc<ProduceMemory>,
     ) -> (OfferAnswer, Option<PartRefusal>) {
         if let Err(failure) = partition.check_elected() {
             partition.remember_refused(identities(&batches));
@@ -251,6 +304,15 @@ impl Broker {
             }),
         }
     }
+}
+
+fn timeout_of(timeout_ms: u32) -> Duration {
+    Duration::from_millis(timeout_ms.into()).min(TIMEOUT_MAX)
+}
+
+pub(crate) fn size_bytes(parts: &[ProducePart]) -> usize {
+    let batches = parts.iter().flat_map(|part| &part.batches);
+    batches.map(|batch| batch.len()).sum()
 }
 
 /// Who sent these batches, as far as they say and before they are checked.

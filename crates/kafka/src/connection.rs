@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use floe_access::{Asker, UserName};
 use floe_env::{AcceptedConnection, Connection, Port, SecuredStream, TlsError};
-use floe_kafka_codec::ApiKey;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, split};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -20,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::GatewayLimits;
 use crate::addresses::AddressPlace;
+use crate::api::produce::Producer;
 use crate::context::{GatewayCore, RequestContext};
 use crate::dispatch::{self, Answer};
 use crate::frame_reader::{FrameReader, ReadEnd, RequestFrame};
@@ -185,6 +185,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
 ) -> ReadEnd {
     let limits = setting.limits;
     let places = Arc::new(Semaphore::new(limits.pipeline_max));
+    let producer = Producer::new(setting.room.clone());
     let mut reader = FrameReader::new(stream, setting.room, limits);
     let (mut wait, mut size_max) = (limits.first_request_limit, limits.first_frame_bytes_max);
     loop {
@@ -219,16 +220,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
             tokio::time::sleep(pause).await;
         }
         let answer = match login.admit(&mut cx, &frame.bytes).await {
-            Admission::Request(received) => {
-                if received.header.api() == Some(ApiKey::Produce) {
-                    // A full node lets its producers wait here: what they send stays in their
-                    // sockets, and nothing is refused that would have to come again in order.
-                    let broker = &cx.shared.broker;
-                    let size = frame.bytes.len();
-                    broker.produce_room(size, limits.produce_room_limit).await;
-                }
-                dispatch::begin(cx.clone(), received)
-            }
+            // A produce may wait here for the node's memory. What its client sends meanwhile stays in the socket.
+            Admission::Request(received) => dispatch::begin(cx.clone(), received, &producer).await,
             Admission::Answered(answer) => Box::pin(std::future::ready(answer)),
         };
         let pending = PendingAnswer {

@@ -25,7 +25,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use crate::api;
-use crate::api::produce::Outcome;
+use crate::api::produce::{Outcome, Producer};
 use crate::context::RequestContext;
 
 /// A request before its body is decoded.
@@ -134,9 +134,13 @@ pub(crate) fn count(cx: &RequestContext, api: ApiKey, received: &RawRequest) {
     metrics.request(name_of(api), received.body.len());
 }
 
-/// Begins with a request. What must happen in the order of arrival happens in this call; the rest
-/// when the future is polled.
-pub(crate) fn begin(cx: RequestContext, received: RawRequest) -> BoxFuture<'static, Answer> {
+/// Begins with a request. What must happen in the order of arrival has happened when this returns; the rest
+/// happens when the returned future is polled.
+pub(crate) async fn begin(
+    cx: RequestContext,
+    received: RawRequest,
+    producer: &Producer,
+) -> BoxFuture<'static, Answer> {
     let (number, version) = (received.header.api_key, received.header.api_version);
     let served = received.header.api().filter(|api| SERVED.contains(api));
     let Some(api) = served else {
@@ -154,19 +158,24 @@ pub(crate) fn begin(cx: RequestContext, received: RawRequest) -> BoxFuture<'stat
         return std::future::ready(answer).boxed();
     }
     if api == ApiKey::Produce {
-        return begin_produce(&cx, received);
+        return begin_produce(&cx, received, producer).await;
     }
     answer(api, cx, received).boxed()
 }
 
 /// Offers the batches in this call, so that they are appended in the order of their requests.
-fn begin_produce(cx: &RequestContext, received: RawRequest) -> BoxFuture<'static, Answer> {
+async fn begin_produce(
+    cx: &RequestContext,
+    received: RawRequest,
+    producer: &Producer,
+) -> BoxFuture<'static, Answer> {
     let Some(request) = decode::<ProduceRequest>(cx, &received) else {
         return std::future::ready(Answer::Close).boxed();
     };
+    let admission = producer.admit(cx, &request).await;
     let clock = &cx.env().clock;
     let began = cx.broker().has_quotas().then(|| clock.now());
-    let produced = api::produce::begin(cx.clone(), received.header.api_version, request);
+    let produced = api::produce::begin(cx.clone(), received.header.api_version, request, admission);
     if let Some(began) = began {
         cx.charge_time(clock.now().saturating_sub(began));
     }

@@ -23,8 +23,6 @@ pub struct GatewayLimits {
     /// wait for room. Small ones without records have as much for themselves, and larger ones share
     /// room of `frame_bytes_max` besides.
     pub in_progress_bytes_max: usize,
-    /// How long a produce waits for room in the node before it is refused.
-    pub produce_room_limit: Duration,
     /// How long a new connection may take for its first request.
     pub first_request_limit: Duration,
     /// How long a connection may be silent with nothing in progress. Kafka's own default.
@@ -51,7 +49,6 @@ impl Default for GatewayLimits {
             first_frame_bytes_max: 2 << 20,
             pipeline_max: 64,
             in_progress_bytes_max: 64 << 20,
-            produce_room_limit: Duration::from_secs(10),
             first_request_limit: Duration::from_secs(30),
             idle_limit: Duration::from_secs(600),
             stall_limit: Duration::from_secs(30),

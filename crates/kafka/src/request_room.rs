@@ -45,6 +45,11 @@ impl RequestRoom {
         }
     }
 
+    /// What is free for produce requests of an ordinary size.
+    pub(crate) fn free_bytes(&self) -> usize {
+        self.ordinary.available_permits()
+    }
+
     /// Waits for room for a frame of `size` bytes that begins with `begun`.
     pub(crate) async fn acquire(&self, size: usize, begun: &[u8]) -> OwnedSemaphorePermit {
         let has_records = begun.starts_with(&ApiKey::Produce.number().to_be_bytes());

@@ -54,6 +54,7 @@ pub use payload::Payload;
 pub use peer_api::*;
 pub use refusal::Refusal;
 pub use server::{ClientPort, ConnectionError, serve_client, serve_peer};
+pub use session::ReadGate;
 pub use tarpc::ServerError;
 pub use tarpc::context::Context;
 pub use tarpc::server::Serve;

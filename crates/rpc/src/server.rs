@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::frame::FrameError;
 use crate::handshake::{self, HandshakeError, Hello, same_cluster};
-use crate::session::Session;
+use crate::session::{ReadGate, Session};
 use crate::{
     Caller, Channel, ClientApiRequest, ClientApiResponse, ClientGate, Context, PeerApiRequest,
     PeerApiResponse, PeerIdentity, Refusal, ServerLimits, tls,
@@ -37,6 +37,8 @@ pub struct ClientPort<'a> {
     pub tls: Option<&'a Arc<dyn Tls>>,
     /// Who lets clients in. Without it nobody can log in, and nobody has to.
     pub gate: Option<&'a dyn ClientGate>,
+    /// What the handlers use to stop the reading of this connection.
+    pub read_gate: Option<&'a ReadGate>,
 }
 
 /// Serves a native client until it disconnects or `stop` is cancelled, over TLS if the port has it.
@@ -62,7 +64,12 @@ where
     W: Fn() -> G + Send + Sync,
     G: Future<Output = ()> + Send,
 {
-    let ClientPort { me, tls, gate } = port;
+    let ClientPort {
+        me,
+        tls,
+        gate,
+        read_gate,
+    } = port;
     let secured = tls::accept(connection, Port::Client, tls.cloned(), me, &stop).await?;
     let Some(SecuredStream {
         mut stream, user, ..
@@ -87,6 +94,7 @@ where
     };
     let handler = make_handler(caller);
     let session = Session::new(stream, FRAME_BYTES_MAX, limits, handler, memory_wanted);
+    let session = session.with_read_gate(read_gate.cloned().unwrap_or_default());
     Ok(session.run(&stop).await?)
 }
 

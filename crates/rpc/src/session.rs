@@ -8,6 +8,7 @@
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_env::Stream;
@@ -16,6 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tarpc::{Response, ServerError};
 use tokio::io::{ReadHalf, WriteHalf};
+use tokio::sync::{Mutex, MutexGuard};
 use tokio_util::codec::{FramedRead, FramedWrite};
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +26,19 @@ use crate::frame::FrameError;
 use crate::in_flight::{self, InFlight};
 use crate::limits::BUFFER_BYTES;
 use crate::{Context, ServerLimits};
+
+/// Lets a handler stop the reading of its connection, so that later requests stay in the socket. Clones share it.
+#[derive(Clone, Default)]
+pub struct ReadGate(Arc<Mutex<()>>);
+
+impl ReadGate {
+    /// No request is read until the guard is dropped. A handler that calls this before its first wait is not
+    /// overtaken by the next request.
+    pub async fn close(&self) -> MutexGuard<'_, ()> {
+        // Yielding for fairness here would let the next request be read first.
+        tokio::task::unconstrained(self.0.lock()).await
+    }
+}
 
 /// One connection that is served.
 pub(crate) struct Session<Req, Resp, H, W> {
@@ -37,6 +52,7 @@ pub(crate) struct Session<Req, Resp, H, W> {
     taking_limit: Duration,
     /// Resolves when others wait for the memory of replies.
     memory_wanted: W,
+    read_gate: ReadGate,
 }
 
 impl<Req, Resp, H, F, W, G> Session<Req, Resp, H, W>
@@ -68,7 +84,12 @@ where
             handler,
             taking_limit: limits.taking_limit,
             memory_wanted,
+            read_gate: ReadGate::default(),
         }
+    }
+
+    pub(crate) fn with_read_gate(self, read_gate: ReadGate) -> Self {
+        Self { read_gate, ..self }
     }
 
     /// Serves until the peer closes the connection, it breaks, or `stop` is cancelled; then no
@@ -91,6 +112,10 @@ where
                 tokio::time::sleep(self.taking_limit).await;
                 (self.memory_wanted)().await;
             };
+            let next_request = async {
+                drop(self.read_gate.close().await);
+                self.requests.next().await
+            };
             tokio::select! {
                 biased;
                 Some(reply) = self.in_flight.finished(), if may_write => {
@@ -102,7 +127,7 @@ where
                     flushed?;
                     self.unflushed = None;
                 }
-                incoming = self.requests.next(), if may_write && self.in_flight.has_room() => {
+                incoming = next_request, if may_write && self.in_flight.has_room() => {
                     match incoming {
                         Some(incoming) => self.take(incoming?).await?,
                         None => return Ok(()),

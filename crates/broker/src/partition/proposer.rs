@@ -1,6 +1,9 @@
 //! The one task of a partition: it proposes what is queued and tells what became of it. A partition that
 //! nobody writes to has none.
 //!
+//! When the node has no room for an entry, its batches stay in the queue until there is room. Only a full disk
+//! refuses them.
+//!
 //! Invariant: entries are proposed in the order of the queue, under the sequencer's lock. Raft decides about
 //! refusals when a proposal is made, so nothing that was judged behind a refused batch is appended.
 
@@ -27,6 +30,17 @@ struct EntryInFlight {
     committed: BoxFuture<'static, Result<AppliedEntry, ProposeError>>,
 }
 
+/// What came of proposing an entry.
+enum Attempt {
+    InFlight(EntryInFlight),
+    /// The outcome was known at once, and the producers have it.
+    Settled,
+    /// The entry's batches are back in the queue.
+    NoRoom {
+        size_bytes: usize,
+    },
+}
+
 impl Partition {
     /// Has the queue proposed, if an entry may go.
     pub(super) fn propose_soon(self: &Arc<Self>, sequencer: &mut Sequencer) {
@@ -46,34 +60,41 @@ impl Partition {
     async fn propose_all(self: Arc<Self>) {
         let mut in_flight = FuturesUnordered::new();
         loop {
+            let mut lacks_bytes = None;
             {
                 let mut sequencer = self.sequencer.lock();
                 while let Some(entry) = sequencer.next_entry() {
-                    let proposed = self.propose(&mut sequencer, entry);
-                    in_flight.extend(proposed.map(|entry| self.settle_when_told(entry)));
+                    match self.propose(&mut sequencer, entry) {
+                        Attempt::InFlight(entry) => in_flight.push(self.settle_when_told(entry)),
+                        Attempt::Settled => {}
+                        Attempt::NoRoom { size_bytes } => {
+                            lacks_bytes = Some(size_bytes);
+                            break;
+                        }
+                    }
                 }
-                if in_flight.is_empty() {
+                if in_flight.is_empty() && lacks_bytes.is_none() {
                     sequencer.has_proposer = false;
                     return;
                 }
             }
-            tokio::select! {
-                biased;
-                _ = in_flight.next() => {}
-                () = self.queued.notified() => {}
+            match lacks_bytes {
+                Some(size_bytes) if in_flight.is_empty() => self.raft.room_for(size_bytes).await,
+                // The partition's own entries may be what takes the room.
+                Some(_) => drop(in_flight.next().await),
+                None => tokio::select! {
+                    biased;
+                    _ = in_flight.next() => {}
+                    () = self.queued.notified() => {}
+                },
             }
         }
     }
 
-    /// Proposes an entry. Returns `None` if it was refused, since nothing is in flight then.
-    fn propose(&self, sequencer: &mut Sequencer, entry: NextEntry) -> Option<EntryInFlight> {
-        let NextEntry {
-            epoch,
-            wants_local,
-            ids,
-            batches,
-        } = entry;
-        let proposal = Proposal::Data(batches);
+    fn propose(&self, sequencer: &mut Sequencer, entry: NextEntry) -> Attempt {
+        let (epoch, wants_local) = (entry.epoch, entry.wants_local);
+        let proposal = Proposal::Data(entry.batches.clone());
+        let size_bytes = proposal.size_bytes();
         let proposed_at = self.env.clock.now();
         // Of one replica it is committed at the same moment, and whoever then asks for the end
         // of the log finds it there.
@@ -88,8 +109,8 @@ impl Partition {
             Ok((local, mut committed)) => match committed.as_mut().now_or_never() {
                 Some(outcome) => outcome,
                 None => {
-                    return Some(EntryInFlight {
-                        ids,
+                    return Attempt::InFlight(EntryInFlight {
+                        ids: entry.ids,
                         epoch,
                         proposed_at,
                         local,
@@ -99,8 +120,12 @@ impl Partition {
             },
             Err(error) => Err(error),
         };
-        settle(sequencer, &ids, epoch, refused_at_once, proposed_at);
-        None
+        if matches!(refused_at_once, Err(ProposeError::Busy)) {
+            sequencer.put_back(entry);
+            return Attempt::NoRoom { size_bytes };
+        }
+        settle(sequencer, &entry.ids, epoch, refused_at_once, proposed_at);
+        Attempt::Settled
     }
 
     async fn settle_when_told(&self, entry: EntryInFlight) {
@@ -130,6 +155,7 @@ impl Partition {
         if outcome.is_ok() {
             let took = now.saturating_sub(proposed_at);
             self.append_seconds.observe(took.as_secs_f64());
+            self.raft.note_commit_latency(took);
         }
         settle(&mut sequencer, &ids, epoch, outcome, now);
     }

@@ -15,11 +15,12 @@ use floe_model::limits::{ENTRY_BATCHES_MAX, ENTRY_BYTES_MAX};
 use floe_model::{Acks, ErrorCode, LeaderEpoch, Offset, ProducerId};
 use floe_record::StampedBatch;
 use floe_rpc::Failure;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::sync::oneshot;
 
 use super::missing::MissingBatches;
 use super::offering::EarlyRequest;
 use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, judge};
+use crate::core::ProduceMemory;
 
 /// Entries of one partition between proposal and outcome. More than one, so that the disk never
 /// waits for the network where there is much to write.
@@ -59,7 +60,7 @@ pub(crate) struct Offer {
     pub(crate) identity: Option<BatchIdentity>,
     pub(crate) acks: Acks,
     /// The request's share of the node's memory, given back when the last batch has an outcome.
-    pub(crate) admitted: Arc<OwnedSemaphorePermit>,
+    pub(crate) admitted: Arc<ProduceMemory>,
 }
 
 /// Batches that left the queue together.
@@ -81,7 +82,7 @@ struct AcceptedBatch {
     producer: Option<ProducerId>,
     offset_count: i64,
     waiters: Vec<Waiter>,
-    admitted: Arc<OwnedSemaphorePermit>,
+    admitted: Arc<ProduceMemory>,
 }
 
 /// The leader side of one partition. Empty and without heap use while nothing is produced.
@@ -224,6 +225,15 @@ impl Sequencer {
             ids,
             batches,
         })
+    }
+
+    /// The node had no room for the entry that was just taken: its batches are the next ones again.
+    pub(crate) fn put_back(&mut self, entry: NextEntry) {
+        self.leave_flight(entry.epoch);
+        for (id, batch) in entry.ids.into_iter().zip(entry.batches).rev() {
+            self.queued_bytes += batch.size_bytes();
+            self.queue.push_front((id, batch));
+        }
     }
 
     /// The entry is on this node's disk: answers those who wanted no more than that.

@@ -155,9 +155,9 @@ keys! {
     TAIL_MEMORY = "limits.tail_memory", Kind::Bytes(MIB, TIB), "256 MiB",
         "Records in memory at most, all partitions together; of those on disk a quarter of it stays.";
     UNCOMMITTED = "limits.uncommitted_per_partition", Kind::Bytes(MIB, 64 * GIB), "8 MiB",
-        "Accepted but not yet committed bytes of one partition; more is refused as busy.";
+        "Accepted but not yet committed bytes of one partition. Further batches wait.";
     PRODUCE_MEMORY = "limits.produce_memory", Kind::Bytes(16 * MIB, TIB), "64 MiB",
-        "Produce requests in progress on this node; more is refused as busy.";
+        "Produce requests in progress on this node. Further requests wait until they time out.";
     CONNECTIONS_PER_ADDRESS = "limits.connections_per_address", Kind::Integer(0, 1_000_000), "0",
         "Open connections of Kafka clients from one address; more are closed at once. 0: any number.";
     AUTO_CREATE = "topics.auto_create", Kind::OptionalBool, "",

@@ -365,6 +365,7 @@ async fn serve(
         me: &me,
         tls: None,
         gate: None,
+        read_gate: None,
     };
     drop(serve_client(connection, port, limits, |_| handler, pending::<()>, cut).await);
 }

@@ -6,11 +6,14 @@
 //! To `acks` 0 there is no response; if a batch is refused then, the connection ends, which is
 //! how such a client learns that it must look for the leader.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use floe_access::QuotaKey;
 use floe_broker::api::{
     Failure, FailureDetail, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt,
 };
+use floe_broker::{ProduceAdmission, ProducerAccount};
 use floe_kafka_codec::messages::{
     ProducePartition, ProducePartitionResponse, ProduceRecordError, ProduceRequest,
     ProduceResponse, ProduceTopicResponse,
@@ -23,6 +26,7 @@ use crate::errors::{NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT, RequestFamily, kafka_
 use crate::leader_hints::LeaderHints;
 use crate::needs::AllowedTopics;
 use crate::produced_batch::{Refusal, check};
+use crate::request_room::RequestRoom;
 use crate::topic_lookup::partition_key;
 
 /// What follows from a produce.
@@ -50,18 +54,53 @@ struct BegunTopic {
     partitions: Vec<(i32, BegunPartition)>,
 }
 
+/// The memory that one connection's produce requests hold.
+pub(crate) struct Producer {
+    account: Arc<ProducerAccount>,
+    room: RequestRoom,
+}
+
+impl Producer {
+    pub(crate) fn new(room: RequestRoom) -> Self {
+        let account = Arc::default();
+        Self { account, room }
+    }
+
+    /// Waits until the node has memory for the request, or the request times out.
+    pub(crate) async fn admit(
+        &self,
+        cx: &RequestContext,
+        request: &ProduceRequest,
+    ) -> ProduceAdmission {
+        let (size_bytes, timeout_ms) = (records_bytes(request), timeout_ms(request));
+        let free_bytes = || self.room.free_bytes();
+        let broker = cx.broker();
+        broker
+            .admit_produce(&self.account, size_bytes, timeout_ms, free_bytes)
+            .await
+    }
+}
+
+fn timeout_ms(request: &ProduceRequest) -> u32 {
+    u32::try_from(request.timeout_ms).unwrap_or(0)
+}
+
+fn records_bytes(request: &ProduceRequest) -> usize {
+    let partitions = request.topic_data.iter().flat_map(|t| &t.partition_data);
+    partitions
+        .map(|p| p.records.as_ref().map_or(0, Bytes::len))
+        .sum()
+}
+
 /// Offers all batches before it returns.
 pub(crate) fn begin(
     cx: RequestContext,
     version: i16,
     request: ProduceRequest,
+    admission: ProduceAdmission,
 ) -> impl Future<Output = Outcome> + Send + 'static {
     let acks = acks_of(&request);
-    let timeout_ms = u32::try_from(request.timeout_ms).unwrap_or(0);
-    let all_bytes = request.topic_data.iter().flat_map(|t| &t.partition_data);
-    let all_bytes = all_bytes
-        .map(|p| p.records.as_ref().map_or(0, Bytes::len))
-        .sum::<usize>();
+    let (timeout_ms, all_bytes) = (timeout_ms(&request), records_bytes(&request));
     let throttle_ms = cx.charge(QuotaKey::ProducerByteRate, all_bytes as f64);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let mut parts = Vec::new();
@@ -104,11 +143,12 @@ pub(crate) fn begin(
     release_frame(&mut parts, all_bytes);
     let silent = matches!(acks, Ok(Acks::None));
     let offered = acks.ok().filter(|_| !parts.is_empty()).map(|acks| {
-        cx.broker().produce(Produce {
+        let request = Produce {
             acks,
             timeout_ms,
             parts,
-        })
+        };
+        cx.broker().produce_admitted(request, admission)
     });
     async move {
         let replies = match offered {

@@ -1,11 +1,16 @@
 //! The order of requests and answers on one connection, and the end of connections.
 
+use std::time::Duration;
+
+use floe_broker::NodeConfig;
+use floe_env::{DiskFault, Env, Faults};
+use floe_kafka::GatewayLimits;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
     ApiVersionsRequest, FetchRequest, MetadataRequest, ProduceRequest,
 };
 
-use crate::server::{Server, batch, fetch_request, produce_request, produced};
+use crate::server::{PATIENCE, Server, batch, fetch_request, produce_request, produced};
 
 #[tokio::test]
 async fn answers_leave_in_the_order_of_requests() {
@@ -38,6 +43,34 @@ async fn pipelined_produces_are_appended_in_the_order_sent_and_without_gaps() {
         let (_, response) = client.answer::<ProduceRequest>(9).await;
         assert_eq!(produced(&response), (KafkaError::NONE, 2 * number));
     }
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn an_overloaded_node_delays_produce_requests_and_refuses_none() {
+    const REQUESTS: i64 = 40;
+    let (env, faults) = Faults::around(&Env::real().unwrap(), None);
+    let tune = |config: &mut NodeConfig| {
+        config.produce_bytes_max = 256 << 10;
+        config.journal.tail_bytes = 256 << 10;
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::on(dir, GatewayLimits::default(), tune, env).await;
+    let value = "x".repeat(100 << 10);
+    let flood = async |topic| {
+        server.topic(topic, 1, &[]).await;
+        faults.break_disk(DiskFault::Slow(Duration::from_millis(2)), PATIENCE);
+        let mut client = server.connect().await;
+        for _ in 0..REQUESTS {
+            let request = produce_request(topic, -1, batch(&[&value]));
+            client.send(9, &request).await;
+        }
+        for offset in 0..REQUESTS {
+            let (_, response) = client.answer::<ProduceRequest>(9).await;
+            assert_eq!(produced(&response), (KafkaError::NONE, offset));
+        }
+    };
+    tokio::join!(flood("a"), flood("b"), flood("c"));
     server.stop().await;
 }
 

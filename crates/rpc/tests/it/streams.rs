@@ -133,6 +133,7 @@ async fn calls_cross_pipes(machines: Option<(Env, Env)>) {
                 me: &identity(1),
                 tls: tls.as_ref(),
                 gate: None,
+                read_gate: None,
             };
             let accepted = connection(server_end);
             serve_client(accepted, port, limits, |_| answer, pending::<()>, stopped).await

@@ -101,6 +101,7 @@ where
                 me: &me,
                 tls: None,
                 gate: Some(&gate),
+                read_gate: None,
             };
             let limits = ServerLimits::default();
             let make_handler = |caller: Caller| move |_, request| handler(caller.clone(), request);
@@ -164,6 +165,7 @@ where
                 me: &me,
                 tls: None,
                 gate: None,
+                read_gate: None,
             };
             serve_client(connection, port, limits, |_| handler, wanted, stop).await
         }

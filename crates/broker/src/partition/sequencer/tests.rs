@@ -12,8 +12,13 @@ use crate::partition::producer::Producers;
 const NOW: std::time::Duration = std::time::Duration::from_secs(100);
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
-fn permit() -> Arc<OwnedSemaphorePermit> {
-    Arc::new(Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap())
+fn permit() -> Arc<ProduceMemory> {
+    Arc::new(
+        Arc::new(Semaphore::new(1))
+            .try_acquire_owned()
+            .unwrap()
+            .into(),
+    )
 }
 
 fn offer(records: i32, sequence: Option<i32>) -> Offer {

@@ -1,0 +1,55 @@
+//! A live majority makes progress, also when one of its replicas is far behind.
+
+use floe_model::{NodeId, Offset};
+use floe_rpc::PartitionKey;
+
+use crate::harness::{Cluster, batch, create_topic, key_of};
+
+/// Several times what a follower may hold in memory without applying it.
+const BACKLOG_RECORDS: i64 = 60;
+const LAGGING: NodeId = NodeId(3);
+
+/// Three nodes, of which [`LAGGING`] is stopped and lacks a backlog. Recovery is throttled to a standstill.
+async fn cluster_with_backlog() -> (Cluster, PartitionKey) {
+    let mut cluster = Cluster::start_with(3, |config| {
+        config.journal.tail_bytes = 512 << 10;
+        config.journal.uncommitted_group_bytes = 128 << 10;
+    })
+    .await;
+    let broker = cluster.broker(1);
+    let key = key_of(&create_topic(&broker, "orders", 1).await, 0);
+    let throttled = broker.edit_copy_rate(None, |rate| rate.sent_bytes = Some(1));
+    throttled.await.unwrap();
+    cluster.produce(key, &batch(&["first"], None)).await;
+    cluster.stop_node(LAGGING).await;
+    let large = batch(&[&"x".repeat(100 << 10)], None);
+    for _ in 0..BACKLOG_RECORDS {
+        cluster.produce(key, &large).await;
+    }
+    (cluster, key)
+}
+
+async fn assert_commits(cluster: Cluster, key: PartitionKey) {
+    let offset = cluster.produce(key, &batch(&["next"], None)).await;
+    assert!(offset > Offset(BACKLOG_RECORDS));
+    cluster.heal();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_commits_with_a_follower_whose_backlog_exceeds_its_memory() {
+    let (mut cluster, key) = cluster_with_backlog().await;
+    let (leader, _) = cluster.leader(key).await;
+    cluster.kill_node(leader).await;
+    cluster.start_node(LAGGING).await;
+    assert_commits(cluster, key).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_throttled_follower_is_released_when_the_other_one_cannot_write() {
+    let (mut cluster, key) = cluster_with_backlog().await;
+    cluster.start_node(LAGGING).await;
+    let (leader, _) = cluster.leader(key).await;
+    cluster.fill_disk(NodeId(3 - leader.0));
+    assert_commits(cluster, key).await;
+}
