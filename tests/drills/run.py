@@ -7,7 +7,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from . import console, encryption, operations
+from . import console, encryption, operations, scale
 from .cluster import Cluster, DrillFailure
 
 DRILLS = {
@@ -21,6 +21,10 @@ DRILLS = {
     "viewers": console.viewers,
     "many-topics": console.many_topics,
     "tls": encryption.cost,
+    "scale-topics": scale.topics,
+    "scale-groups": scale.groups,
+    "scale-users": scale.users,
+    "scale-acls": scale.acls,
 }
 
 

@@ -13,6 +13,7 @@ mod scram_record;
 mod secret;
 mod state;
 mod user_name;
+mod users;
 
 #[cfg(test)]
 mod tests;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
 /// What is limited.
@@ -115,11 +116,11 @@ pub struct ClientQuota {
 
 /// The quotas of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Quotas(BTreeMap<QuotaEntity, BTreeMap<QuotaKey, QuotaRate>>);
+pub(crate) struct Quotas(RedBlackTreeMapSync<QuotaEntity, BTreeMap<QuotaKey, QuotaRate>>);
 
 impl Quotas {
     pub(crate) fn len(&self) -> usize {
-        self.0.len()
+        self.0.size()
     }
 
     /// Sets a quota or takes it away; tells whether that changed anything.
@@ -129,13 +130,15 @@ impl Quotas {
         key: QuotaKey,
         rate: Option<QuotaRate>,
     ) -> bool {
-        let of_entity = self.0.entry(entity.clone()).or_default();
+        let mut of_entity = self.0.get(entity).cloned().unwrap_or_default();
         let before = match rate {
             Some(rate) => of_entity.insert(key, rate),
             None => of_entity.remove(&key),
         };
         if of_entity.is_empty() {
-            self.0.remove(entity);
+            self.0.remove_mut(entity);
+        } else {
+            self.0.insert_mut(entity.clone(), of_entity);
         }
         before != rate
     }

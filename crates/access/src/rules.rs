@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
 use crate::rule::Grant;
@@ -14,7 +15,9 @@ use crate::{Asker, NamePattern, Operation, Permission, Resource, ResourceKind, R
 pub const RULES_MAX: usize = 100_000;
 
 /// What is granted by user; `None` is every user.
-type Grants = BTreeMap<Option<UserName>, BTreeSet<Grant>>;
+type Grants = RedBlackTreeMapSync<Option<UserName>, BTreeSet<Grant>>;
+/// Grants by resource name or prefix. The maps are persistent, so a clone of all ACLs is cheap.
+type NamedGrants = RedBlackTreeMapSync<String, Grants>;
 
 /// The rules of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,8 +30,8 @@ pub(crate) struct Rules {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ByName {
     any: Grants,
-    exactly: BTreeMap<String, Grants>,
-    prefixes: BTreeMap<String, Grants>,
+    exactly: NamedGrants,
+    prefixes: NamedGrants,
 }
 
 /// What the rules say.
@@ -48,12 +51,13 @@ impl Rules {
     /// Adds a rule; tells whether it is new.
     pub(crate) fn add(&mut self, rule: Rule) -> bool {
         let of_kind = self.by_kind.entry(rule.kind).or_default();
-        let grants = match rule.name {
-            NamePattern::Any => &mut of_kind.any,
-            NamePattern::Exactly(name) => of_kind.exactly.entry(name).or_default(),
-            NamePattern::Prefix(prefix) => of_kind.prefixes.entry(prefix).or_default(),
+        let add =
+            |grants: &mut Grants| update(grants, rule.user, |of_user| of_user.insert(rule.grant));
+        let is_new = match rule.name {
+            NamePattern::Any => add(&mut of_kind.any),
+            NamePattern::Exactly(name) => update(&mut of_kind.exactly, name, add),
+            NamePattern::Prefix(prefix) => update(&mut of_kind.prefixes, prefix, add),
         };
-        let is_new = grants.entry(rule.user).or_default().insert(rule.grant);
         self.count += usize::from(is_new);
         is_new
     }
@@ -216,24 +220,36 @@ fn judge(grants: &Grants, asker: &Asker, operation: Operation) -> Option<Permiss
         .max()
 }
 
+/// Changes the value of `key`, which starts as the default if it is missing.
+fn update<K: Ord, V: Clone + Default, T>(
+    map: &mut RedBlackTreeMapSync<K, V>,
+    key: K,
+    change: impl FnOnce(&mut V) -> T,
+) -> T {
+    let mut value = map.get(&key).cloned().unwrap_or_default();
+    let outcome = change(&mut value);
+    map.insert_mut(key, value);
+    outcome
+}
+
 fn take(grants: &mut Grants, rule: &Rule) -> bool {
     let Some(of_user) = grants.get_mut(&rule.user) else {
         return false;
     };
     let was_there = of_user.remove(&rule.grant);
     if of_user.is_empty() {
-        grants.remove(&rule.user);
+        grants.remove_mut(&rule.user);
     }
     was_there
 }
 
-fn take_named(by_name: &mut BTreeMap<String, Grants>, name: &str, rule: &Rule) -> bool {
+fn take_named(by_name: &mut NamedGrants, name: &str, rule: &Rule) -> bool {
     let Some(grants) = by_name.get_mut(name) else {
         return false;
     };
     let was_there = take(grants, rule);
     if grants.is_empty() {
-        by_name.remove(name);
+        by_name.remove_mut(name);
     }
     was_there
 }

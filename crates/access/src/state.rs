@@ -14,6 +14,7 @@ use sha2::Sha512;
 use crate::edit::TooMany;
 use crate::quota::Quotas;
 use crate::rules::{RULES_MAX, Rules, Verdict};
+use crate::users::Users;
 use crate::{
     AccessEdit, Asker, ClientQuota, EditRefusal, FoundRecord, Mechanism, NamePattern, Need,
     Operation, QuotaEntity, QuotaKey, QuotaName, QuotaRate, Resource, ResourceKind, Rule,
@@ -60,7 +61,7 @@ pub struct Access {
     had_users: bool,
     /// For answers about users that do not exist; made once.
     seed: [u8; 32],
-    users: BTreeMap<UserName, User>,
+    users: Users,
     rules: Rules,
     quotas: Quotas,
 }
@@ -77,7 +78,7 @@ impl Access {
     pub fn phase(&self) -> Phase {
         match () {
             () if self.is_closed => Phase::Closed,
-            () if self.users.values().any(|user| user.is_superuser) => Phase::Prepared,
+            () if self.users.has_superuser() => Phase::Prepared,
             () => Phase::Open,
         }
     }
@@ -230,7 +231,9 @@ impl Access {
     }
 
     fn made_up(&self, name: &str, mechanism: Mechanism) -> ScramRecord {
-        let (iterations, salt_bytes, is_text) = self.usual_salt(mechanism);
+        let usual = self.users.usual_salt(mechanism);
+        let (iterations, salt_bytes, is_text) =
+            usual.unwrap_or((ScramRecord::ITERATIONS_MIN, SALT_BYTES, false));
         let random = |purpose: u8| {
             let mut mac = <Hmac<Sha512>>::new_from_slice(&self.seed).expect("any length is a key");
             mac.update(&[purpose, mechanism.key_bytes() as u8]);
@@ -254,23 +257,6 @@ impl Access {
             stored_key: key(1),
             server_key: key(2),
         }
-    }
-
-    /// Iterations and length of salt that most users have, and whether those are letters, as Kafka's tools
-    /// make them.
-    fn usual_salt(&self, mechanism: Mechanism) -> (u32, usize, bool) {
-        let mut counts = BTreeMap::new();
-        let records = self.users.values();
-        for record in records.filter_map(|user| user.records.get(&mechanism)) {
-            let is_text = record.salt.iter().all(u8::is_ascii_alphanumeric);
-            let kind = (record.iterations, record.salt.len(), is_text);
-            *counts.entry(kind).or_insert(0_usize) += 1;
-        }
-        let most = counts.into_iter().max_by_key(|&(_, count)| count);
-        most.map_or(
-            (ScramRecord::ITERATIONS_MIN, SALT_BYTES, false),
-            |(kind, _)| kind,
-        )
     }
 
     /// The state after all these edits. `seed` is random bytes; only the seed of the first change ever is kept.
@@ -307,8 +293,7 @@ impl Access {
     }
 
     fn has_administrator(&self) -> bool {
-        let mut users = self.users.values();
-        users.any(|user| user.is_superuser && !user.records.is_empty())
+        self.users.has_superuser_with_password()
     }
 
     fn apply(&mut self, edit: AccessEdit) -> Result<(), EditRefusal> {
@@ -321,19 +306,17 @@ impl Access {
                 if !record.is_sound(mechanism) {
                     return Err(EditRefusal::UnsoundRecord { user, mechanism });
                 }
-                let records = &mut self.users.entry(user).or_default().records;
-                records.insert(mechanism, record);
+                self.users.update(user, |user| {
+                    user.records.insert(mechanism, record);
+                });
             }
-            AccessEdit::RemovePassword { user, mechanism } => {
-                if let Some(known) = self.users.get_mut(&user) {
-                    known.records.remove(&mechanism);
-                }
-                self.forget_if_idle(&user);
-            }
-            AccessEdit::RemoveUser { user } => drop(self.users.remove(&user)),
+            AccessEdit::RemovePassword { user, mechanism } => self.users.update(user, |user| {
+                user.records.remove(&mechanism);
+            }),
+            AccessEdit::RemoveUser { user } => self.users.remove(&user),
             AccessEdit::SetSuperuser { user, is_superuser } => {
-                self.users.entry(user.clone()).or_default().is_superuser = is_superuser;
-                self.forget_if_idle(&user);
+                self.users
+                    .update(user, |user| user.is_superuser = is_superuser);
             }
             AccessEdit::AddRule(rule) => {
                 check_rule_name(&rule.name)?;
@@ -352,13 +335,6 @@ impl Access {
             AccessEdit::OnlyFirst => {}
         }
         Ok(())
-    }
-
-    /// Removes a user who has no password and is not a superuser.
-    fn forget_if_idle(&mut self, name: &UserName) {
-        if self.users.get(name) == Some(&User::default()) {
-            self.users.remove(name);
-        }
     }
 }
 

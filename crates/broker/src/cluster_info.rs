@@ -1,7 +1,5 @@
 //! What a node says of the cluster and of itself.
 
-use std::collections::BTreeMap;
-
 use floe_journal::StoreStatus;
 use floe_metadata::{LeaderReport, Replica, ReplicaSet, State};
 use floe_model::limits::OFFSETS_PARTITIONS;
@@ -72,16 +70,8 @@ impl Broker {
     }
 
     pub(crate) fn node_infos(&self, state: &State) -> Vec<NodeInfo> {
-        let (mut leaders, mut replicas) = (BTreeMap::new(), BTreeMap::new());
-        for partition in state.topics().flat_map(|topic| &topic.partitions) {
-            let set = &partition.replica_set;
-            for replica in &set.replicas {
-                *replicas.entry(replica.node_id).or_insert(0) += 1;
-            }
-            if let Some(leader) = self.core.live_leader(set) {
-                *leaders.entry(leader).or_insert(0) += 1;
-            }
-        }
+        let leaders = self.core.leader_counts(state);
+        let count = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
         let info = |node: &floe_metadata::NodeRecord| {
             let registration = &node.registration;
             let node_id = registration.node_id;
@@ -92,8 +82,8 @@ impl Broker {
                 http_addr: registration.http_addr.clone(),
                 rack: registration.rack.clone(),
                 alive: self.core.is_alive(node_id),
-                leaders: leaders.get(&node_id).copied().unwrap_or(0),
-                replicas: replicas.get(&node_id).copied().unwrap_or(0),
+                leaders: count(leaders.get(&node_id).copied().unwrap_or(0)),
+                replicas: count(state.load_of(node_id).replicas),
             }
         };
         state.nodes().map(info).collect()

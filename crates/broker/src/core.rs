@@ -20,11 +20,13 @@ mod peer_facts;
 mod produce_memory;
 mod quota_meters;
 mod relocations;
+mod role_changes;
 mod stop_turn;
 mod warning_pace;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -60,6 +62,7 @@ pub(crate) use self::produce_memory::ProduceMemory;
 pub use self::produce_memory::ProducerAccount;
 use self::quota_meters::QuotaMeters;
 use self::relocations::Relocations;
+use self::role_changes::RoleChanges;
 pub(crate) use self::stop_turn::{StopTurn, Turn};
 pub use self::warning_pace::WarningPace;
 pub(crate) use crate::metadata::METADATA_TIMEOUT;
@@ -123,8 +126,9 @@ pub(crate) struct Core {
     pub(crate) unopened: watch::Sender<Option<usize>>,
     /// A replica here must be opened anew or is damaged, or a peer moved: the layout has to look again.
     pub(crate) look_again: Notify,
-    /// Changes when this node begins to lead a group.
-    pub(crate) led: watch::Sender<()>,
+    pub(crate) role_changes: RoleChanges,
+    /// How many topics, Raft groups and consumer groups were examined because the metadata changed.
+    pub(crate) examined: AtomicUsize,
     /// Set to the reason when the node must stop.
     pub(crate) failure: watch::Sender<Option<NodeFailure>>,
     /// Cancelled when the node takes no new work.
@@ -181,7 +185,8 @@ impl Core {
             stop_turn: StopTurn::default(),
             unopened: watch::Sender::new(None),
             look_again: Notify::new(),
-            led: watch::Sender::new(()),
+            role_changes: RoleChanges::default(),
+            examined: AtomicUsize::new(0),
             failure: watch::Sender::new(None),
             draining: CancellationToken::new(),
             stop: CancellationToken::new(),
@@ -221,6 +226,10 @@ impl Core {
             }
             first
         });
+    }
+
+    pub(crate) fn count_examined(&self, count: usize) {
+        self.examined.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Whether this process founded the cluster a moment ago.

@@ -4,6 +4,7 @@
 //! moment of the call.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use floe_metadata::State;
 use floe_model::{LogIndex, RaftGroupId, ReplicaId};
@@ -35,6 +36,12 @@ impl Broker {
     #[must_use]
     pub fn metadata_state(&self) -> Arc<State> {
         self.core.metadata.state()
+    }
+
+    /// How many topics, Raft groups and consumer groups this node has examined to follow the metadata.
+    #[must_use]
+    pub fn examined(&self) -> usize {
+        self.core.examined.load(Ordering::Relaxed)
     }
 
     /// The state of every replica that has applied anything and is not about to take another's.

@@ -1,7 +1,8 @@
 //! Follows the metadata: peers, and the replicas that this node should hold.
 //!
-//! Looks again only when the layout changed or a replica here ended. Opens what is placed here and
-//! deletes what has no place any more. A damaged replica is closed and told to the controller; when
+//! A pass examines only the Raft groups that the metadata changed. It examines all of them at the start, after a
+//! failure, and when a replica here ended. It opens what is placed here and deletes what has no place any
+//! more. A damaged replica is closed and told to the controller; when
 //! metadata names its successor, that one takes its place with an empty log and learns from its
 //! peers.
 
@@ -12,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::{Command, State};
-use floe_model::{NodeId, RaftGroupId, ReplicaId, TopicId};
+use floe_metadata::{Command, LayoutChanges, LayoutCursor, State, Topic};
+use floe_model::{NodeId, RaftGroupId, ReplicaId};
 use floe_raft::{OpenRaftGroupError, PeerAddr};
 use futures::stream::{self, StreamExt as _};
 
@@ -34,20 +35,21 @@ pub(crate) async fn run(core: Arc<Core>) {
         core,
         opened: BTreeMap::new(),
         told: BTreeMap::new(),
-        rolls: BTreeMap::new(),
     };
     let node = Arc::clone(&follower.core);
     let mut metadata = follower.core.metadata.clone();
-    let mut seen = None;
+    let mut cursor = LayoutCursor::default();
     loop {
         let state = follower.core.metadata.state();
         follow_peers(&follower.core);
-        if seen != Some(state.layout_version()) {
-            let complete = follower.follow_layout(&state).await;
-            seen = complete.then_some(state.layout_version());
+        if !cursor.is_at(&state) {
+            let changes = cursor.advance(&state);
+            if !follower.follow_layout(&state, changes).await {
+                cursor = LayoutCursor::default();
+            }
         }
         let looked_at = state.layout_version();
-        let is_done = seen.is_some();
+        let is_done = cursor.is_at(&state);
         let changed = async {
             match is_done {
                 true => drop(metadata.changed().await),
@@ -60,7 +62,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             }
         };
         tokio::select! {
-            () = node.look_again.notified() => seen = None,
+            () = node.look_again.notified() => cursor = LayoutCursor::default(),
             () = changed => {}
         }
     }
@@ -98,8 +100,6 @@ struct Follower {
     opened: BTreeMap<RaftGroupId, ReplicaId>,
     /// The damaged replicas that the controller knows of from this process.
     told: BTreeMap<RaftGroupId, ReplicaId>,
-    /// When the segments of each topic roll, as the replicas here were last told.
-    rolls: BTreeMap<TopicId, Roll>,
 }
 
 fn follow_peers(core: &Core) {
@@ -113,13 +113,22 @@ fn follow_peers(core: &Core) {
 
 impl Follower {
     /// Opens and deletes; tells whether nothing is left to do.
-    async fn follow_layout(&mut self, state: &Arc<State>) -> bool {
+    async fn follow_layout(&mut self, state: &Arc<State>, changes: LayoutChanges) -> bool {
         if state.formation().is_none() {
             return true;
         }
+        let (topics, groups): (Vec<&Topic>, _) = match changes {
+            LayoutChanges::Unknown => (state.topics().collect(), self.all_groups(state)),
+            LayoutChanges::Only { topics, groups } => {
+                let topics = topics.keys().filter_map(|id| state.topic(id));
+                (topics.collect(), groups)
+            }
+        };
+        self.core.count_examined(topics.len() + groups.len());
+        self.follow_rolls(&topics);
         // Before a new replica of the same group is opened here.
-        let all_left = self.delete_left(state).await;
-        let wanted = self.wanted(state);
+        let all_left = self.delete_left(state, &groups).await;
+        let wanted = self.wanted(state, &groups);
         let mut remaining = wanted.len();
         self.core.unopened.send_replace(Some(remaining));
         let core = &self.core;
@@ -147,21 +156,33 @@ impl Follower {
             }
         }
         drop(openings);
-        self.follow_rolls(state);
         remaining -= self.tell_damaged(damaged).await;
         self.core.unopened.send_replace(Some(remaining));
-        self.delete_dead(state).await && all_left && remaining == 0
+        self.delete_dead(state, &groups).await && all_left && remaining == 0
+    }
+
+    /// Every Raft group that this node stores, should store or must delete.
+    fn all_groups(&self, state: &State) -> BTreeSet<RaftGroupId> {
+        let node_id = self.core.config.node_id;
+        let hosted = state.hosted_by(node_id).map(|set| set.raft_group);
+        let groups = hosted.chain(state.to_delete_on(node_id));
+        groups.chain(self.core.journal.groups()).collect()
     }
 
     /// The replicas placed on this disk that are not open. Damaged ones that the controller knows
     /// of wait for their successors.
-    fn wanted(&mut self, state: &State) -> Vec<Place> {
+    fn wanted(&mut self, state: &State, groups: &BTreeSet<RaftGroupId>) -> Vec<Place> {
         let core = &self.core;
         let (node_id, disk) = (core.config.node_id, core.identity.node_uuid);
-        let damaged = core.journal.damaged_groups().into_iter();
-        let damaged: BTreeSet<_> = damaged.map(|(group, _)| group).collect();
-        self.opened.retain(|group, _| !damaged.contains(group));
-        let placed = state.hosted_by(node_id).filter_map(|set| {
+        for &group in groups {
+            let log = core.journal.group(group);
+            if log.is_none_or(|log| log.is_damaged().is_some()) {
+                self.opened.remove(&group);
+            }
+        }
+        let partitions = groups.iter().filter(|&&id| id != RaftGroupId::METADATA);
+        let sets = partitions.filter_map(|&group| state.replica_set(group));
+        let placed = sets.filter_map(|set| {
             let replica = set.kept_on(node_id)?;
             (replica.node_uuid == disk).then_some((set.raft_group, replica.replica_id))
         });
@@ -210,20 +231,15 @@ impl Follower {
     }
 
     /// Tells the replicas here when the settings of their topic changed.
-    fn follow_rolls(&mut self, state: &State) {
-        self.rolls.retain(|id, _| state.topic(id).is_some());
-        for topic in state.topics() {
+    fn follow_rolls(&self, topics: &[&Topic]) {
+        for topic in topics {
             let roll = roll_of(topic);
-            if self.rolls.get(&topic.topic_id) == Some(&roll) {
-                continue;
-            }
             for partition in &topic.partitions {
                 let group = partition.replica_set.raft_group;
                 if let Some(here) = self.core.partitions.by_group(group) {
                     here.log().set_roll(roll.0, roll.1);
                 }
             }
-            self.rolls.insert(topic.topic_id, roll);
         }
     }
 }

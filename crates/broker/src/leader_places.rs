@@ -7,6 +7,7 @@
 //! leadership goes only to a replica that has nearly all of the log, since the group takes no writes while
 //! it moves.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,8 +78,20 @@ async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId
 /// The groups led here that belong elsewhere now, and where.
 fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
     let state = core.metadata.state();
-    let hosted = state.hosted_by(core.config.node_id);
-    let groups = hosted.map(|set| set.raft_group);
+    let groups: BTreeSet<RaftGroupId> = match fitness {
+        // A fit node gives up only the groups whose preferred leader is another node.
+        Fitness::Fit => {
+            let offsets = state.offsets_partitions();
+            let offsets = offsets.map(|one| one.replica_set.raft_group);
+            let groups = offsets.chain(state.led_elsewhere());
+            groups.chain(core.unreported_leaders(&state)).collect()
+        }
+        Fitness::Leaving | Fitness::Unfit => {
+            let hosted = state.hosted_by(core.config.node_id);
+            hosted.map(|set| set.raft_group).collect()
+        }
+    };
+    let groups = groups.into_iter().filter(|&id| id != RaftGroupId::METADATA);
     let groups = groups.chain([RaftGroupId::METADATA]);
     let places = groups.filter_map(|group| Some((group, place_of(core, &state, group, fitness)?)));
     match fitness {

@@ -91,9 +91,13 @@ fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
             core.spawn_until_stop(layout::reopen(Arc::clone(core), group));
         }
     }
-    if role.is_some_and(|role| role.serving_epoch().is_some()) {
+    let is_leader = role.is_some_and(|role| role.serving_epoch().is_some());
+    match role {
+        Some(_) => core.role_changes.note(group, is_leader),
+        None => core.role_changes.forget(group),
+    }
+    if is_leader {
         core.metrics.leader_changes.inc();
-        core.led.send_replace(());
     } else if let Some(partition) = core.partitions.by_group(group) {
         partition.let_go();
     }

@@ -37,6 +37,7 @@ mod inspection;
 mod intake;
 mod inventory;
 mod layout;
+mod leader_counts;
 mod leader_places;
 mod leadership;
 mod level;

@@ -86,7 +86,7 @@ impl Broker {
         let is_led = |topic: &Topic| topic.partitions.iter().all(|one| has_been_led(one));
         let led = self.core.metadata.wait_for(|view| match topics {
             Some(ids) => ids.iter().filter_map(|id| view.state.topic(id)).all(is_led),
-            None => view.state.topics().all(is_led),
+            None => view.state.have_all_been_led(),
         });
         drop(tokio::time::timeout(limit, led).await);
     }

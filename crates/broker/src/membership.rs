@@ -13,7 +13,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::{Command, MembershipReport, Replica, ReplicaSet, State};
+use floe_metadata::{
+    Command, LayoutChanges, LayoutCursor, MembershipReport, Replica, ReplicaSet, State,
+};
 use floe_model::{LeaderEpoch, LogIndex, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::{ChangeError, Member, RaftGroup, Voter};
 use futures::stream::{self, StreamExt as _};
@@ -35,19 +37,31 @@ const CAUGHT_UP_ENTRIES: u64 = 100;
 /// Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut metadata = core.metadata.clone();
-    let mut led = core.led.subscribe();
+    let mut cursor = LayoutCursor::default();
+    // The groups whose membership may differ from the target.
+    let mut suspects = BTreeSet::new();
     let mut pause = PROGRESS;
     loop {
+        // Taken before the state is read, so that the state knows all of these groups.
+        suspects.extend(core.role_changes.take_newly_led());
         let state = metadata.seen();
-        led.mark_unchanged();
-        let done = bring_all(&core, unequal(&core, &state)).await;
+        match cursor.advance(&state) {
+            LayoutChanges::Unknown => {
+                let hosted = state.hosted_by(core.config.node_id);
+                suspects.extend(hosted.map(|set| set.raft_group));
+            }
+            LayoutChanges::Only { groups, .. } => suspects.extend(groups),
+        }
+        core.count_examined(suspects.len());
+        let open = unequal(&core, &state, &suspects);
+        suspects = open.iter().map(|&(group, _)| group).collect();
+        let done = bring_all(&core, open).await;
         let layout_version = state.layout_version();
         let changed = async {
             let layout = metadata.wait_for(|view| view.state.layout_version() != layout_version);
             tokio::select! {
                 _ = layout => {}
-                // The sender lives in the core.
-                _ = led.changed() => tokio::time::sleep(SWARM).await,
+                () = core.role_changes.led() => tokio::time::sleep(SWARM).await,
             }
         };
         if done {
@@ -66,12 +80,19 @@ pub(crate) async fn run(core: Arc<Core>) {
 
 /// Groups led here whose membership is not what is wanted, as it was last reported or as a former leader
 /// left it, in the middle of a change or unreported, and the epochs.
-fn unequal(core: &Core, state: &State) -> Vec<(RaftGroupId, LeaderEpoch)> {
+fn unequal(
+    core: &Core,
+    state: &State,
+    suspects: &BTreeSet<RaftGroupId>,
+) -> Vec<(RaftGroupId, LeaderEpoch)> {
     // Until the cluster is formed, the metadata group has no target membership.
     let metadata = state
         .formation()
         .and_then(|_| state.replica_set(RaftGroupId::METADATA));
-    let sets = state.hosted_by(core.config.node_id).chain(metadata);
+    let partitions = suspects.iter().filter(|&&id| id != RaftGroupId::METADATA);
+    let sets = partitions.filter_map(|&group| state.replica_set(group));
+    let hosted = sets.filter(|set| set.kept_on(core.config.node_id).is_some());
+    let sets = hosted.chain(metadata);
     let open = |set: &ReplicaSet| {
         let group = core.raft.group(set.raft_group)?;
         let epoch = group.role().serving_epoch()?;

@@ -11,11 +11,11 @@ mod limits;
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_metadata::LayoutCursor;
 use floe_rpc::Failure;
 
 use self::age::JumpWatch;
 use self::contents::{Contents, RetentionBounds};
-use self::limits::KnownLimits;
 use crate::core::Core;
 use crate::group_expiry;
 use crate::partition::{Control, Partition};
@@ -28,7 +28,7 @@ const HEARING: Duration = Duration::from_secs(60);
 /// Looks at what is due, once in a while. Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let begun = core.env.clock.now();
-    let (mut jumps, mut limits) = (JumpWatch::default(), KnownLimits::default());
+    let (mut jumps, mut layout) = (JumpWatch::default(), LayoutCursor::default());
     // A clock that jumps before the first look is noticed as well.
     jumps.observe(core.clock.deletion_time());
     loop {
@@ -39,7 +39,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             continue;
         }
         let moment = jumps.observe(core.clock.deletion_time());
-        limits.follow(&core);
+        limits::follow(&core, &mut layout);
         for group in core.due.take(moment.now_ms) {
             let Some(partition) = core.partitions.by_group(group) else {
                 continue;

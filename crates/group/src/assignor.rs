@@ -11,8 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use floe_model::{MemberId, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use serde::{Deserialize, Serialize};
 
-/// Every topic that exists, or at least all that the group's members may subscribe to.
-pub type Topics = BTreeMap<TopicName, TopicShape>;
+/// Every topic that exists, or at least all that the group's members may subscribe to. The map is
+/// persistent, so a coordinator can change one topic while its groups hold the previous version.
+pub type Topics = rpds::RedBlackTreeMapSync<TopicName, TopicShape>;
 
 /// What of a topic matters for assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use floe_access::Access;
 use floe_model::Level;
 
+use crate::layout_log::LayoutLog;
 use crate::versioned::{self, DecodeError};
 use crate::{Operations, State};
 
@@ -67,10 +68,8 @@ impl State {
             }
             Some(_) | None => versioned::decode::<Self, BYTES_MAX>(bytes)?,
         };
-        let topics: Vec<_> = state.topics.values().cloned().collect();
-        for topic in &topics {
-            state.index(topic);
-        }
+        state.rebuild_indexes();
+        state.layout_log = LayoutLog::starting_at(state.layout_version);
         Ok(state)
     }
 }

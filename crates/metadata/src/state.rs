@@ -1,11 +1,11 @@
 //! The state of the metadata group and what a broker reads from it.
 //!
-//! A clone is cheap (records are shared until they change), so that readers and snapshots
-//! hold a consistent picture without stopping `apply`. `version` grows with every command that
-//! changed something, `layout_version` when Raft groups, their replicas or
-//! the settings of topics did.
+//! The collections that grow with topics, groups, users and ACLs are persistent maps. A clone shares them, and a
+//! change copies only one path of a tree, so readers hold a consistent state at little cost to `apply`. A
+//! persistent map is encoded like a `BTreeMap`.
 //!
-//! Invariant: the two indexes are functions of `topics` and never part of a snapshot.
+//! `version` grows with every command that changed something. `layout_version` grows when Raft groups, their
+//! replicas or the settings of topics changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,13 +13,16 @@ use std::sync::Arc;
 use floe_access::Access;
 use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::{
-    FencingToken, GroupName, LeaderEpoch, Level, NodeId, NodeUuid, PartitionIndex, ProducerId,
-    RaftGroupId, ReplicaId, TopicId, TopicIdPartition, TopicName,
+    FencingToken, GroupName, LeaderEpoch, Level, NodeId, NodeUuid, ProducerId, RaftGroupId,
+    ReplicaId, TopicId, TopicIdPartition, TopicName,
 };
+use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
 use crate::answered_requests::AnsweredRequests;
 use crate::group_record::RetiredGroup;
+use crate::indexes::Indexes;
+use crate::layout_log::LayoutLog;
 use crate::{
     DeadReplica, Formation, GroupRecord, MoveRate, NodeRecord, NodeWish, OffsetsPartition,
     Operations, Partition, ReplicaSet, Tombstone, Topic,
@@ -34,14 +37,14 @@ pub struct State {
     pub(crate) formation: Option<Formation>,
     pub(crate) nodes: BTreeMap<NodeId, Arc<NodeRecord>>,
     pub(crate) retired_disks: BTreeSet<NodeUuid>,
-    pub(crate) dead_replicas: BTreeMap<ReplicaId, DeadReplica>,
-    pub(crate) damaged_replicas: BTreeMap<ReplicaId, RaftGroupId>,
+    pub(crate) dead_replicas: RedBlackTreeMapSync<ReplicaId, DeadReplica>,
+    pub(crate) damaged_replicas: RedBlackTreeMapSync<ReplicaId, RaftGroupId>,
     pub(crate) metadata_set: ReplicaSet,
     pub(crate) offsets: Vec<Arc<OffsetsPartition>>,
-    pub(crate) topics: BTreeMap<TopicId, Arc<Topic>>,
-    pub(crate) tombstones: BTreeMap<TopicId, Tombstone>,
-    pub(crate) groups: BTreeMap<GroupName, Arc<GroupRecord>>,
-    pub(crate) retired_groups: BTreeMap<GroupName, RetiredGroup>,
+    pub(crate) topics: RedBlackTreeMapSync<TopicId, Arc<Topic>>,
+    pub(crate) tombstones: RedBlackTreeMapSync<TopicId, Tombstone>,
+    pub(crate) groups: RedBlackTreeMapSync<GroupName, Arc<GroupRecord>>,
+    pub(crate) retired_groups: RedBlackTreeMapSync<GroupName, RetiredGroup>,
     pub(crate) next_replica: ReplicaId,
     pub(crate) next_raft_group: RaftGroupId,
     pub(crate) next_producer: ProducerId,
@@ -55,9 +58,9 @@ pub struct State {
     #[serde(skip)]
     pub(crate) access: Arc<Access>,
     #[serde(skip)]
-    pub(crate) topic_by_name: Arc<BTreeMap<TopicName, TopicId>>,
+    pub(crate) indexes: Indexes,
     #[serde(skip)]
-    pub(crate) partition_by_group: Arc<BTreeMap<RaftGroupId, TopicIdPartition>>,
+    pub(crate) layout_log: LayoutLog,
 }
 
 /// What a Raft group is for.
@@ -88,14 +91,14 @@ impl Default for State {
             formation: None,
             nodes: BTreeMap::new(),
             retired_disks: BTreeSet::new(),
-            dead_replicas: BTreeMap::new(),
-            damaged_replicas: BTreeMap::new(),
+            dead_replicas: RedBlackTreeMapSync::default(),
+            damaged_replicas: RedBlackTreeMapSync::default(),
             metadata_set: ReplicaSet::founded(RaftGroupId::METADATA, Vec::new()),
             offsets: Vec::new(),
-            topics: BTreeMap::new(),
-            tombstones: BTreeMap::new(),
-            groups: BTreeMap::new(),
-            retired_groups: BTreeMap::new(),
+            topics: RedBlackTreeMapSync::default(),
+            tombstones: RedBlackTreeMapSync::default(),
+            groups: RedBlackTreeMapSync::default(),
+            retired_groups: RedBlackTreeMapSync::default(),
             next_replica: REPLICAS_FIRST,
             next_raft_group: RaftGroupId::PARTITIONS_FIRST,
             next_producer: ProducerId(0),
@@ -104,8 +107,8 @@ impl Default for State {
             answered: Arc::default(),
             operations: Arc::default(),
             access: Arc::default(),
-            topic_by_name: Arc::default(),
-            partition_by_group: Arc::default(),
+            indexes: Indexes::default(),
+            layout_log: LayoutLog::default(),
         }
     }
 }
@@ -222,7 +225,10 @@ impl State {
 
     /// Every topic, by name.
     pub fn topics_by_name(&self) -> impl Iterator<Item = &Topic> {
-        self.topic_by_name.values().filter_map(|id| self.topic(id))
+        self.indexes
+            .topic_by_name
+            .values()
+            .filter_map(|id| self.topic(id))
     }
 
     /// One topic.
@@ -234,7 +240,10 @@ impl State {
     /// One topic by its current name.
     #[must_use]
     pub fn topic_named(&self, name: &TopicName) -> Option<&Topic> {
-        self.topic_by_name.get(name).and_then(|id| self.topic(id))
+        self.indexes
+            .topic_by_name
+            .get(name)
+            .and_then(|id| self.topic(id))
     }
 
     /// One partition.
@@ -246,7 +255,7 @@ impl State {
     /// The topic and partition that a Raft group keeps.
     #[must_use]
     pub fn partition_of(&self, raft_group: RaftGroupId) -> Option<(&Topic, &Partition)> {
-        let id = self.partition_by_group.get(&raft_group)?;
+        let id = self.indexes.partition_by_group.get(&raft_group)?;
         let topic = self.topic(&id.topic_id)?;
         Some((topic, topic.partition(id.partition)?))
     }
@@ -260,7 +269,8 @@ impl State {
         if let Some(index) = self.offsets_index(raft_group) {
             return Some(RaftGroupOwner::Offsets(index));
         }
-        self.partition_by_group
+        self.indexes
+            .partition_by_group
             .get(&raft_group)
             .copied()
             .map(RaftGroupOwner::Partition)
@@ -280,6 +290,7 @@ impl State {
     pub fn replica_sets(&self) -> impl Iterator<Item = &ReplicaSet> {
         let offsets = self.offsets.iter().map(|partition| &partition.replica_set);
         let partitions = self
+            .indexes
             .partition_by_group
             .values()
             .filter_map(|id| self.partition(id));
@@ -312,6 +323,15 @@ impl State {
             .flat_map(|tombstone| &tombstone.unconfirmed)
             .filter(move |(_, nodes)| nodes.contains(&node))
             .map(|(&raft_group, _)| raft_group)
+    }
+
+    /// Whether `node` must delete and confirm this group of a deleted topic.
+    #[must_use]
+    pub fn must_delete(&self, node: NodeId, raft_group: RaftGroupId) -> bool {
+        let topic_id = self.indexes.tombstone_by_group.get(&raft_group);
+        let tombstone = topic_id.and_then(|id| self.tombstones.get(id));
+        let nodes = tombstone.and_then(|tombstone| tombstone.unconfirmed.get(&raft_group));
+        nodes.is_some_and(|nodes| nodes.contains(&node))
     }
 
     /// Every offsets partition; the place is the index.
@@ -367,44 +387,5 @@ impl State {
     fn offsets_index(&self, raft_group: RaftGroupId) -> Option<u32> {
         let index = raft_group.0.checked_sub(RaftGroupId::OFFSETS_FIRST.0)?;
         (index < self.offsets.len() as u64).then_some(index as u32)
-    }
-
-    /// Enters a topic, new or grown, in the indexes.
-    pub(crate) fn index(&mut self, topic: &Topic) {
-        Arc::make_mut(&mut self.topic_by_name).insert(topic.name.clone(), topic.topic_id);
-        let by_group = Arc::make_mut(&mut self.partition_by_group);
-        for (place, partition) in topic.partitions.iter().enumerate() {
-            let index = PartitionIndex(place as u32);
-            let id = TopicIdPartition {
-                topic_id: topic.topic_id,
-                partition: index,
-            };
-            by_group.insert(partition.replica_set.raft_group, id);
-        }
-    }
-
-    /// Takes a topic out of the indexes.
-    pub(crate) fn unindex(&mut self, topic: &Topic) {
-        Arc::make_mut(&mut self.topic_by_name).remove(&topic.name);
-        let by_group = Arc::make_mut(&mut self.partition_by_group);
-        for partition in &topic.partitions {
-            by_group.remove(&partition.replica_set.raft_group);
-        }
-    }
-
-    /// The replicas of any Raft group, to change them.
-    pub(crate) fn replica_set_mut(&mut self, raft_group: RaftGroupId) -> Option<&mut ReplicaSet> {
-        match self.owner_of(raft_group)? {
-            RaftGroupOwner::Metadata => Some(&mut self.metadata_set),
-            RaftGroupOwner::Offsets(index) => {
-                let partition = self.offsets.get_mut(index as usize)?;
-                Some(&mut Arc::make_mut(partition).replica_set)
-            }
-            RaftGroupOwner::Partition(id) => {
-                let topic = Arc::make_mut(self.topics.get_mut(&id.topic_id)?);
-                let partition = topic.partitions.get_mut(id.partition.0 as usize)?;
-                Some(&mut Arc::make_mut(partition).replica_set)
-            }
-        }
     }
 }

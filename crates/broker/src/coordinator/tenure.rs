@@ -4,6 +4,7 @@
 //! Only then does it read the groups, and it fences each before it answers a member. The membership in memory
 //! is lost with the leadership; the next coordinator restores it from metadata.
 
+mod loaded_groups;
 mod members;
 mod report;
 
@@ -11,16 +12,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_group::{
-    Action, Event, Membership, StandaloneCommits, Ticket, TopicShape, Topics, offsets,
-};
-use floe_metadata::{Command, Refusal, State, offsets_partition_of};
-use floe_model::{ErrorCode, GroupName, LeaderEpoch, MembershipKind, TopicId};
+use floe_group::{Action, Event, StandaloneCommits, Ticket, TopicShape, Topics, offsets};
+use floe_metadata::{Command, LayoutChanges, LayoutCursor, Refusal, State, offsets_partition_of};
+use floe_model::{ErrorCode, GroupName, LeaderEpoch, MembershipKind, TopicId, TopicName};
 use floe_rpc::Failure;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 
+use self::loaded_groups::LoadedGroups;
 use self::members::Occupancy;
 use super::proposal;
 use crate::core::{CoordinatorRequest, Core, METADATA_TIMEOUT, MemberReply, OffsetsReplica, Reply};
@@ -100,7 +100,7 @@ async fn serve(
     let mut tenure = Tenure::begin(core, replica, epoch);
     let mut metadata = core.metadata.clone();
     loop {
-        let deadline = tenure.deadline();
+        let deadline = tenure.groups.next_deadline_ms();
         tokio::select! {
             biased;
             Some((group, event)) = tenure.proposals.next() => tenure.tell(&group, event),
@@ -166,10 +166,8 @@ struct Tenure {
     core: Arc<Core>,
     replica: Arc<OffsetsReplica>,
     epoch: LeaderEpoch,
-    groups: BTreeMap<GroupName, Box<dyn Membership>>,
-    /// All groups share it: a copy for each would grow with groups times topics.
-    topics: Arc<Topics>,
-    layout_version: u64,
+    groups: LoadedGroups,
+    layout: LayoutCursor,
     /// What was asked of metadata and the offsets log, by group.
     proposals: FuturesUnordered<BoxFuture<'static, (GroupName, Event)>>,
     /// Commits from non-members, which wait until their group is certainly empty.
@@ -189,15 +187,15 @@ impl Tenure {
             core: Arc::clone(core),
             replica: Arc::clone(replica),
             epoch,
-            groups: BTreeMap::new(),
-            topics: topics_of(&state),
-            layout_version: state.layout_version(),
+            groups: LoadedGroups::default(),
+            layout: LayoutCursor::default(),
             proposals: FuturesUnordered::new(),
             standalone: BTreeMap::new(),
             waiting: BTreeMap::new(),
             next_ticket: 0,
             is_over: false,
         };
+        tenure.follow_topics(&state);
         let mine = |name: &GroupName| offsets_partition_of(name) == replica.index;
         for (name, record) in state.groups().filter(|(name, _)| mine(name)) {
             if !record.members.is_empty() {
@@ -224,21 +222,8 @@ impl Tenure {
         });
     }
 
-    fn deadline(&self) -> Option<u64> {
-        let groups = self.groups.values();
-        groups.filter_map(|group| group.next_deadline_ms()).min()
-    }
-
     fn tick(&mut self) {
-        let now_ms = now_ms(&self.core);
-        let is_due =
-            |group: &dyn Membership| group.next_deadline_ms().is_some_and(|at| at <= now_ms);
-        let due = self
-            .groups
-            .iter()
-            .filter(|(_, group)| is_due(group.as_ref()));
-        let due: Vec<GroupName> = due.map(|(name, _)| name.clone()).collect();
-        for name in due {
+        for name in self.groups.due(now_ms(&self.core)) {
             self.tell(&name, Event::Tick);
             self.let_go(&name);
         }
@@ -246,10 +231,9 @@ impl Tenure {
 
     /// Passes an event to a group and carries out its actions. The group may have been forgotten meanwhile.
     fn tell(&mut self, name: &GroupName, event: Event) {
-        let Some(group) = self.groups.get_mut(name) else {
+        let Some(actions) = self.groups.on_event(name, now_ms(&self.core), event) else {
             return;
         };
-        let actions = group.on_event(now_ms(&self.core), event);
         self.act(name, actions);
         self.answer_standalone(name);
     }
@@ -290,20 +274,42 @@ impl Tenure {
             self.is_over = true;
             return;
         }
-        if state.layout_version() == self.layout_version {
+        if !self.layout.is_at(state) {
+            self.follow_topics(state);
+        }
+    }
+
+    /// Applies the topics that were created, grown or deleted since the last call.
+    fn follow_topics(&mut self, state: &State) {
+        let mut topics = Topics::clone(self.groups.topics());
+        let mut names: Vec<TopicName> = match self.layout.advance(state) {
+            LayoutChanges::Unknown => {
+                let present = state.topics().map(|topic| &topic.name);
+                topics.keys().chain(present).cloned().collect()
+            }
+            LayoutChanges::Only { topics, .. } => topics.into_values().collect(),
+        };
+        self.core.count_examined(names.len());
+        let mut deleted = BTreeSet::new();
+        names.retain(|name| {
+            let (former, shape) = (topics.get(name).copied(), shape_of(state, name));
+            let former_id = former.map(|former| former.topic_id);
+            deleted.extend(former_id.filter(|id| state.topic(id).is_none()));
+            if let Some(shape) = shape {
+                topics.insert_mut(name.clone(), shape);
+            } else {
+                topics.remove_mut(name);
+            }
+            former != shape
+        });
+        self.forget_topics(deleted);
+        if names.is_empty() {
             return;
         }
-        self.layout_version = state.layout_version();
-        let topics = topics_of(state);
-        if topics != self.topics {
-            let former = std::mem::replace(&mut self.topics, topics);
-            let ids = former.values().map(|topic| topic.topic_id);
-            self.forget_topics(ids.filter(|id| state.topic(id).is_none()).collect());
-            let names: Vec<GroupName> = self.groups.keys().cloned().collect();
-            for name in names {
-                let changed = Event::TopicsChanged(self.topics.clone());
-                self.tell(&name, changed);
-            }
+        let affected = self.groups.set_topics(topics, &names);
+        self.core.count_examined(affected.len());
+        for name in affected {
+            self.tell(&name, Event::Tick);
         }
     }
 
@@ -348,7 +354,7 @@ impl Tenure {
 
     /// Whether metadata, the offsets log or this tenure knows the group.
     fn is_known(&self, name: &GroupName) -> bool {
-        self.groups.contains_key(name) || self.is_recorded(name)
+        self.groups.contains(name) || self.is_recorded(name)
     }
 
     fn is_recorded(&self, name: &GroupName) -> bool {
@@ -358,7 +364,7 @@ impl Tenure {
 
     /// Loads the group with the kind that it had last, unless it is loaded already.
     fn find_as_it_is(&mut self, name: &GroupName) -> Result<(), Failure> {
-        if self.groups.contains_key(name) {
+        if self.groups.contains(name) {
             return Ok(());
         }
         let state = self.core.metadata.state();
@@ -397,13 +403,9 @@ impl Tenure {
     }
 }
 
-fn topics_of(state: &State) -> Arc<Topics> {
-    let shape = |topic: &floe_metadata::Topic| TopicShape {
+fn shape_of(state: &State, name: &TopicName) -> Option<TopicShape> {
+    state.topic_named(name).map(|topic| TopicShape {
         topic_id: topic.topic_id,
         partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
-    };
-    let topics = state
-        .topics()
-        .map(|topic| (topic.name.clone(), shape(topic)));
-    Arc::new(topics.collect())
+    })
 }

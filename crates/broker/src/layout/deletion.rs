@@ -17,11 +17,15 @@ use crate::core::METADATA_TIMEOUT;
 impl Follower {
     /// Deletes the replicas that left their groups, also of topics that were deleted since; tells
     /// whether none is left.
-    pub(super) async fn delete_left(&mut self, state: &State) -> bool {
-        // These are to be confirmed as well.
-        let dead: BTreeSet<_> = state.to_delete_on(self.core.config.node_id).collect();
-        let groups = self.core.journal.groups().into_iter();
-        let left = groups.filter(|group| !dead.contains(group) && self.has_left(state, *group));
+    pub(super) async fn delete_left(
+        &mut self,
+        state: &State,
+        groups: &BTreeSet<RaftGroupId>,
+    ) -> bool {
+        // The groups of a tombstone are deleted later, because their deletion must be confirmed.
+        let is_dead = |group| state.must_delete(self.core.config.node_id, group);
+        let groups = groups.iter().copied();
+        let left = groups.filter(|&group| !is_dead(group) && self.has_left(state, group));
         let left: Vec<RaftGroupId> = left.collect();
         let deleted = self.delete(&left).await;
         for group in &deleted {
@@ -47,9 +51,14 @@ impl Follower {
     }
 
     /// Deletes what is left of deleted topics.
-    pub(super) async fn delete_dead(&mut self, state: &State) -> bool {
+    pub(super) async fn delete_dead(
+        &mut self,
+        state: &State,
+        groups: &BTreeSet<RaftGroupId>,
+    ) -> bool {
         let node_id = self.core.config.node_id;
-        let dead: Vec<RaftGroupId> = state.to_delete_on(node_id).collect();
+        let is_dead = |group: &RaftGroupId| state.must_delete(node_id, *group);
+        let dead: Vec<RaftGroupId> = groups.iter().copied().filter(is_dead).collect();
         if dead.is_empty() {
             return true;
         }

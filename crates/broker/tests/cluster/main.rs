@@ -24,6 +24,7 @@ mod overload;
 mod released;
 mod restarts;
 mod retention;
+mod scale;
 mod stopping;
 mod topics;
 mod wrong_places;

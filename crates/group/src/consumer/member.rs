@@ -174,11 +174,11 @@ impl Member {
 
     /// Every topic it reads, of those that exist.
     pub(super) fn reads(&self, topics: &Topics) -> BTreeSet<TopicName> {
-        let matches = |name: &&TopicName| {
-            let pattern = self.pattern.as_ref();
-            pattern.is_some_and(|pattern| pattern.matches(name.as_str()))
-        };
-        let matched = topics.keys().filter(matches).cloned();
+        // Only a pattern requires a scan of all topics.
+        let matched = self.pattern.iter().flat_map(|pattern| {
+            let names = topics.keys();
+            names.filter(|name| pattern.matches(name.as_str())).cloned()
+        });
         matched.chain(self.topics.iter().cloned()).collect()
     }
 

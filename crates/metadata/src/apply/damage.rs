@@ -44,7 +44,8 @@ pub(super) fn report(
     }
     let mut changed = state.clone();
     for (raft_group, replica) in fresh {
-        changed.damaged_replicas.insert(replica, raft_group);
+        changed.damaged_replicas.insert_mut(replica, raft_group);
+        changed.log_group(raft_group);
         replace_removed(&mut changed, raft_group, None)?;
     }
     *state = changed;
@@ -89,24 +90,24 @@ pub(super) fn replace_removed(
     let first = reserve_replicas(state, removed.len() as u64)?;
     let successors = (first.0..).map(ReplicaId);
     for (removed, successor) in removed.into_iter().zip(successors) {
-        state.damaged_replicas.remove(&removed);
-        let set = state.replica_set_mut(raft_group);
-        let mut places = set.into_iter().flat_map(|set| &mut set.replicas);
-        if let Some(place) = places.find(|one| one.replica_id == removed) {
-            place.replica_id = successor;
-        }
+        state.damaged_replicas.remove_mut(&removed);
+        state.update_replica_set(raft_group, |set| {
+            let mut places = set.replicas.iter_mut();
+            if let Some(place) = places.find(|one| one.replica_id == removed) {
+                place.replica_id = successor;
+            }
+        });
     }
     Ok(())
 }
 
 /// Forgets what a node said of its replicas.
 pub(super) fn forget_on(state: &mut State, node_id: NodeId) -> Reach {
-    let before = state.damaged_replicas.len();
-    let mut damaged = std::mem::take(&mut state.damaged_replicas);
-    damaged
-        .retain(|&replica, &mut raft_group| !is_replaceable(state, node_id, raft_group, replica));
-    state.damaged_replicas = damaged;
-    if state.damaged_replicas.len() == before {
+    let before = state.damaged_replicas.size();
+    forget(state, |state, raft_group, replica| {
+        is_replaceable(state, node_id, raft_group, replica)
+    });
+    if state.damaged_replicas.size() == before {
         Reach::Facts
     } else {
         Reach::Layout
@@ -115,10 +116,18 @@ pub(super) fn forget_on(state: &mut State, node_id: NodeId) -> Reach {
 
 /// Forgets damaged replicas that were replaced or removed, or whose group is gone.
 pub(super) fn forget_unwanted(state: &mut State) {
-    let mut damaged = std::mem::take(&mut state.damaged_replicas);
-    damaged.retain(|&replica, &mut raft_group| {
+    forget(state, |state, raft_group, replica| {
         let set = state.replica_set(raft_group);
-        set.is_some_and(|set| set.kept().any(|one| one.replica_id == replica))
+        !set.is_some_and(|set| set.kept().any(|one| one.replica_id == replica))
     });
-    state.damaged_replicas = damaged;
+}
+
+fn forget(state: &mut State, is_gone: impl Fn(&State, RaftGroupId, ReplicaId) -> bool) {
+    let damaged = state.damaged_replicas();
+    let gone = damaged.filter(|&(replica, raft_group)| is_gone(state, raft_group, replica));
+    let gone: Vec<_> = gone.collect();
+    for (replica, raft_group) in gone {
+        state.damaged_replicas.remove_mut(&replica);
+        state.log_group(raft_group);
+    }
 }

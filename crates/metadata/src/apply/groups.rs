@@ -103,8 +103,8 @@ pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Cha
         owners,
         next_token,
     };
-    state.retired_groups.remove(&rebalance.group);
-    state.groups.insert(rebalance.group, Arc::new(record));
+    state.retired_groups.remove_mut(&rebalance.group);
+    state.groups.insert_mut(rebalance.group, Arc::new(record));
     Ok((
         MetadataEffect::Rebalanced { generation, tokens },
         Reach::Facts,
@@ -260,8 +260,8 @@ pub(super) fn delete(
         }
     };
     let generation = following(generation)?;
-    state.groups.remove(&group);
-    state.retired_groups.insert(
+    state.groups.remove_mut(&group);
+    state.retired_groups.insert_mut(
         group,
         RetiredGroup {
             generation,

@@ -88,9 +88,9 @@ pub(super) fn relocate(state: &mut State, raft_group: RaftGroupId, nodes: &[Node
     let mut changed = state.clone();
     let replicas = seat(&mut changed, set, nodes)?;
     let moving = moving(set, nodes, state.version + 1);
-    if let Some(set) = changed.replica_set_mut(raft_group) {
+    changed.update_replica_set(raft_group, |set| {
         (set.replicas, set.moving) = (replicas, moving);
-    }
+    });
     if let Some(RaftGroupOwner::Partition(id)) = state.owner_of(raft_group)
         && id.partition == PartitionIndex(0)
         && let Some(topic) = changed.topics.get_mut(&id.topic_id)
@@ -184,9 +184,7 @@ pub(super) fn end(
         return Err(Refusal::StaleReport { raft_group });
     }
     reports::membership(state, raft_group, membership)?;
-    if let Some(set) = state.replica_set_mut(raft_group) {
-        set.moving = None;
-    }
+    state.update_replica_set(raft_group, |set| set.moving = None);
     damage::forget_unwanted(state);
     Ok((MetadataEffect::Done, Reach::Layout))
 }

@@ -62,6 +62,9 @@ pub(super) fn form(
             coordinator_epoch,
         }));
     }
+    for raft_group in raft_groups {
+        state.log_group(raft_group);
+    }
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
@@ -175,15 +178,13 @@ fn replace_disk(
     let successors = (metadata_replica.0..).map(ReplicaId);
     let raft_groups = std::iter::once(RaftGroupId::METADATA).chain(hosted);
     for (raft_group, replica_id) in raft_groups.zip(successors) {
-        let Some(set) = state.replica_set_mut(raft_group) else {
-            continue;
-        };
         let successor = Replica {
             replica_id,
             node_id,
             node_uuid,
         };
-        let Some(dead) = set.replace_on(node_id, successor) else {
+        let dead = state.update_replica_set(raft_group, |set| set.replace_on(node_id, successor));
+        let Some(dead) = dead.flatten() else {
             continue;
         };
         let record = DeadReplica {
@@ -191,7 +192,7 @@ fn replace_disk(
             node_id,
             node_uuid: former,
         };
-        state.dead_replicas.insert(dead.replica_id, record);
+        state.add_dead_replica(dead.replica_id, record);
     }
     damage::forget_unwanted(state);
     retire_disk(state, node_id, former);
@@ -207,13 +208,10 @@ fn replace_disk(
 /// A disk that will not come back has nothing left to delete.
 pub(super) fn retire_disk(state: &mut State, node_id: NodeId, disk: NodeUuid) {
     state.retired_disks.insert(disk);
-    state.tombstones.retain(|_, tombstone| {
-        tombstone.unconfirmed.retain(|_, nodes| {
-            nodes.remove(&node_id);
-            !nodes.is_empty()
-        });
-        !tombstone.unconfirmed.is_empty()
-    });
+    let unconfirmed: Vec<_> = state.to_delete_on(node_id).collect();
+    for raft_group in unconfirmed {
+        state.confirm_deleted(node_id, raft_group);
+    }
 }
 
 /// Takes `count` replica ids, none ever given out before, and answers the first.

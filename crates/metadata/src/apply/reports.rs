@@ -15,11 +15,7 @@ pub(super) fn leaders(
         let known = state.replica_set(raft_group);
         let newer = |set: &crate::ReplicaSet| set.leader.is_none_or(|led| report.epoch > led.epoch);
         // Looks before it takes mutable access, which would copy a record that readers share.
-        if known.is_some_and(newer)
-            && state
-                .replica_set_mut(raft_group)
-                .is_some_and(|set| set.report_leader(report))
-        {
+        if known.is_some_and(newer) && state.report_leader(raft_group, report) {
             reach = Reach::Facts;
         }
     }
@@ -32,7 +28,7 @@ pub(super) fn membership(
     membership: MembershipReport,
 ) -> Change {
     let set = state
-        .replica_set_mut(raft_group)
+        .replica_set(raft_group)
         .ok_or(Refusal::UnknownRaftGroup { raft_group })?;
     if !set.accepts(&membership) {
         return Err(Refusal::StaleReport { raft_group });
@@ -41,12 +37,8 @@ pub(super) fn membership(
         return Ok((MetadataEffect::Done, Reach::Nothing));
     }
     damage::replace_removed(state, raft_group, Some(&membership))?;
-    state
-        .dead_replicas
-        .retain(|&replica, dead| dead.raft_group != raft_group || membership.contains(replica));
-    if let Some(set) = state.replica_set_mut(raft_group) {
-        set.membership = Some(membership);
-    }
+    state.retain_dead_replicas(raft_group, |replica| membership.contains(replica));
+    state.update_replica_set(raft_group, |set| set.membership = Some(membership));
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
@@ -61,19 +53,10 @@ pub(super) fn confirm_deleted(
         return Err(Refusal::UnknownNode { node_id });
     }
     let mut reach = Reach::Nothing;
-    state.tombstones.retain(|_, tombstone| {
-        for raft_group in raft_groups {
-            let Some(nodes) = tombstone.unconfirmed.get_mut(raft_group) else {
-                continue;
-            };
-            if nodes.remove(&node_id) {
-                reach = Reach::Layout;
-            }
-            if nodes.is_empty() {
-                tombstone.unconfirmed.remove(raft_group);
-            }
+    for &raft_group in raft_groups {
+        if state.confirm_deleted(node_id, raft_group) {
+            reach = Reach::Layout;
         }
-        !tombstone.unconfirmed.is_empty()
-    });
+    }
     Ok((MetadataEffect::Done, reach))
 }

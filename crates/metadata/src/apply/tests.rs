@@ -10,6 +10,7 @@ mod histories;
 mod moves;
 mod nodes;
 mod operations;
+mod scale;
 mod topics;
 mod wishes;
 
@@ -23,8 +24,8 @@ use floe_model::{
 
 use super::{apply, apply_request};
 use crate::{
-    Command, LeaderReport, MembershipReport, MetadataEffect, NewTopic, NodeRegistration, Outcome,
-    RaftGroupOwner, Rebalance, Refusal, State, offsets_partition_of,
+    Command, LayoutChanges, LayoutCursor, LeaderReport, MembershipReport, MetadataEffect, NewTopic,
+    NodeRegistration, Outcome, RaftGroupOwner, Rebalance, Refusal, State, offsets_partition_of,
 };
 
 fn node(id: u32, disk: u8) -> NodeRegistration {

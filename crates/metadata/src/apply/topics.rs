@@ -70,8 +70,7 @@ pub(super) fn create(
         Some(nodes) => grow_at(state, &mut topic, nodes)?,
         None => grow(state, &mut topic, new.partitions)?,
     }
-    state.index(&topic);
-    state.topics.insert(topic_id, Arc::new(topic));
+    state.store_topic(topic);
     Ok((
         MetadataEffect::TopicCreated {
             topic_id,
@@ -105,12 +104,9 @@ pub(super) fn alter(
     match partitions {
         None if topic.config == known.config => return Ok((MetadataEffect::Done, Reach::Nothing)),
         None => {}
-        Some(count) => {
-            extend(state, &mut topic, count, nodes)?;
-            state.index(&topic);
-        }
+        Some(count) => extend(state, &mut topic, count, nodes)?,
     }
-    state.topics.insert(topic_id, Arc::new(topic));
+    state.store_topic(topic);
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
@@ -136,16 +132,14 @@ pub(super) fn edit_config(
     }
     let mut topic = Topic::clone(known);
     topic.config = config;
-    state.topics.insert(topic_id, Arc::new(topic));
+    state.store_topic(topic);
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
 pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change {
     let topic = state
-        .topics
-        .remove(&topic_id)
+        .remove_topic(&topic_id)
         .ok_or(Refusal::UnknownTopic { topic_id })?;
-    state.unindex(&topic);
     let sets = topic
         .partitions
         .iter()
@@ -155,10 +149,9 @@ pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change
         .map(|set| (set.raft_group, holders(state, set)))
         .filter(|(_, n)| !n.is_empty())
         .collect();
-    let deleted: BTreeSet<_> = raft_groups.iter().copied().collect();
-    state
-        .dead_replicas
-        .retain(|_, dead| !deleted.contains(&dead.raft_group));
+    for &raft_group in &raft_groups {
+        state.retain_dead_replicas(raft_group, |_| false);
+    }
     damage::forget_unwanted(state);
     if !unconfirmed.is_empty() {
         let (name, deleted_at_ms) = (topic.name.clone(), at_ms);
@@ -168,7 +161,7 @@ pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change
             deleted_at_ms,
             unconfirmed,
         };
-        state.tombstones.insert(topic_id, tombstone);
+        state.add_tombstone(tombstone);
     }
     Ok((MetadataEffect::TopicDeleted { raft_groups }, Reach::Layout))
 }
@@ -354,17 +347,16 @@ fn takers(state: &State) -> impl Iterator<Item = &NodeRecord> {
 }
 
 fn candidates(state: &State) -> Vec<Candidate> {
-    let mut load: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
-    for set in state.replica_sets() {
-        for (place, replica) in set.replicas.iter().enumerate() {
-            let (replicas, leaders) = load.entry(replica.node_id).or_default();
-            *replicas += 1;
-            *leaders += u64::from(place == 0);
-        }
-    }
-    let candidate = |node: &crate::NodeRecord| {
+    let candidate = |node: &NodeRecord| {
         let node_id = node.registration.node_id;
-        let (replicas, leaders) = load.get(&node_id).copied().unwrap_or_default();
+        let load = state.load_of(node_id);
+        let offsets = state.offsets_partitions().map(|one| &one.replica_set);
+        let held = offsets.filter(|set| set.replica_on(node_id).is_some());
+        let (mut replicas, mut leaders) = (load.replicas, load.preferred_leaders);
+        for set in held {
+            replicas += 1;
+            leaders += u64::from(set.preferred_leader() == Some(node_id));
+        }
         Candidate {
             node_id,
             rack: node.registration.rack.clone(),

@@ -30,6 +30,10 @@ use crate::{AppliedEntry, CorruptState, StateMachine};
 /// Bytes of entries read at once when the state is replayed.
 const REPLAY_BYTES: usize = 4 << 20;
 
+/// The snapshot bytes that one applied entry pays for. A large state is saved less often, so that the average cost
+/// of an entry does not grow with the state.
+const SNAPSHOT_BYTES_PER_ENTRY: u64 = 256;
+
 /// A state that found no room is saved again after this.
 const FULL_RETRY: Duration = Duration::from_millis(500);
 
@@ -48,6 +52,8 @@ pub(crate) struct Applier {
     applied: Option<LogId>,
     membership: StoredMembership,
     next_offset: Offset,
+    /// The index from which the applied entries pay for another snapshot.
+    snapshot_due: LogIndex,
 }
 
 /// A state machine could not be brought to the applied position.
@@ -86,6 +92,7 @@ impl Applier {
             applied,
             membership,
             next_offset,
+            snapshot_due: LogIndex(0),
         };
         applier.replay().await?;
         Ok(applier)
@@ -212,7 +219,10 @@ impl RaftStateMachine<Types> for Applier {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, _force: bool) -> Option<SnapshotBuilder> {
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
+        if !force && self.applied.is_some_and(|id| id.index < self.snapshot_due) {
+            return None;
+        }
         Some(self.get_snapshot_builder().await)
     }
 
@@ -221,6 +231,10 @@ impl RaftStateMachine<Types> for Applier {
             (LogKind::State, Some(applied)) => Some((applied, self.state())),
             (LogKind::State | LogKind::Data, _) => None,
         };
+        if let Some((applied, bytes)) = &state {
+            let entries = bytes.len() as u64 / SNAPSHOT_BYTES_PER_ENTRY;
+            self.snapshot_due = LogIndex(applied.index.0 + entries);
+        }
         SnapshotBuilder {
             log: self.log.clone(),
             state,

@@ -137,7 +137,7 @@ impl Tenure {
                 Box::new(ClassicGroup::new(name.clone(), generation, limits))
             }
             MembershipKind::Consumer | MembershipKind::Native => {
-                let (topics, limits) = (self.topics.clone(), config.consumer_groups);
+                let (topics, limits) = (self.groups.topics().clone(), config.consumer_groups);
                 let name = name.clone();
                 Box::new(ConsumerGroup::new(name, kind, generation, topics, limits))
             }
@@ -146,7 +146,7 @@ impl Tenure {
             Some(_) => group.restore(now_ms(&self.core), proposal::record(state, name)),
             None => Vec::new(),
         };
-        self.groups.insert(name.clone(), group);
+        self.groups.insert(name, group);
         self.act(name, actions);
     }
 }

@@ -63,7 +63,7 @@ impl Tenure {
                 listed.insert(name.clone(), empty(name, record.kind, CONSUMER));
             }
         }
-        for (name, group) in &self.groups {
+        for (name, group) in self.groups.iter() {
             let members = group.member_count();
             if members > 0 || listed.contains_key(name) {
                 let group = ListedGroup {

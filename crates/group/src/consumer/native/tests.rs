@@ -20,7 +20,7 @@ pub(super) fn topics(partitions: u32) -> Topics {
         topic_id: TopicId([1; 16]),
         partitions,
     };
-    Topics::from([(TopicName::new("t").unwrap(), shape)])
+    Topics::from_iter([(TopicName::new("t").unwrap(), shape)])
 }
 
 pub(super) fn id(index: u32) -> TopicIdPartition {
@@ -42,7 +42,7 @@ pub(super) fn join(name: &str, assignor: Assignor) -> NativeJoin {
             rebalance_timeout_ms: 30_000,
             ..Client::default()
         },
-        topics: topics(1).into_keys().collect(),
+        topics: topics(1).keys().cloned().collect(),
         assignor,
     }
 }
@@ -504,7 +504,7 @@ fn new_partitions_are_assigned_and_those_of_a_deleted_topic_go() {
         assigned(&group.on_event(301, heartbeat("a", 1, &[0, 1]))),
         (2, vec![0, 1, 2])
     );
-    let actions = group.on_event(400, Event::TopicsChanged(Topics::new().into()));
+    let actions = group.on_event(400, Event::TopicsChanged(Topics::default().into()));
     assert!(proposal(&actions).owners.is_empty());
     assert_eq!(
         assigned(&group.on_event(401, heartbeat("a", 2, &[0, 1, 2]))),
@@ -536,7 +536,7 @@ fn the_time_to_give_partitions_up_starts_when_a_new_coordinator_has_loaded() {
 #[test]
 fn golden_bytes_of_a_subscription() {
     let mut member = Member::new(0);
-    member.topics = topics(1).into_keys().collect();
+    member.topics = topics(1).keys().cloned().collect();
     for (assignor, golden) in [
         (Assignor::Range, "0101017400"),
         (Assignor::StickyCooperative, "0101017401"),

@@ -236,6 +236,36 @@ impl Record {
     }
 }
 
+/// Checks that the layout log names every topic and partition that one command changed.
+fn check_layout_log(before: &State, after: &State) {
+    let mut cursor = LayoutCursor::default();
+    cursor.advance(before);
+    let LayoutChanges::Only { topics, groups } = cursor.advance(after) else {
+        panic!("the log does not cover one command");
+    };
+    for set in before.replica_sets().chain(after.replica_sets()) {
+        let layout = |state: &State| {
+            let set = state.replica_set(set.raft_group)?;
+            let damage = set.kept().map(|one| state.is_damaged(one.replica_id));
+            let damage: Vec<bool> = damage.collect();
+            Some((
+                set.replicas.clone(),
+                set.membership.clone(),
+                set.moving.clone(),
+                damage,
+            ))
+        };
+        assert!(layout(before) == layout(after) || groups.contains(&set.raft_group));
+    }
+    for topic in before.topics().chain(after.topics()) {
+        let shape = |state: &State| {
+            let topic = state.topic(&topic.topic_id)?;
+            Some((topic.partitions.len(), topic.config.clone()))
+        };
+        assert!(shape(before) == shape(after) || topics.contains_key(&topic.topic_id));
+    }
+}
+
 proptest! {
     #[test]
     fn histories_are_monotonic_and_deterministic(
@@ -258,6 +288,11 @@ proptest! {
                 != State { version: 0, layout_version: 0, ..state.clone() };
             prop_assert_eq!(state.version() > before.version(), is_changed);
             seen.check(&state);
+            check_layout_log(&before, &state);
+            // A snapshot has no indexes, so this compares the maintained ones with rebuilt ones.
+            let mut rebuilt = state.clone();
+            rebuilt.rebuild_indexes();
+            prop_assert_eq!(&rebuilt.indexes, &state.indexes);
             if place % 7 == 0 {
                 twin = State::from_snapshot(&twin.snapshot()).unwrap();
             }

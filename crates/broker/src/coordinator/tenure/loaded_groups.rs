@@ -1,0 +1,135 @@
+//! The consumer groups that a coordinator holds in memory, indexed by deadline.
+//!
+//! A coordinator can hold thousands of groups, so a request, a timer or a new topic must not do work for each.
+//!
+//! Invariants:
+//! - `deadlines` has exactly the next deadline of every group that has one.
+//! - A group receives the current topics before any other event.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use floe_group::{Action, Event, Membership, Topics};
+use floe_model::{GroupName, MembershipKind, TopicName};
+
+struct Loaded {
+    membership: Box<dyn Membership>,
+    deadline_ms: Option<u64>,
+    topics_version: u64,
+}
+
+#[derive(Default)]
+pub(super) struct LoadedGroups {
+    by_name: BTreeMap<GroupName, Loaded>,
+    deadlines: BTreeSet<(u64, GroupName)>,
+    /// The groups with members for which the coordinator assigns partitions.
+    assigning: BTreeSet<GroupName>,
+    topics: Arc<Topics>,
+    topics_version: u64,
+}
+
+impl LoadedGroups {
+    pub(super) fn get(&self, name: &GroupName) -> Option<&dyn Membership> {
+        Some(self.by_name.get(name)?.membership.as_ref())
+    }
+
+    pub(super) fn contains(&self, name: &GroupName) -> bool {
+        self.by_name.contains_key(name)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&GroupName, &dyn Membership)> {
+        let groups = self.by_name.iter();
+        groups.map(|(name, loaded)| (name, loaded.membership.as_ref()))
+    }
+
+    /// Adds a group that was created with the current [`topics`](Self::topics).
+    pub(super) fn insert(&mut self, name: &GroupName, membership: Box<dyn Membership>) {
+        self.remove(name);
+        let loaded = Loaded {
+            membership,
+            deadline_ms: None,
+            topics_version: self.topics_version,
+        };
+        self.by_name.insert(name.clone(), loaded);
+        self.reindex(name);
+    }
+
+    pub(super) fn remove(&mut self, name: &GroupName) {
+        let removed = self.by_name.remove(name);
+        if let Some(at_ms) = removed.and_then(|loaded| loaded.deadline_ms) {
+            self.deadlines.remove(&(at_ms, name.clone()));
+        }
+        self.assigning.remove(name);
+    }
+
+    /// Passes an event to a group and returns its actions, or `None` if the group is not loaded.
+    pub(super) fn on_event(
+        &mut self,
+        name: &GroupName,
+        now_ms: u64,
+        event: Event,
+    ) -> Option<Vec<Action>> {
+        let loaded = self.by_name.get_mut(name)?;
+        let mut actions = Vec::new();
+        if std::mem::replace(&mut loaded.topics_version, self.topics_version) != self.topics_version
+        {
+            let changed = Event::TopicsChanged(Arc::clone(&self.topics));
+            actions = loaded.membership.on_event(now_ms, changed);
+        }
+        actions.extend(loaded.membership.on_event(now_ms, event));
+        self.reindex(name);
+        Some(actions)
+    }
+
+    fn reindex(&mut self, name: &GroupName) {
+        let Some(loaded) = self.by_name.get_mut(name) else {
+            return;
+        };
+        let group = &loaded.membership;
+        let next = group.next_deadline_ms();
+        let before = std::mem::replace(&mut loaded.deadline_ms, next);
+        if before != next {
+            if let Some(at_ms) = before {
+                self.deadlines.remove(&(at_ms, name.clone()));
+            }
+            self.deadlines
+                .extend(next.map(|at_ms| (at_ms, name.clone())));
+        }
+        if group.member_count() == 0 || group.replication().kind() == MembershipKind::Classic {
+            self.assigning.remove(name);
+        } else if !self.assigning.contains(name) {
+            self.assigning.insert(name.clone());
+        }
+    }
+
+    pub(super) fn next_deadline_ms(&self) -> Option<u64> {
+        self.deadlines.first().map(|&(at_ms, _)| at_ms)
+    }
+
+    /// The groups whose deadline has come.
+    pub(super) fn due(&self, now_ms: u64) -> Vec<GroupName> {
+        let deadlines = self.deadlines.iter();
+        let due = deadlines.take_while(|&&(at_ms, _)| at_ms <= now_ms);
+        due.map(|(_, name)| name.clone()).collect()
+    }
+
+    pub(super) fn topics(&self) -> &Arc<Topics> {
+        &self.topics
+    }
+
+    /// Replaces the topics, and returns the groups that must reassign now because they subscribe to a `changed`
+    /// one. The other groups receive the topics with their next event.
+    pub(super) fn set_topics(&mut self, topics: Topics, changed: &[TopicName]) -> Vec<GroupName> {
+        self.topics = Arc::new(topics);
+        self.topics_version += 1;
+        let subscribes = |name: &&GroupName| {
+            let is_affected = |group: &dyn Membership| {
+                changed
+                    .iter()
+                    .any(|topic| group.is_subscribed(topic.as_str()))
+            };
+            self.get(name).is_some_and(is_affected)
+        };
+        self.assigning.iter().filter(subscribes).cloned().collect()
+    }
+}

@@ -1,0 +1,49 @@
+//! Counts the partitions that each node leads, without a scan of all partitions.
+//!
+//! Every metadata response of the native protocol carries these counts. They start from the totals of reported
+//! leaders in the metadata, and are corrected for the few replicas here that know better.
+
+use std::collections::BTreeMap;
+
+use floe_metadata::State;
+use floe_model::{NodeId, RaftGroupId};
+
+use crate::core::Core;
+
+impl Core {
+    /// The number of partitions that each live node leads, as far as this node knows.
+    pub(crate) fn leader_counts(&self, state: &State) -> BTreeMap<NodeId, u64> {
+        let nodes = state.nodes().map(|node| node.registration.node_id);
+        let reported = |node| (node, state.load_of(node).reported_leaders);
+        let alive = nodes.filter(|&node| self.is_alive(node));
+        let mut counts: BTreeMap<NodeId, u64> = alive.map(reported).collect();
+        for group in self.unreported_leaders(state) {
+            let Some((_, partition)) = state.partition_of(group) else {
+                continue;
+            };
+            let set = &partition.replica_set;
+            if let Some(count) = set
+                .leader
+                .and_then(|report| counts.get_mut(&report.node_id))
+            {
+                *count -= 1;
+            }
+            if let Some(leader) = self.live_leader(set) {
+                *counts.entry(leader).or_default() += 1;
+            }
+        }
+        counts
+    }
+
+    /// The Raft groups whose replica here does not agree with the leader that was reported to the metadata.
+    pub(crate) fn unreported_leaders(&self, state: &State) -> Vec<RaftGroupId> {
+        self.role_changes.unconfirmed(|group| {
+            state.replica_set(group).is_some_and(|set| {
+                let reported = set
+                    .leader
+                    .map(|report| (Some(report.node_id), report.epoch));
+                reported == Some(self.newest_leader(set))
+            })
+        })
+    }
+}

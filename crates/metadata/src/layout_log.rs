@@ -1,0 +1,128 @@
+//! A bounded log of the topics and Raft groups that recent layout versions changed.
+//!
+//! A task that follows the layout keeps a [`LayoutCursor`] and examines only what changed since its last pass.
+//!
+//! Invariants:
+//! - The log is local to one replica of the state. It is not part of a snapshot, and no command reads it.
+//! - The log may name something that did not change, but omits nothing that did. A cursor that is older than the
+//!   log gets [`LayoutChanges::Unknown`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use floe_model::{RaftGroupId, TopicId, TopicName};
+use rpds::RedBlackTreeMapSync;
+
+use crate::{State, Topic};
+
+/// The most entries that are kept. A cursor that lags by more pays for one full scan.
+pub(crate) const ENTRIES_MAX: usize = 8192;
+
+#[derive(Clone, Debug)]
+enum Entry {
+    Topic(TopicId, TopicName),
+    Group(RaftGroupId),
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LayoutLog {
+    /// The log has every change after this layout version.
+    complete_after: u64,
+    /// By layout version, then by sequence number.
+    entries: RedBlackTreeMapSync<(u64, u64), Entry>,
+    next_sequence: u64,
+}
+
+/// States with the same content are equal, however much of their history they remember.
+impl PartialEq for LayoutLog {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for LayoutLog {}
+
+impl LayoutLog {
+    pub(crate) fn starting_at(layout_version: u64) -> Self {
+        Self {
+            complete_after: layout_version,
+            ..Self::default()
+        }
+    }
+
+    fn push(&mut self, layout_version: u64, entry: Entry) {
+        let key = (layout_version, self.next_sequence);
+        self.next_sequence += 1;
+        self.entries.insert_mut(key, entry);
+        if self.entries.size() > ENTRIES_MAX
+            && let Some((&oldest, _)) = self.entries.first()
+        {
+            self.entries.remove_mut(&oldest);
+            self.complete_after = oldest.0;
+        }
+    }
+}
+
+impl State {
+    /// Logs a Raft group as changed by the command that is being applied.
+    pub(crate) fn log_group(&mut self, raft_group: RaftGroupId) {
+        let version = self.layout_version + 1;
+        self.layout_log.push(version, Entry::Group(raft_group));
+    }
+
+    /// Logs a topic in the same way, with its partitions from index `first` on.
+    pub(crate) fn log_topic(&mut self, topic: &Topic, first: usize) {
+        let entry = Entry::Topic(topic.topic_id, topic.name.clone());
+        self.layout_log.push(self.layout_version + 1, entry);
+        for partition in topic.partitions.iter().skip(first) {
+            self.log_group(partition.replica_set.raft_group);
+        }
+    }
+}
+
+/// What changed between two layout versions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LayoutChanges {
+    /// Anything may have changed, so the caller must examine the whole state.
+    Unknown,
+    /// Nothing else changed.
+    Only {
+        /// Topics that were created, altered or deleted, with their names.
+        topics: BTreeMap<TopicId, TopicName>,
+        /// Raft groups that were created or deleted, or whose replicas, membership or damage changed.
+        groups: BTreeSet<RaftGroupId>,
+    },
+}
+
+/// The layout version that a task has processed. A new cursor has processed nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LayoutCursor(Option<u64>);
+
+impl LayoutCursor {
+    /// Whether the cursor has processed the layout of `state`.
+    #[must_use]
+    pub fn is_at(self, state: &State) -> bool {
+        self.0 == Some(state.layout_version)
+    }
+
+    /// Moves the cursor to `state` and returns what changed on the way.
+    pub fn advance(&mut self, state: &State) -> LayoutChanges {
+        let log = &state.layout_log;
+        let covered = log.complete_after..=state.layout_version;
+        let seen = self.0.replace(state.layout_version);
+        let Some(seen) = seen.filter(|seen| covered.contains(seen)) else {
+            return LayoutChanges::Unknown;
+        };
+        let (mut topics, mut groups) = (BTreeMap::new(), BTreeSet::new());
+        for (_, entry) in log.entries.range((seen + 1, 0)..) {
+            match entry {
+                Entry::Topic(topic_id, name) => {
+                    topics.insert(*topic_id, name.clone());
+                }
+                Entry::Group(raft_group) => {
+                    groups.insert(*raft_group);
+                }
+            }
+        }
+        LayoutChanges::Only { topics, groups }
+    }
+}
