@@ -34,6 +34,38 @@ fn read(cluster: &Cluster, arguments: &[&str]) -> String {
 }
 
 #[test]
+fn json_output_is_restored_exactly_by_json_input() {
+    let cluster = Cluster::up(1);
+    cluster.floe(&["topic", "create", "t", "--partitions", "3"]);
+    // A value of 300 KB whose line is six times as long.
+    let large = "\\u0000".repeat(300_000);
+    let backup = [
+        r#""timestamp_ms":5,"key":null,"value":"","headers":[]"#,
+        r#""timestamp_ms":-1,"key":"","value":null,"headers":[{"key":"h","value":null},{"key":"h","value":""}]"#,
+        r#""timestamp_ms":3,"key":null,"key_hex":"ff","value":null,"value_hex":"00fe","headers":[{"key":"�","key_hex":"80","value":null,"value_hex":"81"}]"#,
+        &format!(r#""timestamp_ms":1,"key":"a\nb","value":"{large}","headers":[]"#),
+    ];
+    let line = |(offset, fields)| {
+        format!("{{\"topic\":\"t\",\"partition\":2,\"offset\":{offset},{fields}}}\n")
+    };
+    let backup: String = backup.iter().enumerate().map(line).collect();
+    let json = ["--input", "json"];
+    refused(&produce(&cluster, &json, backup.as_bytes()), 0, &[]);
+    let restored = cluster.floe(&["consume", "t", "--until-end", "-o", "json"]);
+    assert!(stdout(&restored) == backup, "the records differ");
+
+    let bad = produce(&cluster, &json, b"{\"value\":\"v\"}\n{\"value\":\n");
+    refused(
+        &bad,
+        2,
+        &["line 2 is not a record", "the line before it was written"],
+    );
+    let missing = produce(&cluster, &json, br#"{"value":"v","partition":3}"#);
+    assert!(!missing.status.success());
+    assert!(String::from_utf8_lossy(&missing.stderr).contains("line 1"));
+}
+
+#[test]
 fn records_have_the_key_headers_partition_and_value_that_were_asked_for() {
     let cluster = Cluster::up(1);
     cluster.floe(&["topic", "create", "t", "--partitions", "3"]);

@@ -1,6 +1,7 @@
 //! `floe produce`: records from stdin, one a line.
 
 mod input;
+mod json;
 mod template;
 
 use std::io::{self, IsTerminal as _};
@@ -10,8 +11,9 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use floe_client::{
     Ack, Acks, Compression, Error, ErrorCode, ErrorKind, FailureDetail, Header, PartitionIndex,
-    Producer,
+    Producer, Record,
 };
+use floe_model::limits::BATCH_BYTES_MAX;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
@@ -33,6 +35,9 @@ use template::{Separator, Template, parse_header};
 pub(crate) struct ProduceArgs {
     /// The topic
     topic: String,
+    /// The format of stdin
+    #[arg(long, value_enum, default_value_t = InputForm::Text, value_name = "FORM")]
+    input: InputForm,
     /// Key of every record
     #[arg(long, value_name = "KEY", conflicts_with = "key_separator")]
     key: Option<String>,
@@ -66,6 +71,34 @@ pub(crate) struct ProduceArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     output: OutputArgs,
+}
+
+/// The formats of stdin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum InputForm {
+    /// Each line is the value of a record
+    Text,
+    /// Each line is a record as floe consume -o json prints it, with its partition, timestamp, key and headers
+    Json,
+}
+
+impl ProduceArgs {
+    /// Refuses options that would contradict the records in JSON input.
+    fn check_input(&self) -> Result<(), CommandError> {
+        let options = [
+            ("--key", self.key.is_some()),
+            ("--key-separator", self.key_separator.is_some()),
+            ("--tombstone", self.tombstone),
+            ("--separator", self.separator.is_some()),
+        ];
+        match options.iter().find(|(_, is_given)| *is_given) {
+            Some((option, _)) if self.input == InputForm::Json => Err(CommandError::usage(
+                format!("{option} cannot be used with --input json"),
+            )
+            .at("each line of JSON input has its own key and value")),
+            Some(_) | None => Ok(()),
+        }
+    }
 }
 
 /// Levels of acknowledgement.
@@ -105,6 +138,7 @@ struct AckRow<'a> {
 /// Runs `floe produce`.
 pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
     topic_name(&args.topic, &args.connect.server)?;
+    args.check_input()?;
     let env = real_env()?;
     let connection = Connection::open_within(&args.connect, args.delivery_timeout).await?;
     let building = connection
@@ -127,7 +161,15 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
             if io::stdin().is_terminal() {
                 say("each line is a record; ctrl-d ends");
             }
-            input::read_stdin(&env, args.separator.unwrap_or(RecordEnd::Line))
+            let line_bytes_max = match args.input {
+                InputForm::Text => BATCH_BYTES_MAX,
+                InputForm::Json => json::LINE_BYTES_MAX,
+            };
+            input::read_stdin(
+                &env,
+                args.separator.unwrap_or(RecordEnd::Line),
+                line_bytes_max,
+            )
         }
     };
     let mut sending = ProduceRun {
@@ -138,6 +180,7 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
             headers: args.headers,
             partition: args.partition.map(PartitionIndex),
         },
+        input: args.input,
         producer,
         in_flight: FuturesOrdered::new(),
         sent: 0,
@@ -155,6 +198,7 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
 /// Records on their way. Acknowledgements are reported in the order of the lines.
 struct ProduceRun {
     template: Template,
+    input: InputForm,
     producer: Producer,
     in_flight: FuturesOrdered<BoxFuture<'static, Result<Ack, Error>>>,
     sent: u64,
@@ -192,10 +236,7 @@ impl ProduceRun {
 
     async fn send(&mut self, line: Bytes) -> Result<(), CommandError> {
         let number = self.sent + 1;
-        let record = self.template.record(line).ok_or_else(|| {
-            CommandError::usage(format!("line {number} has no key separator"))
-                .next("without keys:  leave --key-separator out")
-        })?;
+        let record = self.record(line, number)?;
         let accepting = self.producer.enqueue(record);
         match accepting.await {
             Ok(delivery) => {
@@ -209,6 +250,22 @@ impl ProduceRun {
                 Err(CommandError::new(status, what))
             }
         }
+    }
+
+    fn record(&self, line: Bytes, number: u64) -> Result<Record, CommandError> {
+        if self.input == InputForm::Text {
+            return self.template.record(line).ok_or_else(|| {
+                CommandError::usage(format!("line {number} has no key separator"))
+                    .next("without keys:  leave --key-separator out")
+            });
+        }
+        let mut record = json::record(&line).map_err(|invalid| {
+            CommandError::usage(format!("line {number} is not a record: {invalid}"))
+                .next("the format is the output of:  floe consume TOPIC -o json")
+        })?;
+        record.partition = self.template.partition.or(record.partition);
+        record.headers.extend_from_slice(&self.template.headers);
+        Ok(record)
     }
 
     fn settle(&mut self, outcome: Result<Ack, Error>) {

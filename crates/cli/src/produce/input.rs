@@ -4,7 +4,6 @@ use std::io::{self, BufRead as _, BufReader, Read};
 
 use bytes::Bytes;
 use floe_env::Env;
-use floe_model::limits::BATCH_BYTES_MAX;
 use tokio::sync::mpsc;
 
 use crate::escape::unescape;
@@ -61,12 +60,12 @@ pub(super) fn only(line: Bytes) -> Lines {
 }
 
 /// Starts reading. The thread ends with stdin or when the receiver is gone.
-pub(super) fn read_stdin(env: &Env, ending: RecordEnd) -> Lines {
+pub(super) fn read_stdin(env: &Env, ending: RecordEnd, line_bytes_max: usize) -> Lines {
     let (sender, lines) = mpsc::channel(CHUNKS_MAX);
     let spawn = env.spawn.clone();
     drop(env.spawn.task(async move {
         let reading = spawn.blocking(move || {
-            let mut reader = LineReader::new(io::stdin().lock(), ending);
+            let mut reader = LineReader::new(io::stdin().lock(), ending, line_bytes_max);
             while let Some(chunk) = reader.next_chunk() {
                 let is_last = chunk.is_err();
                 if sender.blocking_send(chunk).is_err() || is_last {
@@ -83,16 +82,18 @@ pub(super) fn read_stdin(env: &Env, ending: RecordEnd) -> Lines {
 struct LineReader<R> {
     input: BufReader<R>,
     ending: RecordEnd,
+    line_bytes_max: usize,
     lines_read: u64,
     /// Found behind lines that go first.
     fault: Option<CommandError>,
 }
 
 impl<R: Read> LineReader<R> {
-    fn new(input: R, ending: RecordEnd) -> Self {
+    fn new(input: R, ending: RecordEnd, line_bytes_max: usize) -> Self {
         Self {
             input: BufReader::with_capacity(CHUNK_BYTES_MAX, input),
             ending,
+            line_bytes_max,
             lines_read: 0,
             fault: None,
         }
@@ -102,7 +103,7 @@ impl<R: Read> LineReader<R> {
     fn next_line(&mut self) -> Result<Option<Bytes>, CommandError> {
         let ending = self.ending.bytes();
         let mut line = Vec::new();
-        let limit = BATCH_BYTES_MAX + ending.len() + 1;
+        let limit = self.line_bytes_max + ending.len() + 1;
         let mut input = (&mut self.input).take(limit as u64);
         loop {
             let read = match ending.last() {
@@ -130,11 +131,11 @@ impl<R: Read> LineReader<R> {
         if self.ending == RecordEnd::Line && self.lines_read == 1 {
             remove_mark(&mut line)?;
         }
-        match line.len() <= BATCH_BYTES_MAX {
+        match line.len() <= self.line_bytes_max {
             true => Ok(Some(Bytes::from(line))),
             false => Err(CommandError::usage(format!(
-                "line {} is longer than {BATCH_BYTES_MAX} bytes",
-                self.lines_read
+                "line {} is longer than {} bytes",
+                self.lines_read, self.line_bytes_max
             ))),
         }
     }
@@ -191,6 +192,8 @@ fn remove_mark(line: &mut Vec<u8>) -> Result<(), CommandError> {
 
 #[cfg(test)]
 mod tests {
+    use floe_model::limits::BATCH_BYTES_MAX;
+
     use super::*;
 
     fn all_lines(input: &[u8]) -> Result<Vec<Bytes>, CommandError> {
@@ -198,7 +201,7 @@ mod tests {
     }
 
     fn records(input: &[u8], ending: RecordEnd) -> Result<Vec<Bytes>, CommandError> {
-        let mut reader = LineReader::new(input, ending);
+        let mut reader = LineReader::new(input, ending, BATCH_BYTES_MAX);
         let mut lines = Vec::new();
         while let Some(chunk) = reader.next_chunk() {
             lines.extend(chunk?);
@@ -244,7 +247,7 @@ mod tests {
     fn a_line_above_the_limit_is_refused_after_the_lines_before_it() {
         let mut input = b"good\n".to_vec();
         input.resize(input.len() + BATCH_BYTES_MAX + 1, b'x');
-        let mut reader = LineReader::new(&input[..], RecordEnd::Line);
+        let mut reader = LineReader::new(&input[..], RecordEnd::Line, BATCH_BYTES_MAX);
         assert_eq!(reader.next_chunk().unwrap().unwrap(), [&b"good"[..]]);
         let fault = reader.next_chunk().unwrap().unwrap_err().message().unwrap();
         assert!(fault.contains("line 2"), "{fault}");

@@ -31,8 +31,11 @@ pub struct RecordRow<'a> {
 /// A header of a record.
 #[derive(Clone, Debug, Serialize)]
 pub struct HeaderRow<'a> {
-    /// Its key.
+    /// Its key. Bytes that are not UTF-8 are replaced by U+FFFD.
     pub key: String,
+    /// The exact bytes of its key, if they are not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_hex: Option<String>,
     /// Its value, if it is text.
     pub value: Option<&'a str>,
     /// Its value, if it is no text.
@@ -50,6 +53,7 @@ impl<'a> RecordRow<'a> {
             let (value, value_hex) = text_or_hex(header.value.as_deref());
             HeaderRow {
                 key: String::from_utf8_lossy(&header.key).into_owned(),
+                key_hex: text_or_hex(Some(&header.key)).1,
                 value,
                 value_hex,
             }

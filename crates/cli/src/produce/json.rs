@@ -1,0 +1,189 @@
+//! Parses the lines of `floe produce --input json`, which are those of `floe consume -o json`.
+//!
+//! Invariant: a line becomes exactly the record that it describes, or an error. An unknown field or a missing value
+//! is refused, so that unrelated JSON is never written as a tombstone.
+
+use bytes::Bytes;
+use floe_client::{Header, PartitionIndex, Record};
+use floe_model::from_hex;
+use floe_model::limits::BATCH_BYTES_MAX;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
+
+/// The longest line. Escapes and field names make a line many times as long as its record.
+pub(super) const LINE_BYTES_MAX: usize = 8 * BATCH_BYTES_MAX;
+
+/// Why a line is not a record.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum InvalidLine {
+    #[error("expected a JSON object")]
+    NotAnObject,
+    #[error("{reason} (column {column})")]
+    Json { reason: String, column: usize },
+    #[error("`value` is missing; write \"value\": null for a tombstone")]
+    NoValue,
+    #[error("`{0}` and `{0}_hex` are both set")]
+    BothForms(&'static str),
+    #[error("`{0}_hex` must consist of pairs of hexadecimal digits")]
+    NotHex(&'static str),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct RecordLine {
+    #[serde(rename = "topic")]
+    _topic: Option<IgnoredAny>,
+    #[serde(rename = "offset")]
+    _offset: Option<IgnoredAny>,
+    partition: Option<u32>,
+    timestamp_ms: Option<i64>,
+    key: Option<String>,
+    key_hex: Option<String>,
+    /// `Some(None)` is an explicit null.
+    #[serde(default, deserialize_with = "present")]
+    value: Option<Option<String>>,
+    value_hex: Option<String>,
+    headers: Option<Vec<HeaderLine>>,
+}
+
+#[derive(Deserialize)]
+#[serde(
+    deny_unknown_fields,
+    expecting = "a header such as {\"key\": \"name\", \"value\": \"text\"}"
+)]
+struct HeaderLine {
+    key: String,
+    /// Takes precedence over `key`, which is then only an approximation.
+    key_hex: Option<String>,
+    value: Option<String>,
+    value_hex: Option<String>,
+}
+
+fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<String>>, D::Error> {
+    Option::deserialize(field).map(Some)
+}
+
+/// The record that a line describes.
+pub(super) fn record(line: &[u8]) -> Result<Record, InvalidLine> {
+    if !line.trim_ascii_start().starts_with(b"{") {
+        return Err(InvalidLine::NotAnObject);
+    }
+    let line: RecordLine = serde_json::from_slice(line).map_err(|error| {
+        // The parser sees a single line, so its own line number would mislead.
+        let (text, column) = (error.to_string(), error.column());
+        let reason = text
+            .rsplit_once(" at line ")
+            .map_or(&*text, |(reason, _)| reason);
+        let reason = reason.to_owned();
+        InvalidLine::Json { reason, column }
+    })?;
+    if line.value.is_none() && line.value_hex.is_none() {
+        return Err(InvalidLine::NoValue);
+    }
+    let headers = line.headers.into_iter().flatten().map(|header| {
+        Ok(Header {
+            key: bytes("key", None, header.key_hex)?.unwrap_or_else(|| header.key.into()),
+            value: bytes("value", header.value, header.value_hex)?,
+        })
+    });
+    Ok(Record {
+        key: bytes("key", line.key, line.key_hex)?,
+        value: bytes("value", line.value.flatten(), line.value_hex)?,
+        headers: headers.collect::<Result<_, _>>()?,
+        timestamp_ms: line.timestamp_ms,
+        partition: line.partition.map(PartitionIndex),
+    })
+}
+
+/// The bytes of a field that is given as text, as hexadecimal digits, or not at all.
+fn bytes(
+    field: &'static str,
+    text: Option<String>,
+    hex: Option<String>,
+) -> Result<Option<Bytes>, InvalidLine> {
+    let Some(hex) = hex else {
+        return Ok(text.map(Bytes::from));
+    };
+    if text.is_some() {
+        return Err(InvalidLine::BothForms(field));
+    }
+    let byte = |at: usize| from_hex::<1>(hex.get(at..at + 2)?).map(|[byte]| byte);
+    let decoded: Option<Bytes> = (0..hex.len()).step_by(2).map(byte).collect();
+    decoded.map(Some).ok_or(InvalidLine::NotHex(field))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use floe_client::Message;
+    use floe_console::documents::RecordRow;
+    use floe_model::{LeaderEpoch, Offset, TopicName};
+
+    use super::*;
+
+    #[test]
+    fn a_printed_record_is_read_back_exactly() {
+        let samples: [Option<&'static [u8]>; 5] = [
+            None,
+            Some(b""),
+            Some(b"null"),
+            Some("\0\r\n\"\u{2028}é".as_bytes()),
+            Some(b"\xff\0\xc3"),
+        ];
+        let samples = samples.map(|sample| sample.map(Bytes::from_static));
+        let headers = samples.iter().flatten().flat_map(|key| {
+            let values = samples.iter().cloned();
+            values.map(|value| Header {
+                key: key.clone(),
+                value,
+            })
+        });
+        let headers: Vec<Header> = headers.collect();
+        for (key, timestamp_ms) in samples.iter().zip([-1, 0, 1, i64::MAX, i64::MIN]) {
+            for value in &samples {
+                let message = Message {
+                    topic: Arc::new(TopicName::new("t").unwrap()),
+                    partition: PartitionIndex(3),
+                    offset: Offset(7),
+                    leader_epoch: LeaderEpoch(1),
+                    timestamp_ms,
+                    key: key.clone(),
+                    value: value.clone(),
+                    headers: headers.clone(),
+                };
+                let line = serde_json::to_vec(&RecordRow::new(&message)).unwrap();
+                let expected = Record {
+                    key: message.key,
+                    value: message.value,
+                    headers: message.headers,
+                    timestamp_ms: Some(timestamp_ms),
+                    partition: Some(message.partition),
+                };
+                assert_eq!(record(&line), Ok(expected));
+            }
+        }
+    }
+
+    #[test]
+    fn a_line_that_is_not_a_record_is_refused_with_the_reason() {
+        assert_eq!(record(br#"{"value":"v"}"#), Ok(Record::new("v")));
+        for (line, reason) in [
+            ("", "expected a JSON object"),
+            ("[]", "expected a JSON object"),
+            ("{}", "`value` is missing"),
+            (r#"{"order":1}"#, "unknown field `order`"),
+            (r#"{"value":"v""#, "(column 12)"),
+            (r#"{"value":1}"#, "expected a string"),
+            (r#"{"value":"v"} {}"#, "trailing characters"),
+            (r#"{"value":"v","partition":-1}"#, "invalid value"),
+            (r#"{"value":"v","value_hex":"00"}"#, "both set"),
+            (r#"{"value_hex":"0"}"#, "hexadecimal"),
+            (r#"{"value_hex":"0é0"}"#, "hexadecimal"),
+            (r#"{"value":"v","headers":[{}]}"#, "missing field `key`"),
+        ] {
+            let said = record(line.as_bytes()).unwrap_err().to_string();
+            assert!(said.contains(reason), "{line}: {said}");
+        }
+    }
+}
