@@ -108,6 +108,8 @@ pub(crate) struct Core {
     pub(crate) answer_room: AnswerRoom,
     /// Ids that this node may give to producers. Held to take one or to put a block in.
     pub(crate) producer_ids: Mutex<Range<i64>>,
+    /// The high bits of the producer ids that this process issues: random, positive and below 2^31.
+    pub(crate) producer_id_prefix: i64,
     pub(crate) metrics: Counters,
     pub(crate) access_log: AccessLog,
     pub(crate) logins: Logins,
@@ -172,6 +174,7 @@ impl Core {
             produce_room: ByteBudget::new(config.produce_bytes_max),
             answer_room: AnswerRoom::new(config.answer_bytes_max),
             producer_ids: Mutex::default(),
+            producer_id_prefix: 1 + env.rng.below((1 << 31) - 1).cast_signed(),
             metrics: Counters::default(),
             access_log: AccessLog::default(),
             logins: Logins::default(),

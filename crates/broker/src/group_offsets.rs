@@ -12,6 +12,7 @@ use crate::Broker;
 use crate::core::{OffsetsReplica, Readership};
 use crate::group_members::{GroupFailure, ask, unexpected};
 use crate::groups::check_known;
+use crate::lost_positions::{check_token_holder, limit_to_log};
 
 /// Epoch on the wire that stands for none.
 const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
@@ -40,6 +41,7 @@ impl Broker {
             replica.standalone(request.group.clone()).await?;
             Committer::Standalone
         } else {
+            check_token_holder(&replica.state.lock(), &request)?;
             let number = request.number;
             Committer::Owner { number }
         };
@@ -74,10 +76,13 @@ impl Broker {
     ) -> Result<(), GroupFailure> {
         self.check_serving()?;
         let (replica, epoch) = self.core.coordinators.of(&group)?;
-        let commit = |(partition, committed)| OffsetCommit {
-            partition,
-            committed,
-            token: None,
+        let commit = |(partition, mut committed)| {
+            limit_to_log(&self.core, &group, &partition, &mut committed);
+            OffsetCommit {
+                partition,
+                committed,
+                token: None,
+            }
         };
         let offsets: Vec<_> = offsets.into_iter().map(commit).collect();
         let mut command = offsets::Command::Commit {

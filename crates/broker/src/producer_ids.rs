@@ -1,4 +1,8 @@
 //! Identities for idempotent producers, taken from metadata in blocks.
+//!
+//! The counter in the metadata makes the low 32 bits of an id unique. A restore from backup sets that counter back
+//! without the cluster noticing, and a reused id would make new records look like duplicates. So each process
+//! mixes a random prefix into the high bits.
 
 use std::time::Duration;
 
@@ -39,7 +43,7 @@ impl Broker {
             }
         };
         Ok(ProducerIdentity {
-            producer_id: ProducerId(id),
+            producer_id: ProducerId(id ^ (self.core.producer_id_prefix << 32)),
             producer_epoch: ProducerEpoch(0),
         })
     }

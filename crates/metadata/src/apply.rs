@@ -1,4 +1,4 @@
-//! Applies commands: the only way in which the state changes.
+//! Applies commands: the only way in which the state of a running node changes.
 //!
 //! One function per command, in a file per family. Each either refuses and leaves the state
 //! untouched, or changes it and says how far the change reaches, from which the versions grow.
@@ -9,6 +9,7 @@ mod groups;
 mod moves;
 mod nodes;
 mod operations;
+mod recovery;
 mod reports;
 mod topics;
 mod wishes;

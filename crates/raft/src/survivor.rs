@@ -1,43 +1,120 @@
-//! Lets the replicas on one disk go on alone when most of the others are lost for ever.
+//! Lets the replicas on one disk continue alone when most of the others are permanently lost.
 //!
-//! Raft cannot do this: a majority is gone that may have known more. So a membership of this replica alone
-//! is written behind what its log has, as if a leader had, in a term far above any that the others can
-//! have reached. What they acknowledged and never sent here is given up. Invariant: only logs of a stopped
-//! node are changed, and each durably, before the node may run again.
+//! Raft cannot do this, because the lost majority may have committed more. So a membership of this replica alone is
+//! written after its log, as a leader would write it, in a term far above any that the others can have reached.
+//! Whatever they acknowledged and never sent here is lost.
+//!
+//! Invariants:
+//! - Only logs of a stopped node are changed, and each change is durable before the node may run again.
+//! - Every entry in a log counts, committed or not, because the only member commits all of them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use floe_journal::{Journal, RaftGroupLog};
-use floe_model::{LogId, LogIndex, Term};
+use bytes::Bytes;
+use floe_journal::{Journal, LogKind, RaftGroupLog, StoreError};
+use floe_model::{LogId, LogIndex, RaftGroupId, ReplicaId, Term};
+use floe_record::EntryBody;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use openraft::vote::RaftLeaderId as _;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::StateMachine;
-use crate::binding::apply::{Applier, ApplyWatch};
-use crate::binding::layout;
+use crate::binding::layout::{self, RaftGroupMeta, RaftGroupState};
 use crate::binding::type_config::{
-    Home, LogEntry, RaftMembership, RaftVote, invalid_data, to_raft,
+    Home, LogEntry, RaftMembership, RaftVote, StoredMembership, invalid_data, to_raft,
 };
 
-/// More elections than the others can have held.
-const TERMS_AHEAD: u64 = 1000;
+/// More elections than the lost replicas can have held.
+pub const TERMS_AHEAD: u64 = 100_000;
+/// Bytes of entries that are read at once.
+const REPLAY_BYTES: usize = 4 << 20;
 
-/// Makes the replica on this disk the only member of its group.
+/// The replica that a log belongs to.
+///
+/// # Errors
+/// The log's identity cannot be read.
+pub fn replica_of(log: &RaftGroupLog) -> io::Result<ReplicaId> {
+    let meta = layout::decode_meta(&log.meta()).map_err(invalid_data)?;
+    Ok(meta.replica_id)
+}
+
+/// Creates an empty log for a group that has no readable replica on this disk. The files of a damaged replica are
+/// set aside.
+///
+/// # Errors
+/// The store failed, or has not recorded the damage yet.
+pub async fn create_empty(
+    journal: &Journal,
+    group: RaftGroupId,
+    kind: LogKind,
+    replica_id: ReplicaId,
+) -> io::Result<RaftGroupLog> {
+    let meta = layout::encode_meta(&RaftGroupMeta {
+        replica_id,
+        timers: false,
+        founders: Vec::new(),
+    });
+    let created = match journal.renew_group(group, kind, meta.clone()).await {
+        Err(StoreError::UnknownGroup(_)) => journal.create_group(group, kind, meta).await,
+        renewed => renewed,
+    };
+    created.map_err(io::Error::other)
+}
+
+/// Makes the replica on this disk the only member of its group. `known` is the newest term of the group that is
+/// known from elsewhere.
 ///
 /// # Errors
 /// The log cannot be read or written.
-pub async fn make_only_member(journal: &Journal, log: &RaftGroupLog) -> io::Result<()> {
-    let meta = layout::decode_meta(&log.meta()).map_err(invalid_data)?;
+pub async fn make_only_member(
+    journal: &Journal,
+    log: &RaftGroupLog,
+    known: Term,
+) -> io::Result<()> {
+    let (id, membership) = take_over(journal, log, known).await?;
+    let entry = LogEntry::new(to_raft(id), EntryPayload::Membership(membership)).into_entry()?;
+    let (done, appended) = oneshot::channel();
+    log.append(vec![entry], Box::new(move |result| drop(done.send(result))))
+        .map_err(io::Error::other)?;
+    let written = appended.await.map_err(io::Error::other)?;
+    written.map(drop).map_err(io::Error::other)
+}
+
+/// Does the same for a State group, and atomically replaces its whole log by a snapshot of `machine`.
+///
+/// # Errors
+/// The log cannot be read or written.
+pub async fn make_only_member_with_state(
+    journal: &Journal,
+    log: &RaftGroupLog,
+    known: Term,
+    machine: Bytes,
+) -> io::Result<()> {
+    let (id, membership) = take_over(journal, log, known).await?;
+    let next_offset = log.next_offset();
+    let state = layout::encode_state(&RaftGroupState {
+        membership: StoredMembership::new(Some(to_raft(id)), membership),
+        next_offset,
+        machine,
+    });
+    let reset = log.reset(id, next_offset, state).await;
+    reset.map(drop).map_err(io::Error::other)
+}
+
+/// Votes for this replica in a far later term. Returns the id after the end of its log and the new membership.
+async fn take_over(
+    journal: &Journal,
+    log: &RaftGroupLog,
+    known: Term,
+) -> io::Result<(LogId, RaftMembership)> {
     let identity = journal.identity();
     let home = Home {
         node_id: identity.node_id,
         node_uuid: identity.node_uuid,
     };
-    let me = meta.replica_id.0;
+    let me = replica_of(log)?.0;
     let vote = log
         .vote()
         .map(|vote| layout::decode_vote(&vote))
@@ -45,7 +122,7 @@ pub async fn make_only_member(journal: &Journal, log: &RaftGroupLog) -> io::Resu
     let voted = vote.map_err(invalid_data)?;
     let voted = voted.map_or(0, |vote| vote.leader_id.term());
     let last = log.last_log_id().or_else(|| log.log_start());
-    let term = voted.max(last.map_or(0, |last| last.term.0)) + TERMS_AHEAD;
+    let term = voted.max(known.0).max(last.map_or(0, |last| last.term.0)) + TERMS_AHEAD;
     let id = LogId {
         term: Term(term),
         index: last.map_or(LogIndex(0), |last| last.index.next()),
@@ -53,32 +130,37 @@ pub async fn make_only_member(journal: &Journal, log: &RaftGroupLog) -> io::Resu
     let homes = BTreeMap::from([(me, home)]);
     let membership = RaftMembership::new(vec![BTreeSet::from([me])], homes);
     let membership = membership.map_err(invalid_data)?;
-    let entry = LogEntry::new(to_raft(id), EntryPayload::Membership(membership)).into_entry()?;
     let (done, voted) = oneshot::channel();
     let vote = layout::encode_vote(&RaftVote::new(term, me));
     log.save_vote(vote, Box::new(move |result| drop(done.send(result))))
         .map_err(io::Error::other)?;
-    let (done, appended) = oneshot::channel();
-    log.append(vec![entry], Box::new(move |result| drop(done.send(result))))
-        .map_err(io::Error::other)?;
-    for durable in [voted, appended] {
-        let written = durable.await.map_err(io::Error::other)?;
-        written.map_err(io::Error::other)?;
-    }
-    Ok(())
+    let written = voted.await.map_err(io::Error::other)?;
+    written.map_err(io::Error::other)?;
+    Ok((id, membership))
 }
 
-/// Brings a state machine to what is known to be applied of a log on the disk of a stopped node.
+/// Brings a state machine to the end of a log on the disk of a stopped node. The log does not change.
 ///
 /// # Errors
 /// The log or its state cannot be read.
-pub async fn restore(log: RaftGroupLog, machine: Box<dyn StateMachine>) -> io::Result<()> {
-    let restored = Applier::restore(log, machine, Arc::new(NoWatch)).await;
-    restored.map(drop).map_err(invalid_data)
-}
-
-struct NoWatch;
-
-impl ApplyWatch for NoWatch {
-    fn applied(&self, _: LogId) {}
+pub async fn replay(log: &RaftGroupLog, machine: &mut dyn StateMachine) -> io::Result<()> {
+    let mut next = LogIndex(0);
+    if let Some((id, bytes)) = log.latest_state() {
+        let state = layout::decode_state(&bytes).map_err(invalid_data)?;
+        machine
+            .restore(Some(&state.machine))
+            .map_err(invalid_data)?;
+        next = id.index.next();
+    }
+    let end = log.last_log_id().map_or(next, |last| last.index.next());
+    while next < end {
+        let entries = log.read_entries(next..end, REPLAY_BYTES).await;
+        for entry in entries.map_err(invalid_data)? {
+            next = entry.index.next();
+            if matches!(entry.body, EntryBody::Data(_) | EntryBody::Control(_)) {
+                machine.apply(&entry).map_err(invalid_data)?;
+            }
+        }
+    }
+    Ok(())
 }

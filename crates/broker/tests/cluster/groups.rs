@@ -434,3 +434,20 @@ async fn offsets_go_with_their_topic() {
     .await;
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_token_of_the_owner_is_refused_from_outside_the_group() {
+    let cluster = Cluster::start(1).await;
+    let topic = create_topic(&cluster.broker(1), "orders", 1).await;
+    let mut owner = Member::new("owner", SESSION_MS);
+    owner.join(&cluster).await;
+    settle(&cluster, &mut [&mut owner], &topic).await;
+    // After a disaster, a member of the lost group can hold the same token.
+    let stale = CommitOffsets {
+        member_id: "lost".to_owned(),
+        ..owner.commit(9)
+    };
+    assert_eq!(code(commit(&cluster, stale).await), ErrorCode::FencedToken);
+    commit(&cluster, owner.commit(1)).await.unwrap();
+    cluster.stop().await;
+}

@@ -26,6 +26,7 @@ mod restarts;
 mod retention;
 mod scale;
 mod stopping;
+mod survival;
 mod topics;
 mod wrong_places;
 

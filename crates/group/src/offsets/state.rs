@@ -142,6 +142,12 @@ impl OffsetsState {
             .map(|(name, _)| name)
     }
 
+    /// The newest generation of every group, including deleted ones.
+    pub fn generations(&self) -> impl Iterator<Item = (&GroupName, Generation)> {
+        let groups = self.groups.iter();
+        groups.map(|(name, group)| (name, group.generation))
+    }
+
     /// Groups without members that have an offset whose age counts from before `before_ms`.
     pub fn aged(&self, before_ms: i64) -> impl Iterator<Item = &GroupName> {
         let is_old = move |stored: &StoredOffset| stored.aging_since_ms < before_ms;

@@ -10,6 +10,7 @@ mod histories;
 mod moves;
 mod nodes;
 mod operations;
+mod recovery;
 mod scale;
 mod topics;
 mod wishes;

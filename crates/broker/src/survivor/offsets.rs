@@ -1,0 +1,76 @@
+//! Reconciles the committed offsets on a surviving disk with the partition logs on that disk.
+//!
+//! Offsets and records are replicated by different Raft groups, so the disk can have an offset for records that it
+//! never received. A group that resumed there would skip the records that are written after the recovery.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use floe_group::offsets::{
+    Command, CommittedOffset, Committer, Fence, OffsetCommit, OffsetsState, Refusal, apply,
+};
+use floe_metadata::State;
+use floe_model::{Offset, RaftGroupId};
+
+use super::ResetOffset;
+
+/// Fences every group as empty at its generation in `metadata`, resets offsets beyond the log end, and deletes the
+/// offsets of partitions that `metadata` does not have. Returns the offsets that were reset.
+pub(super) fn reconcile(
+    stored: &mut OffsetsState,
+    metadata: &State,
+    end_of: impl Fn(RaftGroupId) -> Offset,
+    at_ms: i64,
+) -> Result<Vec<ResetOffset>, Refusal> {
+    let fences = stored.groups().filter_map(|group| stored.fenced(group));
+    let groups: Vec<_> = fences.map(|one| (one.group.clone(), one.kind)).collect();
+    let mut reset = Vec::new();
+    for (group, kind) in groups {
+        let (mut offsets, mut partitions) = (Vec::new(), BTreeSet::new());
+        for (&id, committed) in stored.committed_by(&group) {
+            // A partition whose creation was lost can be added again, and then starts at offset 0.
+            let Some((topic, partition)) =
+                metadata.topic(&id.topic_id).zip(metadata.partition(&id))
+            else {
+                partitions.insert(id);
+                continue;
+            };
+            let end = end_of(partition.replica_set.raft_group);
+            if committed.offset <= end {
+                continue;
+            }
+            reset.push(ResetOffset {
+                group: group.clone(),
+                topic: topic.name.clone(),
+                partition: id.partition,
+                committed: committed.offset,
+                end,
+            });
+            offsets.push(OffsetCommit {
+                partition: id,
+                committed: CommittedOffset {
+                    offset: end,
+                    leader_epoch: None,
+                    metadata: committed.metadata.clone(),
+                },
+                token: None,
+            });
+        }
+        let fence = Command::Fence(Fence {
+            group: group.clone(),
+            generation: metadata.generation_of(&group),
+            kind,
+            members: BTreeMap::new(),
+            tokens: BTreeMap::new(),
+        });
+        let commit = Command::Commit {
+            group: group.clone(),
+            committer: Committer::Standalone,
+            at_ms,
+            offsets,
+        };
+        for command in [fence, commit, Command::DeleteOffsets { group, partitions }] {
+            apply(stored, at_ms, command)?;
+        }
+    }
+    Ok(reset)
+}

@@ -1,0 +1,116 @@
+//! Prepares the metadata of the last surviving disk to start a cluster again.
+//!
+//! The lost nodes may have committed commands that this disk never received. Whatever those commands allocated may
+//! still be known to clients, so it must not be allocated again.
+//!
+//! Invariants:
+//! - These changes are not commands. They are applied offline to the only replica, which stores them as a snapshot.
+//! - Every counter moves ahead by more than the lost commands can plausibly have consumed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use floe_model::{
+    FencingToken, Generation, GroupName, LeaderEpoch, LogIndex, NodeId, NodeUuid, RaftGroupId,
+    ReplicaId,
+};
+
+use super::damage;
+use crate::group_record::RetiredGroup;
+use crate::{GroupRecord, MembershipReport, Replica, State};
+
+/// The jump of every 64-bit counter.
+const IDS_AHEAD: u64 = 1 << 32;
+/// The jump of the producer id counter, which is unique in its low 32 bits.
+const PRODUCER_IDS_AHEAD: i64 = 1 << 28;
+/// The jump of a consumer group's generation, which has 31 bits.
+const GENERATIONS_AHEAD: i32 = 1_000_000;
+
+impl State {
+    /// Skips the producer ids, Raft group ids, replica ids and metadata versions that lost commands may have used.
+    pub fn skip_lost_ids(&mut self) {
+        self.next_producer.0 = self.next_producer.0.saturating_add(PRODUCER_IDS_AHEAD);
+        for counter in [
+            &mut self.next_raft_group.0,
+            &mut self.next_replica.0,
+            &mut self.version,
+        ] {
+            *counter = counter.saturating_add(IDS_AHEAD);
+        }
+    }
+
+    /// Removes all members from all consumer groups, and skips the generations and fencing tokens that lost
+    /// commands may have used. `fenced` has the generations in the offsets logs, which can be ahead of this state.
+    pub fn evict_all_members(&mut self, fenced: &BTreeMap<GroupName, Generation>) {
+        let mut names = fenced.clone();
+        for name in self.groups.keys().chain(self.retired_groups.keys()) {
+            names.entry(name.clone()).or_default();
+        }
+        for (name, fenced) in names {
+            let newest = self.generation_of(&name).max(fenced);
+            let generation = Generation(newest.0.saturating_add(GENERATIONS_AHEAD));
+            let retired = self.retired_groups.get(&name).map(|one| one.next_token);
+            let token = self.group(&name).map(|one| one.next_token).or(retired);
+            let next_token = FencingToken(token.unwrap_or_default().0.saturating_add(IDS_AHEAD));
+            let Some(kind) = self.group(&name).map(|record| record.kind) else {
+                let retired = RetiredGroup {
+                    generation,
+                    next_token,
+                };
+                self.retired_groups.insert_mut(name, retired);
+                continue;
+            };
+            let record = GroupRecord {
+                generation,
+                kind,
+                protocol: String::new(),
+                members: BTreeMap::new(),
+                assignments: BTreeMap::new(),
+                owners: BTreeMap::new(),
+                next_token,
+            };
+            self.groups.insert_mut(name, Arc::new(record));
+        }
+    }
+
+    /// Assigns a replica of a Raft group to the surviving disk, unless it has one, and returns its id. `stored` is
+    /// the replica that the disk holds. Without one, a new id is allocated for an empty replica.
+    pub fn assign_to_survivor(
+        &mut self,
+        raft_group: RaftGroupId,
+        (node_id, node_uuid): (NodeId, NodeUuid),
+        stored: Option<ReplicaId>,
+    ) -> ReplicaId {
+        let replica_id = stored.unwrap_or(self.next_replica);
+        // An interrupted recovery may have stored a replica that this state has not allocated.
+        self.next_replica = self
+            .next_replica
+            .max(ReplicaId(replica_id.0.saturating_add(1)));
+        let replica = Replica {
+            replica_id,
+            node_id,
+            node_uuid,
+        };
+        let set = self.replica_set(raft_group);
+        if set.is_none_or(|set| set.kept_on(node_id) == Some(&replica)) {
+            return replica_id;
+        }
+        self.update_replica_set(raft_group, |set| {
+            set.replace_on(node_id, replica);
+            if set.replica_on(node_id).is_none()
+                && let Some(first) = set.replicas.first_mut()
+            {
+                *first = replica;
+            }
+            let known = set.membership.as_ref().map(|known| known.epoch);
+            set.membership = Some(MembershipReport {
+                epoch: known.unwrap_or(LeaderEpoch(0)),
+                log_index: LogIndex(0),
+                voters: vec![replica_id],
+                learners: Vec::new(),
+            });
+        });
+        damage::forget_unwanted(self);
+        replica_id
+    }
+}

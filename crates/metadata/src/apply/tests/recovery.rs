@@ -1,0 +1,27 @@
+//! Generations and tokens after a disaster recovery.
+
+use super::*;
+
+#[test]
+fn groups_continue_above_what_either_log_knows() {
+    let mut state = formed(3);
+    create(&mut state, 1, 1).unwrap();
+    let owners = [(partition(1, 0), "a")];
+    let before = tokens(apply(
+        &mut state,
+        Command::CompleteRebalance(rebalance(0, 0, &owners)),
+    ));
+    // The offsets log received generations, and a whole group, that the metadata did not.
+    let unknown = GroupName::new("unknown").unwrap();
+    let ahead = Generation(5_000_000);
+    state.evict_all_members(&BTreeMap::from([
+        (group(), ahead),
+        (unknown.clone(), ahead),
+    ]));
+    assert!(state.group(&group()).unwrap().members.is_empty());
+    assert!(state.generation_of(&unknown) > ahead);
+    let generation = state.generation_of(&group());
+    assert!(generation > ahead);
+    let again = Command::CompleteRebalance(rebalance(generation.0, 0, &owners));
+    assert!(tokens(apply(&mut state, again))[0] > before[0] + 1_000_000);
+}
