@@ -184,6 +184,7 @@ fn replaceable_libraries_have_one_home() {
         ("openraft-rt-tokio", &["raft"]),
         ("hyper", &["web"]),
         ("rustls", &["tls"]),
+        ("rustls-webpki", &["tls"]),
         ("tokio-rustls", &["tls"]),
         ("rcgen", &["tls"]),
         ("clap", &["cli", "sim"]),

@@ -194,9 +194,10 @@ impl Core {
     /// What protects this node's peer port from outsiders. A certificate that the other nodes would refuse is
     /// no protection, because the node then talks without TLS.
     pub(crate) fn peer_guard(&self) -> PeerGuard {
-        let has_tls = || self.env.net.tls(Port::Peer).is_some();
+        let tls = self.env.net.tls(Port::Peer);
+        let has_tls = tls.is_some_and(|tls| tls.is_offered());
         match self.config.peer_guard {
-            PeerGuard::Certificates if !has_tls() => PeerGuard::Nothing,
+            PeerGuard::Certificates if !has_tls => PeerGuard::Nothing,
             guard => guard,
         }
     }

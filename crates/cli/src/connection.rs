@@ -5,18 +5,23 @@ use std::time::Duration;
 use floe_client::{
     AccessFault, Admin, CertificateFault, Client, Error, ErrorCode, ErrorKind, TlsError, TopicName,
 };
+use floe_env::Env;
+use futures::future::select_ok;
 
 use crate::acl;
 use crate::arguments::{ConnectArgs, DEFAULT_SERVER, here};
 use crate::failure::{CommandError, ExitStatus, advice};
 use crate::nearest::nearest;
 use crate::program::quoted;
+use crate::serve::real_env;
 use crate::target::{self, Login, Target, Trust};
 
 /// For questions, and for finding a node at all.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// For work that the cluster has to do.
 const WORK_TIMEOUT: Duration = Duration::from_secs(30);
+/// A name that has resolved before resolves again within this time, even if DNS is down.
+const RESOLVED_TIMEOUT: Duration = Duration::from_millis(500);
 /// For what only improves an error message.
 const HINT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -46,7 +51,8 @@ impl Connection {
             trust,
             login,
         } = target::find(args)?;
-        let mut client = Client::builder();
+        let env = real_env()?;
+        let mut client = Client::builder().from_env(env.clone());
         client = match trust {
             Some(Trust::Authority { ca, own }) => {
                 let trusting = match own {
@@ -72,8 +78,7 @@ impl Connection {
         let client = match tokio::time::timeout(limit, client.connect(&server)).await {
             Ok(connected) => connected.map_err(|error| not_connected(&error, &server))?,
             Err(_) => {
-                let what = format!("no node answered within {} s", limit.as_secs_f32());
-                return Err(nobody_at(&server, what));
+                return Err(timed_out(&env, &server, limit).await);
             }
         };
         Ok(Self {
@@ -341,10 +346,10 @@ fn tls_advice(error: &TlsError) -> &'static str {
         TlsError::Certificate(CertificateFault::WrongName { .. }) => {
             "use a name that it is for:  --server NAME:PORT,  or make one for this name:  floe cert node --help"
         }
-        TlsError::Certificate(CertificateFault::Other { .. })
-        | TlsError::Timeout
-        | TlsError::Refused { .. }
-        | TlsError::Protocol { .. } => {
+        TlsError::Certificate(CertificateFault::Other { .. }) => {
+            "issue a new certificate for the node:  floe cert node --help"
+        }
+        TlsError::Timeout | TlsError::Refused { .. } | TlsError::Protocol { .. } => {
             "see the node's log; clients have a port of their own: listeners.client, 9192 by default"
         }
     }
@@ -373,6 +378,27 @@ fn not_connected(error: &Error, server: &str) -> CommandError {
         ErrorKind::Unavailable if error.code().is_none() => nobody_at(server, with_sources(error)),
         _ => describe(error, server, ExitStatus::Unavailable),
     }
+}
+
+/// The error for a cluster that was not found within `limit`.
+async fn timed_out(env: &Env, server: &str, limit: Duration) -> CommandError {
+    let limit_s = limit.as_secs_f32();
+    let seeds = server
+        .split(',')
+        .map(str::trim)
+        .filter(|seed| !seed.is_empty());
+    let lookups: Vec<_> = seeds.map(|seed| env.net.resolve(seed)).collect();
+    let is_resolved = !lookups.is_empty()
+        && matches!(
+            tokio::time::timeout(RESOLVED_TIMEOUT, select_ok(lookups)).await,
+            Ok(Ok(_))
+        );
+    if is_resolved {
+        return nobody_at(server, format!("no node answered within {limit_s} s"));
+    }
+    let what = format!("the DNS lookup of {server} did not succeed within {limit_s} s");
+    CommandError::new(ExitStatus::Unavailable, what)
+        .next("check this machine's DNS servers, or wait longer:  --timeout 60s")
 }
 
 fn nobody_at(server: &str, what: String) -> CommandError {

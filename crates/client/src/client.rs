@@ -21,7 +21,7 @@ use crate::producer::ProducerBuilder;
 use crate::routing::NewerQuestions;
 use crate::{Error, seeds};
 
-/// How long `connect` looks for a node before it gives up.
+/// How long `connect` looks for a node before it gives up, after the first seed has resolved.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection to a cluster. Clones share it; it ends with the last clone, producer and consumer.
@@ -99,6 +99,7 @@ impl Client {
         login: Option<ClientLogin>,
     ) -> Result<Self, Error> {
         let seeds = seeds::parse(seeds)?;
+        seeds::resolve_any(&env, &seeds).await?;
         let dialler = Arc::new(Dialler::new(env.clone(), login));
         let core = Core {
             control: Connections::new(Arc::clone(&dialler)),

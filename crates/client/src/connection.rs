@@ -48,7 +48,15 @@ impl Dialler {
         self.connects.load(Ordering::Relaxed)
     }
 
-    async fn dial(&self, addr: &str) -> Result<ClientConnection, Arc<ConnectError>> {
+    /// Connects to `addr`, and sets `resolved_at` when its DNS lookup has ended.
+    async fn dial(
+        &self,
+        addr: &str,
+        resolved_at: &OnceLock<Duration>,
+    ) -> Result<ClientConnection, Arc<ConnectError>> {
+        let resolved = self.env.net.resolve(addr).await;
+        resolved_at.get_or_init(|| self.env.clock.now());
+        resolved.map_err(ConnectError::Io)?;
         let cluster_id = self.cluster_id.get().copied();
         let connection = match &self.login {
             Some(login) => connect_client_as(&self.env, addr, cluster_id, login).await?,
@@ -80,7 +88,10 @@ enum State {
         until: Duration,
         error: Arc<ConnectError>,
     },
-    Dialling(Dial),
+    Dialling {
+        dial: Dial,
+        resolved_at: Arc<OnceLock<Duration>>,
+    },
     Up(ClientConnection),
 }
 
@@ -110,6 +121,27 @@ impl Connections {
         outcome
     }
 
+    /// Like [`Self::get`], but waits at most `timeout`. The dial continues with the next caller.
+    pub(crate) async fn get_within(
+        &self,
+        addr: &str,
+        timeout: Duration,
+    ) -> Result<ClientConnection, Arc<ConnectError>> {
+        let halfway = self.now() + timeout / 2;
+        if let Ok(outcome) = tokio::time::timeout(timeout, self.get(addr)).await {
+            return outcome;
+        }
+        let slots = self.slots.lock();
+        Err(Arc::new(match slots.get(addr).map(|slot| &slot.state) {
+            Some(State::Dialling { resolved_at, .. })
+                if resolved_at.get().is_none_or(|at| *at > halfway) =>
+            {
+                ConnectError::SlowLookup
+            }
+            _ => ConnectError::Timeout,
+        }))
+    }
+
     pub(crate) fn now(&self) -> Duration {
         self.dialler.env.clock.now()
     }
@@ -135,12 +167,19 @@ impl Connections {
             Some(State::Down { until, error }) if *until > now => {
                 return ConnectionLookup::Failed(Arc::clone(error));
             }
-            Some(State::Dialling(dial)) => return ConnectionLookup::Dialling(dial.clone()),
+            Some(State::Dialling { dial, .. }) => return ConnectionLookup::Dialling(dial.clone()),
             Some(State::Up(_) | State::Down { .. }) | None => {}
         }
         let (dialler, to) = (Arc::clone(&self.dialler), addr.to_owned());
-        let dial = async move { dialler.dial(&to).await }.boxed().shared();
-        let state = State::Dialling(dial.clone());
+        let resolved_at = Arc::new(OnceLock::new());
+        let resolved = Arc::clone(&resolved_at);
+        let dial = async move { dialler.dial(&to, &resolved).await }
+            .boxed()
+            .shared();
+        let state = State::Dialling {
+            dial: dial.clone(),
+            resolved_at,
+        };
         match slots.get_mut(addr) {
             Some(slot) => slot.state = state,
             None => {
@@ -163,7 +202,7 @@ impl Connections {
         let Some(slot) = slots.get_mut(addr) else {
             return;
         };
-        if !matches!(&slot.state, State::Dialling(current) if current.ptr_eq(dial)) {
+        if !matches!(&slot.state, State::Dialling { dial: current, .. } if current.ptr_eq(dial)) {
             return;
         }
         slot.state = match outcome {

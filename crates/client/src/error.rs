@@ -392,9 +392,12 @@ impl StdError for Error {
 }
 
 impl Attempt {
-    /// The node is there and will serve soon.
-    pub(crate) fn is_starting(&self) -> bool {
-        matches!(&*self.error, ConnectError::Refused(Refusal::NotReady))
+    /// The node is starting, or its address is still being looked up.
+    pub(crate) fn may_succeed_soon(&self) -> bool {
+        matches!(
+            &*self.error,
+            ConnectError::Refused(Refusal::NotReady) | ConnectError::SlowLookup
+        )
     }
 
     /// The node is there, but this client must not talk to it.
@@ -404,7 +407,10 @@ impl Attempt {
             // A node that goes or comes breaks connections off.
             ConnectError::Tls(error) => !matches!(error, TlsError::Io(_) | TlsError::Timeout),
             ConnectError::Login(_) => true,
-            ConnectError::ConnectionRefused | ConnectError::Io(_) | ConnectError::Timeout => false,
+            ConnectError::ConnectionRefused
+            | ConnectError::Io(_)
+            | ConnectError::Timeout
+            | ConnectError::SlowLookup => false,
         }
     }
 

@@ -10,13 +10,10 @@ mod refresh;
 mod tries;
 
 use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::{ErrorCode, GroupName, InvalidName, NodeAddress, TopicName};
-use floe_rpc::{
-    CallError, ClientCalls, ConnectError, Context, Failure, PartitionKey, ProducerIdentity,
-};
+use floe_rpc::{CallError, ClientCalls, Context, Failure, PartitionKey, ProducerIdentity};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
@@ -96,9 +93,7 @@ impl Connections {
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
         let due = self.now() + timeout;
-        let connection = tokio::time::timeout(timeout, self.get(addr))
-            .await
-            .unwrap_or_else(|_| Err(Arc::new(ConnectError::Timeout)));
+        let connection = self.get_within(addr, timeout).await;
         let connection = connection.map_err(|error| {
             let addr = addr.to_owned();
             Error::from(Cause::Unreachable {
@@ -159,7 +154,7 @@ impl Client {
                 };
                 if is_final(&error)
                     || matches!(error.cause(), Cause::Unreachable { attempts }
-                if !attempts.iter().any(Attempt::is_starting))
+                if !attempts.iter().any(Attempt::may_succeed_soon))
                 {
                     return Err(error);
                 }

@@ -1,7 +1,14 @@
 //! The addresses a user gives to find a cluster: `host:port[,host:port...]`.
 
+use std::sync::Arc;
+
+use floe_env::Env;
+use floe_rpc::ConnectError;
+use futures::FutureExt as _;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+
 use crate::Error;
-use crate::error::Cause;
+use crate::error::{Attempt, Cause};
 
 /// Reads a comma separated list, each with a port; order kept, repetitions dropped.
 pub(crate) fn parse(seeds: &str) -> Result<Vec<String>, Error> {
@@ -20,6 +27,22 @@ pub(crate) fn parse(seeds: &str) -> Result<Vec<String>, Error> {
         return Err(Cause::NoSeeds.into());
     }
     Ok(addrs)
+}
+
+/// Looks up all seeds at once and waits until one of them resolves. The other lookups continue.
+pub(crate) async fn resolve_any(env: &Env, seeds: &[String]) -> Result<(), Error> {
+    let mut lookups = FuturesUnordered::new();
+    for addr in seeds {
+        lookups.push(env.net.resolve(addr).map(move |outcome| (addr, outcome)));
+    }
+    let mut attempts = Vec::new();
+    while let Some((addr, outcome)) = lookups.next().await {
+        let Err(error) = outcome else { return Ok(()) };
+        let (addr, error) = (addr.clone(), Arc::new(ConnectError::Io(error)));
+        attempts.push(Attempt { addr, error });
+    }
+    attempts.sort_by_key(|attempt| seeds.iter().position(|seed| *seed == attempt.addr));
+    Err(Cause::Unreachable { attempts }.into())
 }
 
 #[cfg(test)]

@@ -11,9 +11,11 @@
 
 mod chaos;
 mod clock;
+mod dir_lock;
 mod io_machine;
 mod net;
 mod process;
+mod resolver;
 mod rng;
 mod sim;
 mod spawn;
@@ -28,6 +30,7 @@ pub use clock::{Clock, RealClock, SimClock};
 pub use io_machine::{IoMachine, IoWake, Step};
 pub use net::{Connection, Listener, Net, RealNet, ReservedPort, Stream};
 pub use process::{end_with_parent, is_hangup_ignored, lift_open_files_limit, open_files_limit};
+pub use resolver::ResolvingNet;
 pub use rng::Rng;
 pub use sim::{CrashPlan, Gate, SimVfs};
 pub use spawn::{IoThread, Spawn};
@@ -62,7 +65,7 @@ impl Env {
     /// The operating system has no random numbers to give.
     pub fn real() -> std::io::Result<Self> {
         Ok(Self {
-            net: Arc::new(RealNet),
+            net: Arc::new(ResolvingNet::system(Arc::new(RealNet))),
             vfs: Arc::new(RealVfs),
             clock: Arc::new(RealClock::new()),
             rng: Rng::from_os()?,

@@ -33,6 +33,12 @@ pub struct Connection {
 
 /// Makes connections and listeners.
 pub trait Net: Send + Sync {
+    /// Looks up the host name of `host:port`, so that the next `connect` does not wait for DNS. The lookup has a
+    /// time limit of its own, which is far longer than that of a connect.
+    fn resolve<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Connects to `host:port`. Callers bound the wait with `tokio::time::timeout`.
     fn connect<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Connection>>;
 

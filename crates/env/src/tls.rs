@@ -37,6 +37,18 @@ pub trait Tls: Send + Sync {
         stream: Stream,
     ) -> BoxFuture<'a, Result<SecuredStream, TlsError>>;
 
+    /// Wraps an outgoing stream that stays unencrypted because TLS could not be negotiated. The result fails as
+    /// soon as the port no longer allows plaintext.
+    fn plaintext(&self, stream: Stream) -> Stream {
+        stream
+    }
+
+    /// Whether the port offers TLS now. A peer port where TLS is optional does not while its certificate is
+    /// expired or does not name the node; `accept` and `connect` then return unencrypted streams.
+    fn is_offered(&self) -> bool {
+        true
+    }
+
     /// Whether there must be no connection without TLS.
     fn is_required(&self) -> bool;
 

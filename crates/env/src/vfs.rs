@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use rustix::fs::{IFlags, OFlags};
 
+use crate::dir_lock::RealLock;
+
 /// O_DSYNC: a write returns when its data is on disk. rustix's constant of that name is O_SYNC,
 /// which waits for the file's timestamps too, and so for a file system transaction.
 const DSYNC: OFlags = OFlags::from_bits_retain(0o10_000);
@@ -64,7 +66,16 @@ pub struct DirEntry {
 }
 
 /// Holds a directory for one process; dropping releases it.
-pub trait DirLock: Send + Sync {}
+pub trait DirLock: Send + Sync {
+    /// Creates the directory's lock file if it is missing, and locks it. This excludes other machines that mount the
+    /// same directory. [`Vfs::lock`] only locks a file that exists, so that it changes no directory.
+    ///
+    /// # Errors
+    /// `WouldBlock` when another process holds the file.
+    fn create_lock_file(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 /// A file system.
 pub trait Vfs: Send + Sync {
@@ -209,11 +220,7 @@ impl Vfs for RealVfs {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
-        let directory = File::open(path)?;
-        directory.try_lock()?;
-        Ok(Box::new(RealLock {
-            _directory: directory,
-        }))
+        Ok(Box::new(RealLock::acquire(path)?))
     }
 
     fn available_bytes(&self, path: &Path) -> io::Result<u64> {
@@ -248,13 +255,6 @@ fn options_of(mode: OpenMode) -> io::Result<OpenOptions> {
     options.custom_flags(i32::try_from(flags.bits()).map_err(io::Error::other)?);
     Ok(options)
 }
-
-/// The kernel releases the lock when the descriptor closes.
-struct RealLock {
-    _directory: File,
-}
-
-impl DirLock for RealLock {}
 
 struct RealFile(File);
 

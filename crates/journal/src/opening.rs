@@ -158,10 +158,11 @@ fn prepare(
     let (vfs, dir) = (&*env.vfs, &config.dir);
     let io = |source| OpenError::io(dir, source);
     vfs.create_dir_all(dir).map_err(io)?;
-    let lock = vfs.lock(dir).map_err(|source| match source.kind() {
+    let not_locked = |source: io::Error| match source.kind() {
         io::ErrorKind::WouldBlock => OpenError::InUse { dir: dir.clone() },
         _ => OpenError::io(dir, source),
-    })?;
+    };
+    let mut lock = vfs.lock(dir).map_err(not_locked)?;
     let mut meta = match node_meta::read(vfs, dir)? {
         Some(found) => found,
         None => {
@@ -184,6 +185,8 @@ fn prepare(
             found: meta.identity.node_id,
         });
     }
+    // Only now, because a directory that is refused must stay unchanged.
+    lock.create_lock_file().map_err(not_locked)?;
     for made in [journal_dir(dir), groups_dir(dir)] {
         vfs.create_dir_all(&made).map_err(io)?;
     }

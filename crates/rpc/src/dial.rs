@@ -31,6 +31,9 @@ pub enum ConnectError {
     /// Nobody answered in time.
     #[error("no answer in time")]
     Timeout,
+    /// The caller's time ran out mostly during the DNS lookup, which continues. Another attempt may succeed.
+    #[error("the DNS lookup is slow")]
+    SlowLookup,
     /// The node, or this side, refused the other.
     #[error("refused: {0}")]
     Refused(Refusal),

@@ -192,6 +192,7 @@ impl Line {
             Err(
                 ConnectError::Io(_)
                 | ConnectError::Timeout
+                | ConnectError::SlowLookup
                 | ConnectError::Tls(_)
                 | ConnectError::Login(_),
             ) => {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use floe_env::{Connection, Port, SecuredStream, Tls};
 use floe_model::limits::FRAME_BYTES_MAX;
-use futures::future::Either;
 use tarpc::ServerError;
 use tokio_util::sync::CancellationToken;
 
@@ -121,7 +120,7 @@ where
     H: Fn(Context, PeerApiRequest) -> F + Send,
     F: Future<Output = Result<PeerApiResponse, ServerError>> + Send + 'static,
 {
-    let secured = tls::accept(connection, Port::Peer, tls.clone(), me, &stop).await?;
+    let secured = tls::accept(connection, Port::Peer, tls, me, &stop).await?;
     let Some(SecuredStream {
         mut stream, uris, ..
     }) = secured
@@ -156,17 +155,6 @@ where
         accepted = handshake::accept(&mut stream, me, judge) => accepted?,
     };
     let handler = make_handler(identity, channel);
-    // A peer that connected without a certificate is disconnected once the port requires one.
-    let unproven_at = tls.filter(|_| uris.is_none());
-    let stop = stop.child_token();
-    let hang_up = stop.clone();
-    let handler = move |context, request| {
-        if unproven_at.as_ref().is_some_and(|port| port.is_required()) {
-            hang_up.cancel();
-            return Either::Left(pending());
-        }
-        Either::Right(handler(context, request))
-    };
     let frame_bytes_max = channel.frame_bytes_max();
     let session = Session::new(stream, frame_bytes_max, limits, handler, pending::<()>);
     Ok(session.run(&stop).await?)

@@ -33,6 +33,7 @@ pub(crate) async fn connect(
     addr: &str,
 ) -> Result<SecuredStream, ConnectError> {
     let plain = async || -> Result<_, ConnectError> {
+        env.net.resolve(addr).await?;
         let connected = timeout(CONNECT_TIMEOUT, env.net.connect(addr)).await;
         Ok(connected.map_err(|_| ConnectError::Timeout)??.stream)
     };
@@ -43,7 +44,9 @@ pub(crate) async fn connect(
     let secured = timeout(limit(port), tls.connect(addr, stream)).await;
     match secured.unwrap_or(Err(TlsError::Timeout)) {
         Ok(secured) => Ok(secured),
-        Err(error) if !tls.is_required() && error.may_be_plain() => Ok(plain().await?.into()),
+        Err(error) if !tls.is_required() && error.may_be_plain() => {
+            Ok(tls.plaintext(plain().await?).into())
+        }
         Err(error) => Err(ConnectError::Tls(error)),
     }
 }

@@ -71,17 +71,22 @@ fn around(env: &Env, config: ClientConfig) -> Env {
     }
 }
 
+/// The name that the certificate of the server at `host:port` must have.
+pub(crate) fn server_name(addr: &str) -> Result<ServerName<'static>, TlsError> {
+    let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
+    let host = host.trim_matches(['[', ']']);
+    ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Protocol {
+        reason: format!("'{host}' is no name that a certificate can have"),
+    })
+}
+
 struct ClientTls {
     config: Arc<ClientConfig>,
 }
 
 impl ClientTls {
     async fn connect(&self, addr: &str, stream: Stream) -> Result<SecuredStream, TlsError> {
-        let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
-        let host = host.trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Protocol {
-            reason: format!("'{host}' is no name that a certificate can have"),
-        })?;
+        let name = server_name(addr)?;
         let connector = TlsConnector::from(Arc::clone(&self.config));
         let stream = BufReader::with_capacity(READ_BYTES, stream);
         let stream = connector.connect(name, stream).await.map_err(explain)?;

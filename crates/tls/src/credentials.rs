@@ -5,14 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use floe_env::Vfs;
+use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
-use rustls::{Error, InconsistentKeys, RootCertStore};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
+use crate::explain::defect;
 use crate::files::{self, FileFault, TlsFiles};
 
 /// What a certificate says of itself.
@@ -67,24 +68,12 @@ impl Credentials {
         vfs: &dyn Vfs,
         provider: &CryptoProvider,
     ) -> Result<Self, FileFault> {
-        let unusable = |path: &Path, reason: String| FileFault::Unusable {
-            path: path.to_owned(),
-            reason,
-        };
         let chain = files::certificates(vfs, &files.cert)?;
         let facts = chain.first().and_then(Facts::of);
         let facts = facts.ok_or_else(|| FileFault::NoCertificate {
             path: files.cert.clone(),
         })?;
-        let key = files::private_key(vfs, &files.key)?;
-        let certified = CertifiedKey::from_der(chain, key, provider);
-        let certified = certified.map_err(|error| match error {
-            Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => FileFault::ForeignKey {
-                key: files.key.clone(),
-                cert: files.cert.clone(),
-            },
-            error => unusable(&files.key, error.to_string()),
-        })?;
+        let certified = certified_key(chain, files, vfs, provider)?;
         let (authorities, authority_certificates) = match &files.ca {
             Some(path) => {
                 let (authorities, certificates) = authorities(vfs, path)?;
@@ -117,6 +106,55 @@ impl Credentials {
     }
 }
 
+/// Pairs a chain with the key of its first certificate. An error names the file that must be corrected.
+fn certified_key(
+    chain: Vec<CertificateDer<'static>>,
+    files: &TlsFiles,
+    vfs: &dyn Vfs,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, FileFault> {
+    let unusable = |path: &Path, reason: String| FileFault::Unusable {
+        path: path.to_owned(),
+        reason,
+    };
+    let key = files::private_key(vfs, &files.key)?;
+    let key = provider.key_provider.load_private_key(key).map_err(|_| {
+        let reason = "the key is damaged or of an unsupported type or size; use RSA with 2048 to 8192 bits \
+                      (not RSA-PSS), ECDSA with P-256, P-384 or P-521, or Ed25519";
+        unusable(&files.key, reason.to_owned())
+    })?;
+    let public_key = key.public_key().map(|public| public.to_vec());
+    let is_of_key = |certificate: &CertificateDer<'_>| {
+        let parsed = X509Certificate::from_der(certificate);
+        // The provider need not export the public key of every key type.
+        parsed.is_ok_and(|(_, parsed)| {
+            public_key
+                .as_deref()
+                .is_none_or(|public| public == parsed.public_key().raw)
+        })
+    };
+    match chain.iter().enumerate().find(|(_, one)| is_of_key(one)) {
+        None => Err(FileFault::ForeignKey {
+            key: files.key.clone(),
+            cert: files.cert.clone(),
+        }),
+        Some((0, own)) => {
+            ParsedCertificate::try_from(own).map_err(|error| {
+                unusable(&files.cert, format!("the certificate {}", defect(&error)))
+            })?;
+            Ok(CertifiedKey::new(chain, key))
+        }
+        Some((index, _)) => {
+            let reason = format!(
+                "the chain is in the wrong order: certificate {} belongs to the private key and must come first, \
+                 followed by its issuers",
+                index + 1
+            );
+            Err(unusable(&files.cert, reason))
+        }
+    }
+}
+
 /// The authorities in a file.
 pub(crate) fn authorities(
     vfs: &dyn Vfs,
@@ -128,7 +166,7 @@ pub(crate) fn authorities(
         let added = roots.add(certificate.clone());
         added.map_err(|error| FileFault::Unusable {
             path: path.to_owned(),
-            reason: error.to_string(),
+            reason: format!("one of its certificates {}", defect(&error)),
         })?;
     }
     Ok((Arc::new(roots), certificates))

@@ -7,6 +7,10 @@ use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 use time::OffsetDateTime;
 
+/// `openssl req -x509` marks self-signed certificates as CAs by default.
+pub(crate) const IS_CA: &str = "is a CA certificate, which Floe does not accept as the certificate of a node or client; \
+    reissue it with basicConstraints=CA:FALSE";
+
 /// The failure of a stream that speaks TLS, or should.
 pub(crate) fn explain(error: io::Error) -> TlsError {
     let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
@@ -51,9 +55,58 @@ fn fault_of(error: &CertificateError) -> CertificateFault {
             wanted: text(expected),
         },
         other => CertificateFault::Other {
-            reason: other.to_string(),
+            reason: format!("it {}", defect_of(other)),
         },
     }
+}
+
+/// Why a certificate fails, and what to do about it. The text continues "the certificate".
+pub(crate) fn defect(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(error) => defect_of(error),
+        other => format!("cannot be verified: {other}"),
+    }
+}
+
+fn defect_of(error: &CertificateError) -> String {
+    let text = match error {
+        CertificateError::BadEncoding => "is not a well-formed X.509 certificate",
+        CertificateError::ExpiredContext { not_after, .. } => {
+            return format!("has a chain that expired on {}", day(*not_after));
+        }
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            return format!("has a chain that is not valid before {}", day(*not_before));
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "has a signature in its chain with an unsupported algorithm, such as SHA-1; reissue it with SHA-256"
+        }
+        CertificateError::InvalidPurposeContext { required, .. } => {
+            return format!("does not allow {required}; reissue it with that extended key usage");
+        }
+        CertificateError::Other(other) => match other.0.downcast_ref::<webpki::Error>() {
+            Some(webpki::Error::UnsupportedCertVersion) => {
+                "uses X.509 version 1, which is not supported; reissue it as version 3 (for `openssl x509 -req`, \
+                 pass an extension such as subjectAltName with -extfile)"
+            }
+            Some(webpki::Error::CaUsedAsEndEntity) => IS_CA,
+            Some(webpki::Error::EndEntityUsedAsCa) => {
+                "was issued by a certificate that is not a CA; the issuer needs basicConstraints=CA:TRUE"
+            }
+            Some(webpki::Error::PathLenConstraintViolated) => {
+                "has more intermediate certificates than the path length of its CA allows"
+            }
+            Some(webpki::Error::NameConstraintViolation) => {
+                "has a name that the name constraints of its CA do not allow"
+            }
+            Some(webpki::Error::UnsupportedCriticalExtension) => {
+                "has an unsupported critical extension; reissue it without that extension"
+            }
+            _ => return format!("fails X.509 validation ({other})"),
+        },
+        other => return format!("fails X.509 validation ({other})"),
+    };
+    text.to_owned()
 }
 
 /// An alert tells little, and clients differ in which one they send.

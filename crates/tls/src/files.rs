@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// Size limit of a PEM file: no real certificate or key is larger.
 const BYTES_MAX: u64 = 4 << 20;
+const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
 /// A certificate, its key, and who signs those of others.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +81,10 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<Vec<u8>, FileFault> {
         let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
         let count = file.read_at(&mut bytes, 0)?;
         bytes.truncate(count);
+        // Windows tools write a byte order mark, which hides the first PEM header.
+        if bytes.starts_with(BYTE_ORDER_MARK) {
+            bytes.drain(..BYTE_ORDER_MARK.len());
+        }
         Ok(bytes)
     };
     read().map_err(|source| FileFault::Unreadable {

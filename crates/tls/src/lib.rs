@@ -6,12 +6,15 @@
 //! is worth nothing at another.
 
 mod authority;
+mod certificates;
 mod client;
 mod credentials;
 mod explain;
 mod files;
 mod first_byte;
 mod node;
+mod objection;
+mod plaintext;
 mod port;
 mod principal;
 mod session;

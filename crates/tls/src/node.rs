@@ -2,14 +2,14 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use floe_env::{CertificateState, Connection, Env, Listener, Net, Port, Tls};
 use futures::future::BoxFuture;
 
+use crate::certificates::{Certificates, Holder};
 use crate::files::{FileFault, TlsFiles};
-use crate::port::{Certificates, Holder, PortTls};
+use crate::port::PortTls;
 use crate::principal::PrincipalRules;
 
 /// Between two looks at the files.
@@ -63,10 +63,8 @@ pub struct NodeTlsSettings {
 #[derive(Clone)]
 pub struct NodeTls {
     ports: Vec<(Port, Arc<PortTls>)>,
-    /// Those of the ports, each once.
+    /// Those of the ports, each once. The peer port's come first, because its CAs count for the others too.
     certificates: Vec<Arc<Certificates>>,
-    /// Whether the cluster is closed, for the ports that care.
-    is_closed: Arc<AtomicBool>,
 }
 
 impl NodeTls {
@@ -81,19 +79,19 @@ impl NodeTls {
         let mut tls = Self {
             ports: Vec::new(),
             certificates: Vec::new(),
-            is_closed: Arc::default(),
         };
-        if let Some(clients) = &settings.clients {
-            let shown = load(&clients.files, Holder::Hosts(clients.hosts.clone()))?;
-            let principals = Arc::new(clients.principals.clone());
-            tls.add(&shown, &clients.ports, Some(&principals));
-        }
         if let Some(peers) = &settings.peers {
             let shown = load(&peers.files, Holder::Node(peers.node_uri.clone()))?;
             if peers.mode == Mode::Required {
                 shown.check_node()?;
             }
             tls.add(&shown, &[(Port::Peer, peers.mode)], None);
+        }
+        if let Some(clients) = &settings.clients {
+            let (hosts, peer) = (clients.hosts.clone(), tls.certificates.first().cloned());
+            let shown = load(&clients.files, Holder::Hosts { hosts, peer })?;
+            let principals = Arc::new(clients.principals.clone());
+            tls.add(&shown, &clients.ports, Some(&principals));
         }
         Ok(tls)
     }
@@ -106,12 +104,7 @@ impl NodeTls {
     ) {
         self.certificates.push(Arc::clone(certificates));
         self.ports.extend(ports.iter().map(|&(port, mode)| {
-            let tls = PortTls {
-                mode,
-                is_closed: Arc::clone(&self.is_closed),
-                principals: principals.cloned(),
-                certificates: Arc::clone(certificates),
-            };
+            let tls = PortTls::new(mode, Arc::clone(certificates), principals.cloned());
             (port, Arc::new(tls))
         }));
     }
@@ -123,7 +116,7 @@ impl NodeTls {
         let inner = Arc::clone(&env.net);
         let find = move |port| {
             let (_, tls) = ports.iter().find(|(one, _)| *one == port)?;
-            tls.is_on().then(|| Arc::clone(tls) as Arc<dyn Tls>)
+            Some(Arc::clone(tls) as Arc<dyn Tls>)
         };
         Env {
             net: Arc::new(TlsNet {
@@ -138,14 +131,22 @@ impl NodeTls {
     /// What whoever starts the node should know, one sentence each.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        let each = self.certificates.iter();
-        each.flat_map(|certificates| certificates.warnings())
-            .collect()
+        let mut warnings = Vec::new();
+        for warning in self.certificates.iter().flat_map(|one| one.warnings()) {
+            // The peer port and the client ports often share their files.
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
+        warnings
     }
 
-    /// Tells the ports whether the cluster is closed. Connections that exist stay.
+    /// Tells the ports whether the cluster is closed. Closing ends the unencrypted connections between nodes; those
+    /// of clients stay.
     pub fn set_closed(&self, is_closed: bool) {
-        self.is_closed.store(is_closed, Ordering::Relaxed);
+        for (_, port) in &self.ports {
+            port.set_closed(is_closed);
+        }
     }
 
     /// The certificate that native clients are shown now, in DER; nothing where their port has no TLS.
@@ -169,6 +170,9 @@ impl NodeTls {
             // Fails only when the process ends.
             drop(env.spawn.blocking(move || certificates.look()).await);
         }
+        for (_, port) in &self.ports {
+            port.after_reload();
+        }
     }
 }
 
@@ -180,6 +184,10 @@ pub(crate) struct TlsNet<F> {
 }
 
 impl<F: Fn(Port) -> Option<Arc<dyn Tls>> + Send + Sync> Net for TlsNet<F> {
+    fn resolve<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        self.inner.resolve(addr)
+    }
+
     fn connect<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
         self.inner.connect(addr)
     }
@@ -202,8 +210,15 @@ impl<F: Fn(Port) -> Option<Arc<dyn Tls>> + Send + Sync> Net for TlsNet<F> {
     fn certificates(&self) -> Vec<CertificateState> {
         let shown = self.certificates.iter();
         let mut states: Vec<_> = shown.map(|certificates| certificates.state()).collect();
-        // Clients and nodes are often shown the same one.
-        states.dedup_by(|one, other| one.file == other.file);
+        // Clients and nodes are often shown the same file, and only one of them may have rejected its renewal.
+        states.dedup_by(|one, kept| {
+            let is_same = one.file == kept.file;
+            if is_same {
+                kept.fault = kept.fault.take().or(one.fault.take());
+                kept.ends_at_ms = kept.ends_at_ms.min(one.ends_at_ms);
+            }
+            is_same
+        });
         states
     }
 }

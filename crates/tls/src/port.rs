@@ -1,274 +1,81 @@
-//! TLS of one port of a node, with certificates that are renewed while it runs.
+//! TLS of one port of a node, for the connections that it accepts and those that the node makes to the same port
+//! of other nodes.
 //!
-//! Invariant: what is in use was whole when it was read. Files that do not fit together, are out of date or
-//! speak for less than those in use are left alone until they are better; the log and the node's findings tell.
+//! Invariant: once a port requires TLS, no unencrypted connection between nodes carries another byte, whichever
+//! side made it and for whatever reason it was unencrypted.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
-use floe_env::{
-    AcceptedConnection, CertificateState, Clock, SecuredStream, Stream, Tls, TlsError, Vfs,
-};
+use floe_env::{AcceptedConnection, CertificateFault, SecuredStream, Stream, Tls, TlsError};
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::credentials::{Credentials, Facts};
-use crate::explain::{day_of, explain};
-use crate::files::{FileFault, TlsFiles};
+use crate::certificates::Certificates;
+use crate::client::server_name;
+use crate::credentials::Facts;
+use crate::explain::explain;
 use crate::first_byte::FirstByte;
 use crate::node::Mode;
+use crate::plaintext::PlaintextConnections;
 use crate::principal::PrincipalRules;
-use crate::session::{self, Means};
 
 /// From the first byte of a connection until both sides agree.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
 /// For the other side to hear why it was refused.
 const LAST_WORD_LIMIT: Duration = Duration::from_secs(1);
 const LAST_WORD_BYTES_MAX: usize = 64 << 10;
-const DAY_S: i64 = 86_400;
-/// Warnings begin so long before a certificate ends.
-const NOTICE_S: i64 = 30 * DAY_S;
-
-/// Whom a certificate must speak for.
-#[derive(Clone, Debug)]
-pub(crate) enum Holder {
-    /// The node as clients know it: these hosts.
-    Hosts(Vec<String>),
-    /// The node as the others know it: this URI.
-    Node(String),
-}
-
-/// One set of files, and what was made of it last.
-pub(crate) struct Certificates {
-    files: TlsFiles,
-    holder: Holder,
-    means: Means,
-    clock: Arc<dyn Clock>,
-    vfs: Arc<dyn Vfs>,
-    in_use: ArcSwap<InUse>,
-    told: Mutex<LastWarning>,
-}
-
-struct InUse {
-    credentials: Credentials,
-    server: Arc<ServerConfig>,
-    /// For connections to other nodes, and of the console to all nodes as a client.
-    client: Option<Arc<ClientConfig>>,
-}
-
-/// What was logged last, so that it is not logged every few seconds.
-#[derive(Default)]
-struct LastWarning {
-    fault: Option<String>,
-    on_day: Option<i64>,
-}
-
-impl Certificates {
-    pub(crate) fn load(
-        files: TlsFiles,
-        holder: Holder,
-        clock: &Arc<dyn Clock>,
-        vfs: &Arc<dyn Vfs>,
-    ) -> Result<Self, FileFault> {
-        let means = Means::new(Arc::clone(clock));
-        let in_use = InUse::read(&files, &holder, &means, &**vfs)?;
-        Ok(Self {
-            files,
-            holder,
-            means,
-            clock: Arc::clone(clock),
-            vfs: Arc::clone(vfs),
-            in_use: ArcSwap::from_pointee(in_use),
-            told: Mutex::default(),
-        })
-    }
-
-    /// Looks for new files by what is in them: links and times say nothing of that.
-    pub(crate) fn look(&self) {
-        let fault = match InUse::read(&self.files, &self.holder, &self.means, &*self.vfs) {
-            Ok(found) => self.judge(found).err(),
-            Err(fault) => Some(fault.to_string()),
-        };
-        let mut told = self.told.lock();
-        let cert = self.files.cert.display();
-        if let Some(fault) = fault
-            .as_ref()
-            .filter(|fault| told.fault.as_ref() != Some(fault))
-        {
-            tracing::warn!(%cert, %fault, "the new certificate is not used; the one before goes on");
-        }
-        told.fault = fault;
-        let ends_at_s = self.in_use.load().credentials.facts.ends_at_s;
-        let (left_s, today) = (ends_at_s - self.now_s(), Some(self.now_s() / DAY_S));
-        if left_s < NOTICE_S && told.on_day != today {
-            told.on_day = today;
-            let on = day_of(ends_at_s);
-            tracing::warn!(%cert, %on, "the certificate ends: renew it, and it is used at once");
-        }
-    }
-
-    /// Uses what was found if it is new and better.
-    fn judge(&self, found: InUse) -> Result<(), String> {
-        let in_use = self.in_use.load();
-        if found.credentials.is_same(&in_use.credentials) {
-            return Ok(());
-        }
-        let (facts, now_s) = (&found.credentials.facts, self.now_s());
-        if now_s > facts.ends_at_s {
-            return Err(format!("it ended on {}", day_of(facts.ends_at_s)));
-        }
-        if now_s < facts.begins_at_s {
-            return Err(format!("it begins on {} only", day_of(facts.begins_at_s)));
-        }
-        let missing = self.missing(&found.credentials);
-        let is_worse = missing.len() > self.missing(&in_use.credentials).len();
-        if is_worse && now_s <= in_use.credentials.facts.ends_at_s {
-            return Err(format!("it is not for {}", missing.join(", ")));
-        }
-        let (cert, on) = (self.files.cert.display(), day_of(facts.ends_at_s));
-        tracing::info!(%cert, %on, "a new certificate is used, which ends on this day");
-        self.in_use.store(Arc::new(found));
-        Ok(())
-    }
-
-    /// Whom the certificate should speak for and does not.
-    fn missing(&self, credentials: &Credentials) -> Vec<String> {
-        match &self.holder {
-            Holder::Hosts(hosts) => {
-                let missing = hosts.iter().filter(|host| !credentials.is_for(host));
-                missing.cloned().collect()
-            }
-            Holder::Node(uri) if credentials.facts.uris.contains(uri) => Vec::new(),
-            Holder::Node(uri) => vec![uri.clone()],
-        }
-    }
-
-    /// Whether others will accept the certificate.
-    fn is_good(&self) -> bool {
-        let in_use = self.in_use.load();
-        let facts = &in_use.credentials.facts;
-        let is_dated = (facts.begins_at_s..=facts.ends_at_s).contains(&self.now_s());
-        is_dated && self.missing(&in_use.credentials).is_empty()
-    }
-
-    /// What whoever starts the node should know.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let in_use = self.in_use.load();
-        let (facts, now_s) = (&in_use.credentials.facts, self.now_s());
-        let cert = self.files.cert.display();
-        let mut warnings = Vec::new();
-        let (begin, end) = (day_of(facts.begins_at_s), day_of(facts.ends_at_s));
-        if now_s > facts.ends_at_s {
-            warnings.push(format!(
-                "the certificate in {cert} ended on {end}: others refuse it"
-            ));
-        } else if now_s < facts.begins_at_s {
-            warnings.push(format!(
-                "the certificate in {cert} begins on {begin} only: others refuse it"
-            ));
-        } else if facts.ends_at_s - now_s < NOTICE_S {
-            warnings.push(format!("the certificate in {cert} ends on {end}"));
-        }
-        let missing = self.missing(&in_use.credentials);
-        if !missing.is_empty() {
-            let names = match &facts.names[..] {
-                [] => "no host".to_owned(),
-                names => names.join(", "),
-            };
-            let missing = missing.join(", ");
-            warnings.push(match self.holder {
-                Holder::Hosts(_) => format!(
-                    "the certificate in {cert} is for {names}, not for {missing}, where clients are told to connect: they refuse it"
-                ),
-                Holder::Node(_) => {
-                    format!("the certificate in {cert} is not for {missing}: the nodes talk without TLS")
-                }
-            });
-        }
-        warnings
-    }
-
-    /// The node's own certificate.
-    pub(crate) fn shown(&self) -> Option<Vec<u8>> {
-        let in_use = self.in_use.load();
-        let own = in_use.credentials.certified.cert.first();
-        own.map(|own| own.to_vec())
-    }
-
-    pub(crate) fn state(&self) -> CertificateState {
-        let ends_at_s = self.in_use.load().credentials.facts.ends_at_s;
-        CertificateState {
-            file: self.files.cert.display().to_string(),
-            ends_at_ms: ends_at_s.saturating_mul(1000),
-            fault: self.told.lock().fault.clone(),
-        }
-    }
-
-    pub(crate) fn check_node(&self) -> Result<(), FileFault> {
-        match &self.holder {
-            Holder::Node(uri) if !self.missing(&self.in_use.load().credentials).is_empty() => {
-                Err(FileFault::NotOfNode {
-                    path: self.files.cert.clone(),
-                    uri: uri.clone(),
-                })
-            }
-            Holder::Node(_) | Holder::Hosts(_) => Ok(()),
-        }
-    }
-
-    fn now_s(&self) -> i64 {
-        self.clock.wall_ms() / 1000
-    }
-}
-
-impl InUse {
-    fn read(
-        files: &TlsFiles,
-        holder: &Holder,
-        means: &Means,
-        vfs: &dyn Vfs,
-    ) -> Result<Self, FileFault> {
-        let credentials = Credentials::read(files, vfs, &means.provider)?;
-        let is_node = matches!(holder, Holder::Node(_));
-        let server = session::server(&credentials, means, is_node);
-        let server = server.map_err(|reason| FileFault::Unusable {
-            path: files.ca.clone().unwrap_or_else(|| files.cert.clone()),
-            reason,
-        })?;
-        let shown = is_node.then_some(&credentials);
-        let authorities = credentials.authorities.clone();
-        let client = authorities.map(|trusted| session::to_node(trusted, shown, means));
-        Ok(Self {
-            server: Arc::new(server),
-            client: client.map(Arc::new),
-            credentials,
-        })
-    }
-}
 
 /// TLS of one port.
 pub(crate) struct PortTls {
-    pub(crate) mode: Mode,
-    pub(crate) is_closed: Arc<AtomicBool>,
+    mode: Mode,
+    is_closed: AtomicBool,
+    /// Whether TLS was offered after the last reload.
+    was_offered: AtomicBool,
     /// At ports for clients: whom their certificates stand for.
-    pub(crate) principals: Option<Arc<PrincipalRules>>,
+    principals: Option<Arc<PrincipalRules>>,
     pub(crate) certificates: Arc<Certificates>,
+    plaintext: PlaintextConnections,
 }
 
 impl PortTls {
-    /// Whether TLS is to be spoken now. Nodes whose certificate the others would refuse go on without it,
-    /// unless they must not.
-    pub(crate) fn is_on(&self) -> bool {
-        let is_node = matches!(self.certificates.holder, Holder::Node(_));
-        !is_node || self.is_required() || self.certificates.is_good()
+    pub(crate) fn new(
+        mode: Mode,
+        certificates: Arc<Certificates>,
+        principals: Option<Arc<PrincipalRules>>,
+    ) -> Self {
+        let port = Self {
+            mode,
+            is_closed: AtomicBool::new(false),
+            was_offered: AtomicBool::new(false),
+            principals,
+            certificates,
+            plaintext: PlaintextConnections::default(),
+        };
+        port.was_offered.store(port.is_offered(), Ordering::Relaxed);
+        port
+    }
+
+    /// Records whether the cluster is closed, and ends the unencrypted connections that this forbids.
+    pub(crate) fn set_closed(&self, is_closed: bool) {
+        self.is_closed.store(is_closed, Ordering::Relaxed);
+        if self.is_required() {
+            self.plaintext.end_all();
+        }
+    }
+
+    /// Ends the unencrypted connections when a renewal has made TLS possible, so that they reconnect with it.
+    pub(crate) fn after_reload(&self) {
+        let is_offered = self.is_offered();
+        let was_offered = self.was_offered.swap(is_offered, Ordering::Relaxed);
+        if is_offered && !was_offered {
+            self.plaintext.end_all();
+        }
     }
 
     fn user_of(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<String> {
@@ -276,9 +83,15 @@ impl PortTls {
     }
 
     async fn accept(&self, stream: Stream) -> Result<AcceptedConnection, TlsError> {
+        if !self.is_offered() {
+            return Ok(AcceptedConnection::Ready(self.plaintext(stream).into()));
+        }
         let stream = FirstByte::read(stream).await.map_err(TlsError::Io)?;
         if !stream.is_tls() {
             return match self.is_required() {
+                false if self.certificates.is_of_node() => Ok(AcceptedConnection::Ready(
+                    self.plaintext(Box::new(stream)).into(),
+                )),
                 false => Ok(AcceptedConnection::Ready(SecuredStream::from(
                     Box::new(stream) as Stream,
                 ))),
@@ -288,7 +101,7 @@ impl PortTls {
                 true => Ok(AcceptedConnection::Plain(Box::new(stream))),
             };
         }
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.certificates.in_use.load().server));
+        let acceptor = TlsAcceptor::from(self.certificates.server_config());
         let accepting = acceptor.accept(stream).into_fallible();
         match timeout(HANDSHAKE_LIMIT, accepting).await {
             Err(_) => Err(TlsError::Timeout),
@@ -309,25 +122,38 @@ impl PortTls {
         }
     }
 
-    async fn connect(&self, stream: Stream) -> Result<SecuredStream, TlsError> {
-        let client = self.certificates.in_use.load().client.clone();
-        let Some(client) = client else {
-            return match self.is_required() {
-                false => Ok(stream.into()),
-                true => Err(TlsError::Protocol {
-                    reason: "this node knows no authorities: set tls.ca".to_owned(),
-                }),
-            };
-        };
-        // A placeholder: connections to nodes do not verify the host name.
-        let name = ServerName::try_from("node.floe").expect("a host name");
-        let connected = TlsConnector::from(client).connect(name, stream).await;
-        let stream = connected.map_err(explain)?;
+    async fn connect(&self, addr: &str, stream: Stream) -> Result<SecuredStream, TlsError> {
+        if !self.is_offered() {
+            return Ok(self.plaintext(stream).into());
+        }
+        // Nodes are identified by URI, so an address that is no valid server name is not an error.
+        let placeholder = || ServerName::try_from("node.floe").expect("a host name");
+        let name = server_name(addr).unwrap_or_else(|_| placeholder());
+        let connector = TlsConnector::from(Arc::new(self.certificates.client_config()));
+        let connected = connector.connect(name, stream).await;
+        let stream = connected.map_err(|error| self.explain_connect(error))?;
         Ok(SecuredStream {
             uris: Some(uris_of(stream.get_ref().1.peer_certificates())),
             user: None,
             stream: Box::new(stream),
         })
+    }
+
+    /// The peer port always has a CA. Without tls.ca, the console may be unable to verify another node.
+    fn explain_connect(&self, error: io::Error) -> TlsError {
+        match explain(error) {
+            error if self.certificates.has_ca() => error,
+            // The caller falls back to plaintext, which the port accepts from every other client too.
+            TlsError::Certificate(_) | TlsError::Refused { .. } if !self.is_required() => {
+                TlsError::NotTls
+            }
+            TlsError::Certificate(CertificateFault::UnknownAuthority) => TlsError::Protocol {
+                reason:
+                    "the console cannot verify the certificate of this node; add its CA to tls.ca"
+                        .to_owned(),
+            },
+            error => error,
+        }
     }
 }
 
@@ -351,10 +177,23 @@ impl Tls for PortTls {
 
     fn connect<'a>(
         &'a self,
-        _: &'a str,
+        addr: &'a str,
         stream: Stream,
     ) -> BoxFuture<'a, Result<SecuredStream, TlsError>> {
-        Box::pin(self.connect(stream))
+        Box::pin(self.connect(addr, stream))
+    }
+
+    fn plaintext(&self, stream: Stream) -> Stream {
+        let stream = self.plaintext.register(stream);
+        // The cluster may have been closed since the caller checked.
+        if self.is_required() {
+            self.plaintext.end_all();
+        }
+        stream
+    }
+
+    fn is_offered(&self) -> bool {
+        !self.certificates.is_of_node() || self.is_required() || self.certificates.is_good()
     }
 
     fn is_required(&self) -> bool {

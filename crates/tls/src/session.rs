@@ -6,10 +6,14 @@ use std::time::Duration;
 
 use floe_env::Clock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WantsClientCert, verify_server_cert_signed_by_trust_anchor};
+use rustls::client::{
+    Resumption, WantsClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name,
+};
 use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::server::{
+    NoServerSessionStorage, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier,
+};
 use rustls::sign::SingleCertAndKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{
@@ -18,6 +22,10 @@ use rustls::{
 };
 
 use crate::credentials::Credentials;
+
+/// The console offers this ALPN protocol to ask a client port for the node's peer certificate. It is never
+/// negotiated, and older releases ignore it.
+pub(crate) const PEER_IDENTITY_ALPN: &[u8] = b"floe-peer-identity";
 
 /// Whose clock and cryptography a session uses. Never the process' default provider: a library that brings
 /// another one could change it.
@@ -66,6 +74,7 @@ fn with_versions<S: ConfigSide>(
 /// For a port. `asks_all` refuses whoever shows no certificate.
 pub(crate) fn server(
     credentials: &Credentials,
+    presenter: Arc<dyn ResolvesServerCert>,
     means: &Means,
     asks_all: bool,
 ) -> Result<ServerConfig, String> {
@@ -84,10 +93,9 @@ pub(crate) fn server(
     };
     let builder =
         ServerConfig::builder_with_details(Arc::clone(&means.provider), Arc::clone(&means.time));
-    let own = SingleCertAndKey::from(Arc::clone(&credentials.certified));
     let mut config = with_versions(builder)
         .with_client_cert_verifier(verifier)
-        .with_cert_resolver(Arc::new(own));
+        .with_cert_resolver(presenter);
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
@@ -121,76 +129,111 @@ fn showing(
     config
 }
 
-/// Settings for connecting to a node's port; `shown` is the client certificate, which other nodes require. The
-/// host name is not verified, because nodes can change hosts. The certificate is checked against the identity
-/// that the node claims instead.
+/// Settings for connecting to a node's peer port, which requires the certificate `own`. The host name is not
+/// verified, because nodes can change hosts. The certificate is checked against the identity that the node claims
+/// instead.
 pub(crate) fn to_node(
     authorities: Arc<RootCertStore>,
-    shown: Option<&Credentials>,
+    own: &Credentials,
     means: &Means,
 ) -> ClientConfig {
-    let builder =
-        ClientConfig::builder_with_details(Arc::clone(&means.provider), Arc::clone(&means.time));
-    let builder = with_versions(builder)
-        .dangerous()
-        .with_custom_certificate_verifier(verifier(Trust::Authorities(authorities), means));
-    showing(builder, shown)
+    showing(
+        trusting(vec![Trust::Authorities(authorities)], means),
+        Some(own),
+    )
+}
+
+/// Settings for the console, which connects to the client port of every node. `own` is what this node's client port
+/// presents. Its root CA may be unknown here, so the console also accepts that same certificate, one from the same
+/// intermediate CA, and, if it `has_peer_ca`, asks for the node's peer certificate.
+pub(crate) fn for_console(
+    authorities: Arc<RootCertStore>,
+    own: &Credentials,
+    has_peer_ca: bool,
+    means: &Means,
+) -> ClientConfig {
+    let mut chain = own.certified.cert.iter().cloned();
+    let mut trust = vec![Trust::Authorities(authorities)];
+    trust.extend(chain.next().map(Trust::Certificate));
+    let mut issuers = RootCertStore::empty();
+    issuers.add_parsable_certificates(chain);
+    trust.push(Trust::IssuersForHost(issuers));
+    let mut config = showing(trusting(trust, means), None);
+    if has_peer_ca {
+        config.alpn_protocols = vec![PEER_IDENTITY_ALPN.to_vec()];
+    }
+    config
 }
 
 /// For a client of one server, which shows this certificate and no other.
 pub(crate) fn to_holder_of(certificate: CertificateDer<'static>, means: &Means) -> ClientConfig {
-    let builder =
-        ClientConfig::builder_with_details(Arc::clone(&means.provider), Arc::clone(&means.time));
-    let builder = with_versions(builder)
-        .dangerous()
-        .with_custom_certificate_verifier(verifier(Trust::Certificate(certificate), means));
-    showing(builder, None)
+    showing(trusting(vec![Trust::Certificate(certificate)], means), None)
 }
 
-fn verifier(trust: Trust, means: &Means) -> Arc<AnyHost> {
-    Arc::new(AnyHost {
-        trust,
-        provider: Arc::clone(&means.provider),
-    })
+fn trusting(any_of: Vec<Trust>, means: &Means) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    let provider = Arc::clone(&means.provider);
+    let builder =
+        ClientConfig::builder_with_details(Arc::clone(&provider), Arc::clone(&means.time));
+    with_versions(builder)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(NodeVerifier { any_of, provider }))
 }
 
 /// What makes a server's certificate good.
 #[derive(Debug)]
 enum Trust {
-    /// A chain to one of these.
+    /// A chain to one of these, for any host.
     Authorities(Arc<RootCertStore>),
+    /// A chain to one of these, for the host that was dialled. They may issue certificates to anybody.
+    IssuersForHost(RootCertStore),
     /// That it is this one, whatever is in it.
     Certificate(CertificateDer<'static>),
 }
 
-/// Looks at no host name.
+/// Accepts a certificate that meets one of the conditions, and otherwise reports why it fails the first.
 #[derive(Debug)]
-struct AnyHost {
-    trust: Trust,
+struct NodeVerifier {
+    any_of: Vec<Trust>,
     provider: Arc<CryptoProvider>,
 }
 
-impl ServerCertVerifier for AnyHost {
+impl ServerCertVerifier for NodeVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        name: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match &self.trust {
-            Trust::Authorities(authorities) => verify_server_cert_signed_by_trust_anchor(
-                &ParsedCertificate::try_from(end_entity)?,
-                authorities,
+        let algorithms = self.provider.signature_verification_algorithms.all;
+        let chains_to = |roots: &RootCertStore| {
+            let parsed = ParsedCertificate::try_from(end_entity)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                roots,
                 intermediates,
                 now,
-                self.provider.signature_verification_algorithms.all,
-            )?,
-            Trust::Certificate(certificate) if certificate == end_entity => {}
-            Trust::Certificate(_) => return Err(CertificateError::UnknownIssuer.into()),
+                algorithms,
+            )
+            .map(|()| parsed)
+        };
+        let mut first_error = None;
+        for trust in &self.any_of {
+            let outcome = match trust {
+                Trust::Authorities(roots) => chains_to(roots).map(drop),
+                Trust::IssuersForHost(roots) => {
+                    chains_to(roots).and_then(|parsed| verify_server_name(&parsed, name))
+                }
+                Trust::Certificate(certificate) if certificate == end_entity => Ok(()),
+                Trust::Certificate(_) => continue,
+            };
+            match outcome {
+                Ok(()) => return Ok(ServerCertVerified::assertion()),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
         }
-        Ok(ServerCertVerified::assertion())
+        Err(first_error.unwrap_or_else(|| CertificateError::UnknownIssuer.into()))
     }
 
     fn verify_tls12_signature(

@@ -1,8 +1,12 @@
 //! Finding a cluster, administration, and what errors say.
 
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_client::{Client, ErrorKind, GroupList, NodeId, Offset, PositionsRequest, Record, Start};
+use floe_env::{Env, RealNet, ReservedPort, ResolvingNet};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::fake::{AT_ONCE, Cluster, Fault, at, eventually};
@@ -15,6 +19,45 @@ async fn one_reachable_seed_is_enough() {
         .await
         .unwrap();
     assert_eq!(client.admin().cluster().await.unwrap().nodes.len(), 3);
+}
+
+#[tokio::test]
+async fn a_slow_dns_lookup_is_waited_for_and_a_failed_one_is_named() {
+    let cluster = Cluster::start(1).await;
+    let addr: SocketAddr = cluster.seeds().parse().unwrap();
+    let env = || {
+        let lookup = move |name: &str| {
+            if name.starts_with("unknown") {
+                return Err(io::Error::other("no such name"));
+            }
+            // This is longer than one attempt at a request may take.
+            #[expect(clippy::disallowed_methods, reason = "a lookup blocks its thread")]
+            std::thread::sleep(Duration::from_millis(2500));
+            Ok(vec![addr])
+        };
+        Env {
+            net: Arc::new(ResolvingNet::new(Arc::new(RealNet), lookup)),
+            ..cluster.env.clone()
+        }
+    };
+    let nobody = ReservedPort::any().unwrap();
+    let beside_a_dead_seed = format!("{},db1.test:9192", nobody.addr());
+    let (alone, beside) = tokio::join!(
+        Client::connect_in(env(), "db1.test:9192"),
+        Client::connect_in(env(), &beside_a_dead_seed)
+    );
+    alone.unwrap();
+    beside.unwrap();
+    let error = Client::connect_in(env(), "unknown.test:9192")
+        .await
+        .unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
+    assert!(
+        error
+            .to_string()
+            .contains("DNS lookup failed: no such name"),
+        "{error}"
+    );
 }
 
 #[tokio::test]

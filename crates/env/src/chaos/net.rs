@@ -31,6 +31,10 @@ impl BreakableNet {
 }
 
 impl Net for BreakableNet {
+    fn resolve<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        self.inner.resolve(addr)
+    }
+
     fn connect<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
         Box::pin(async move {
             let to: Arc<str> = Arc::from(addr);

@@ -13,7 +13,7 @@ use floe_tls::{
 use tempfile::TempDir;
 
 use crate::links::{answer, append, is_up, link_in, state};
-use crate::support::{env, identity, peer_node_in};
+use crate::support::{PATIENCE, env, identity, peer_node_in};
 
 /// An authority, and the machines of those whom it signed.
 pub(crate) struct Authority {
@@ -196,7 +196,7 @@ async fn foreign_and_outdated_certificates_are_refused_and_not_gone_around() {
     refused(&met(&one, &required, identity(2)).await, &["ended on"]);
     // Where it may, a node with such a certificate goes on without.
     let optional = machine(2, old, Mode::Optional);
-    assert!(optional.net.tls(Port::Peer).is_none());
+    assert!(!optional.net.tls(Port::Peer).unwrap().is_offered());
     assert!(is_up(&met(&one, &optional, identity(2)).await));
 }
 
@@ -216,4 +216,46 @@ async fn who_passed_for_a_node_without_a_certificate_is_cut_off_by_the_closing()
     unproven.shutdown().await;
     proven.shutdown().await;
     node.stop().await;
+}
+
+/// The receiver knows no TLS and never hangs up, so only the sender can keep the append off the network.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_sends_nothing_unencrypted_after_the_closing() {
+    let authority = Authority::new();
+    // With a valid certificate the node falls back to plaintext; with an expired one it does not try TLS.
+    for days_ago in [0, 20] {
+        let files = authority.files("one", &authority.signed_for(1, days_ago));
+        let tls = ports(1, files, Mode::UntilClosed);
+        let node = peer_node_in(&env(), "127.0.0.1:0", identity(2), answer).await;
+        let addr = node.addr.to_string();
+        let link = link_in(&tls.around(&env()), &addr, 2, LinkLimits::default());
+        link.append(append(5, 0)).await.unwrap();
+        tls.set_closed(true);
+        link.append(append(5, 1)).await.unwrap_err();
+        link.shutdown().await;
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_connection_from_before_a_valid_certificate_ends_at_the_renewal_or_the_closing() {
+    let authority = Authority::new();
+    for is_renewed in [true, false] {
+        let files = authority.files("two", &authority.signed_for(7, 0));
+        let tls = ports(2, files, Mode::UntilClosed);
+        let mut node = peer_node_in(&tls.around(&env()), "127.0.0.1:0", identity(2), answer).await;
+        let link = link_in(&env(), &node.addr.to_string(), 2, LinkLimits::default());
+        state(&link, is_up).await;
+        if is_renewed {
+            authority.files("two", &authority.signed_for(2, 0));
+            tls.look(&env()).await;
+        } else {
+            tls.set_closed(true);
+        }
+        let ended = tokio::time::timeout(PATIENCE, node.ended.recv()).await;
+        let error = ended.unwrap().unwrap().unwrap_err();
+        assert!(format!("{error:?}").contains("switch to TLS"), "{error:?}");
+        link.shutdown().await;
+        node.stop().await;
+    }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use floe_env::{Env, ReservedPort};
+use floe_env::{Env, RealNet, ReservedPort, ResolvingNet};
 use floe_model::{Incarnation, LogId, LogIndex, NodeId, NodeUuid, RaftGroupId, ReplicaId, Term};
 use floe_rpc::{
     AppendEntries, AppendOutcome, AppendReply, Beat, BeatReply, Channel, LinkError, LinkLimits,
@@ -405,4 +405,24 @@ async fn dropping_the_link_ends_its_connections() {
         let ended = tokio::time::timeout(PATIENCE, node.ended.recv()).await;
         assert!(ended.unwrap().is_some());
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dns_lookup_may_take_longer_than_a_connect() {
+    let node = peer_node("127.0.0.1:0", identity(2), answer).await;
+    let addr = node.addr;
+    let lookup = move |_: &str| {
+        #[expect(clippy::disallowed_methods, reason = "a lookup blocks its thread")]
+        std::thread::sleep(Duration::from_secs(2));
+        Ok(vec![addr])
+    };
+    let env = Env {
+        net: Arc::new(ResolvingNet::new(Arc::new(RealNet), lookup)),
+        ..env()
+    };
+    let link = link_in(&env, "db2.test:9292", 2, LinkLimits::default());
+    // This fails if the first attempt to connect does.
+    link.append(append(5, 0)).await.unwrap();
+    link.shutdown().await;
+    node.stop().await;
 }

@@ -1,5 +1,4 @@
 //! Ports with TLS and those who connect to them, over loopback.
-#![allow(clippy::unwrap_used)]
 
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
@@ -84,7 +83,7 @@ impl Files {
 }
 
 /// A port that answers each connection with one byte, over TLS or not. Returns its address.
-async fn serve(tls: &NodeTls, port: Port) -> String {
+pub(crate) async fn serve(tls: &NodeTls, port: Port) -> String {
     let env = tls.around(&Env::real().unwrap());
     let mut listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().to_string();
@@ -104,7 +103,7 @@ async fn serve(tls: &NodeTls, port: Port) -> String {
     addr
 }
 
-async fn connect(env: &Env, addr: &str) -> Result<Stream, TlsError> {
+pub(crate) async fn connect(env: &Env, addr: &str) -> Result<Stream, TlsError> {
     let stream = env.net.connect(addr).await.unwrap().stream;
     let connecting = env.net.tls(Port::Client).unwrap();
     Ok(connecting.connect(addr, stream).await?.stream)

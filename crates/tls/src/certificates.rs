@@ -1,0 +1,391 @@
+//! One set of certificate files of a node, reloaded while the node runs.
+//!
+//! A bad renewal must not lock out clients or other nodes, so new files are compared with those in use first.
+//!
+//! Invariants:
+//! - The certificate, key and CAs in use were read together and belong together.
+//! - Until the certificate in use expires, it is not replaced by one that covers fewer names or that fails a
+//!   check which it passes. The log and the node's findings report a rejected renewal.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use floe_env::{CertificateState, Clock, Vfs};
+use parking_lot::Mutex;
+use rustls::pki_types::UnixTime;
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+
+use crate::credentials::Credentials;
+use crate::explain::day_of;
+use crate::files::{FileFault, TlsFiles};
+use crate::objection::{self, Objection, Usage};
+use crate::session::{self, Means, PEER_IDENTITY_ALPN};
+
+const DAY_S: i64 = 86_400;
+/// Warnings begin so long before a certificate ends.
+const NOTICE_S: i64 = 30 * DAY_S;
+
+/// Whom a certificate must speak for.
+pub(crate) enum Holder {
+    /// The node as clients know it.
+    Hosts {
+        /// The advertised hosts.
+        hosts: Vec<String>,
+        /// The certificates of the same node's peer port.
+        peer: Option<Arc<Certificates>>,
+    },
+    /// The node as the others know it: this URI.
+    Node(String),
+}
+
+impl Holder {
+    fn peer(&self) -> Option<&Arc<Certificates>> {
+        match self {
+            Self::Hosts { peer, .. } => peer.as_ref(),
+            Self::Node(_) => None,
+        }
+    }
+
+    fn usage(&self) -> Usage {
+        match self {
+            Self::Hosts { .. } => Usage::Server,
+            Self::Node(_) => Usage::ServerAndClient,
+        }
+    }
+}
+
+/// One set of files, and what was made of it last.
+pub(crate) struct Certificates {
+    files: TlsFiles,
+    holder: Holder,
+    means: Means,
+    clock: Arc<dyn Clock>,
+    vfs: Arc<dyn Vfs>,
+    in_use: ArcSwap<InUse>,
+    told: Mutex<LastWarning>,
+}
+
+struct InUse {
+    credentials: Credentials,
+    server: Arc<ServerConfig>,
+}
+
+/// What was logged last, so that it is not logged every few seconds.
+#[derive(Default)]
+struct LastWarning {
+    fault: Option<String>,
+    on_day: Option<i64>,
+}
+
+impl Certificates {
+    pub(crate) fn load(
+        files: TlsFiles,
+        holder: Holder,
+        clock: &Arc<dyn Clock>,
+        vfs: &Arc<dyn Vfs>,
+    ) -> Result<Self, FileFault> {
+        let means = Means::new(Arc::clone(clock));
+        let in_use = InUse::read(&files, &holder, &means, &**vfs)?;
+        Ok(Self {
+            files,
+            holder,
+            means,
+            clock: Arc::clone(clock),
+            vfs: Arc::clone(vfs),
+            in_use: ArcSwap::from_pointee(in_use),
+            told: Mutex::default(),
+        })
+    }
+
+    /// Looks for new files by what is in them: links and times say nothing of that.
+    pub(crate) fn look(&self) {
+        let fault = match InUse::read(&self.files, &self.holder, &self.means, &*self.vfs) {
+            Ok(found) => self.judge(found).err(),
+            Err(fault) => Some(fault.to_string()),
+        };
+        let mut told = self.told.lock();
+        let cert = self.files.cert.display();
+        if let Some(fault) = fault
+            .as_ref()
+            .filter(|fault| told.fault.as_ref() != Some(fault))
+        {
+            tracing::warn!(%cert, %fault, "the new certificate is not used; the one before goes on");
+        }
+        told.fault = fault;
+        let ends_at_s = self.in_use.load().credentials.facts.ends_at_s;
+        let (left_s, today) = (ends_at_s - self.now_s(), Some(self.now_s() / DAY_S));
+        if left_s < NOTICE_S && told.on_day != today {
+            told.on_day = today;
+            let on = day_of(ends_at_s);
+            tracing::warn!(%cert, %on, "the certificate ends: renew it, and it is used at once");
+        }
+    }
+
+    /// Uses what was found if it is new and better.
+    fn judge(&self, found: InUse) -> Result<(), String> {
+        let in_use = self.in_use.load();
+        if found.credentials.is_same(&in_use.credentials) {
+            return Ok(());
+        }
+        let (facts, now_s) = (&found.credentials.facts, self.now_s());
+        if now_s > facts.ends_at_s {
+            return Err(format!("it ended on {}", day_of(facts.ends_at_s)));
+        }
+        if now_s < facts.begins_at_s {
+            return Err(format!("it begins on {} only", day_of(facts.begins_at_s)));
+        }
+        if now_s <= in_use.credentials.facts.ends_at_s {
+            self.check_renewal(&in_use.credentials, &found.credentials)?;
+        }
+        let (cert, on) = (self.files.cert.display(), day_of(facts.ends_at_s));
+        tracing::info!(%cert, %on, "a new certificate is used, which ends on this day");
+        self.in_use.store(Arc::new(found));
+        Ok(())
+    }
+
+    /// Rejects a renewal that some clients or nodes would refuse although they accept the current certificate.
+    fn check_renewal(&self, current: &Credentials, renewed: &Credentials) -> Result<(), String> {
+        // A change of tls.ca alone does not affect what clients see, and removing a CA must take effect.
+        if !self.is_of_node() && renewed.certified.cert == current.certified.cert {
+            return Ok(());
+        }
+        let missing = self.missing(renewed);
+        if missing.len() > self.missing(current).len() {
+            return Err(format!("it is not for {}", missing.join(", ")));
+        }
+        let known = self.objections(current);
+        let is_new = |objection: &Objection| match objection {
+            Objection::Untrusted { .. } => known.is_empty(),
+            objection => !known.contains(objection),
+        };
+        if let Some(objection) = self.objections(renewed).into_iter().find(is_new) {
+            return Err(format!("it {objection}"));
+        }
+        // The root of a public CA is usually not configured, so its chains can only be compared by shape.
+        let is_cut =
+            objection::drops_intermediates(&current.certified.cert, &renewed.certified.cert);
+        match is_cut && self.verify_chain(renewed) != Some(Ok(())) {
+            true => Err("its file has no intermediate certificate, unlike the one in use; append the intermediates".to_owned()),
+            false => Ok(()),
+        }
+    }
+
+    /// Why others would refuse the certificate, apart from its dates and names.
+    fn objections(&self, credentials: &Credentials) -> Vec<Objection> {
+        let own = objection::to_leaf(&credentials.certified.cert, self.holder.usage());
+        match own.is_empty() {
+            true => self
+                .verify_chain(credentials)
+                .and_then(Result::err)
+                .into_iter()
+                .collect(),
+            false => own,
+        }
+    }
+
+    /// Verifies the chain against the CAs that this node knows. Returns nothing if it knows none.
+    fn verify_chain(&self, credentials: &Credentials) -> Option<Result<(), Objection>> {
+        let authorities = self.authorities(credentials)?;
+        let peer_ca = self.holder.peer().and_then(|peer| peer.files.ca.as_ref());
+        let ca_file = self.files.ca.as_ref().or(peer_ca)?;
+        // The certificate's own dates are reported separately.
+        let facts = &credentials.facts;
+        let at_s = self.now_s().max(facts.begins_at_s).min(facts.ends_at_s);
+        let at = UnixTime::since_unix_epoch(Duration::from_secs(at_s.try_into().unwrap_or(0)));
+        let (chain, usage) = (&credentials.certified.cert, self.holder.usage());
+        let verified = objection::verify(chain, authorities, usage, at, &self.means);
+        Some(verified.map_err(|error| Objection::untrusted(ca_file, &error)))
+    }
+
+    /// The CAs of these credentials, and for client ports also those of the peer port.
+    fn authorities(&self, credentials: &Credentials) -> Option<Arc<RootCertStore>> {
+        let peer = self.holder.peer();
+        let of_peers = peer.and_then(|peer| peer.in_use.load().credentials.authorities.clone());
+        let stores = credentials.authorities.iter().chain(&of_peers);
+        let roots: RootCertStore = stores
+            .flat_map(|store| store.roots.iter().cloned())
+            .collect();
+        (!roots.is_empty()).then(|| Arc::new(roots))
+    }
+
+    /// The certificate and its key, if the CAs in use accept it.
+    fn verified_key(&self) -> Option<Arc<CertifiedKey>> {
+        let in_use = self.in_use.load();
+        let is_verified = self.is_good() && self.objections(&in_use.credentials).is_empty();
+        is_verified.then(|| Arc::clone(&in_use.credentials.certified))
+    }
+
+    /// Whether these are the certificates of the peer port.
+    pub(crate) fn is_of_node(&self) -> bool {
+        matches!(self.holder, Holder::Node(_))
+    }
+
+    /// Whether a CA file is configured for these certificates.
+    pub(crate) fn has_ca(&self) -> bool {
+        self.files.ca.is_some()
+    }
+
+    /// The settings for accepting a connection.
+    pub(crate) fn server_config(&self) -> Arc<ServerConfig> {
+        Arc::clone(&self.in_use.load().server)
+    }
+
+    /// The settings for connecting to the same port of a node: as a peer, or as the console.
+    pub(crate) fn client_config(&self) -> ClientConfig {
+        let credentials = &self.in_use.load().credentials;
+        let authorities = self.authorities(credentials);
+        let authorities = authorities.unwrap_or_else(|| Arc::new(RootCertStore::empty()));
+        match &self.holder {
+            Holder::Node(_) => session::to_node(authorities, credentials, &self.means),
+            Holder::Hosts { peer, .. } => {
+                session::for_console(authorities, credentials, peer.is_some(), &self.means)
+            }
+        }
+    }
+
+    /// Whom the certificate should speak for and does not.
+    fn missing(&self, credentials: &Credentials) -> Vec<String> {
+        match &self.holder {
+            Holder::Hosts { hosts, .. } => {
+                let missing = hosts.iter().filter(|host| !credentials.is_for(host));
+                missing.cloned().collect()
+            }
+            Holder::Node(uri) if credentials.facts.uris.contains(uri) => Vec::new(),
+            Holder::Node(uri) => vec![uri.clone()],
+        }
+    }
+
+    /// Whether the certificate is within its dates and has the expected names.
+    pub(crate) fn is_good(&self) -> bool {
+        let in_use = self.in_use.load();
+        let facts = &in_use.credentials.facts;
+        let is_dated = (facts.begins_at_s..=facts.ends_at_s).contains(&self.now_s());
+        is_dated && self.missing(&in_use.credentials).is_empty()
+    }
+
+    /// What whoever starts the node should know.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let in_use = self.in_use.load();
+        let (facts, now_s) = (&in_use.credentials.facts, self.now_s());
+        let cert = self.files.cert.display();
+        let mut warnings = Vec::new();
+        let (begin, end) = (day_of(facts.begins_at_s), day_of(facts.ends_at_s));
+        if now_s > facts.ends_at_s {
+            warnings.push(format!(
+                "the certificate in {cert} ended on {end}: others refuse it"
+            ));
+        } else if now_s < facts.begins_at_s {
+            warnings.push(format!(
+                "the certificate in {cert} begins on {begin} only: others refuse it"
+            ));
+        } else if facts.ends_at_s - now_s < NOTICE_S {
+            warnings.push(format!("the certificate in {cert} ends on {end}"));
+        }
+        let missing = self.missing(&in_use.credentials);
+        if !missing.is_empty() {
+            let names = match &facts.names[..] {
+                [] => "no host".to_owned(),
+                names => names.join(", "),
+            };
+            let missing = missing.join(", ");
+            warnings.push(match self.holder {
+                Holder::Hosts { .. } => format!(
+                    "the certificate in {cert} is for {names}, not for {missing}, where clients are told to connect: they refuse it"
+                ),
+                Holder::Node(_) => {
+                    format!("the certificate in {cert} is not for {missing}: the nodes talk without TLS")
+                }
+            });
+        }
+        for objection in self.objections(&in_use.credentials) {
+            // Without tls.ca, clients are expected to trust a CA that this node does not know.
+            if self.has_ca() || !matches!(objection, Objection::Untrusted { .. }) {
+                warnings.push(format!("the certificate in {cert} {objection}"));
+            }
+        }
+        warnings
+    }
+
+    /// The node's own certificate.
+    pub(crate) fn shown(&self) -> Option<Vec<u8>> {
+        let in_use = self.in_use.load();
+        let own = in_use.credentials.certified.cert.first();
+        own.map(|own| own.to_vec())
+    }
+
+    pub(crate) fn state(&self) -> CertificateState {
+        let ends_at_s = self.in_use.load().credentials.facts.ends_at_s;
+        CertificateState {
+            file: self.files.cert.display().to_string(),
+            ends_at_ms: ends_at_s.saturating_mul(1000),
+            fault: self.told.lock().fault.clone(),
+        }
+    }
+
+    pub(crate) fn check_node(&self) -> Result<(), FileFault> {
+        match &self.holder {
+            Holder::Node(uri) if !self.missing(&self.in_use.load().credentials).is_empty() => {
+                Err(FileFault::NotOfNode {
+                    path: self.files.cert.clone(),
+                    uri: uri.clone(),
+                })
+            }
+            Holder::Node(_) | Holder::Hosts { .. } => Ok(()),
+        }
+    }
+
+    fn now_s(&self) -> i64 {
+        self.clock.wall_ms() / 1000
+    }
+}
+
+impl InUse {
+    fn read(
+        files: &TlsFiles,
+        holder: &Holder,
+        means: &Means,
+        vfs: &dyn Vfs,
+    ) -> Result<Self, FileFault> {
+        let credentials = Credentials::read(files, vfs, &means.provider)?;
+        let is_node = matches!(holder, Holder::Node(_));
+        let presenter = Arc::new(Presenter {
+            own: Arc::clone(&credentials.certified),
+            peer: holder.peer().cloned(),
+        });
+        let server = session::server(&credentials, presenter, means, is_node);
+        let server = server.map_err(|reason| FileFault::Unusable {
+            path: files.ca.clone().unwrap_or_else(|| files.cert.clone()),
+            reason,
+        })?;
+        Ok(Self {
+            server: Arc::new(server),
+            credentials,
+        })
+    }
+}
+
+/// Chooses the certificate that a port presents.
+struct Presenter {
+    own: Arc<CertifiedKey>,
+    peer: Option<Arc<Certificates>>,
+}
+
+impl ResolvesServerCert for Presenter {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let mut protocols = hello.alpn().into_iter().flatten();
+        let is_console = protocols.any(|protocol| protocol == PEER_IDENTITY_ALPN);
+        let peer = self.peer.as_ref().filter(|_| is_console);
+        let identity = peer.and_then(|peer| peer.verified_key());
+        Some(identity.unwrap_or_else(|| Arc::clone(&self.own)))
+    }
+}
+
+impl fmt::Debug for Presenter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Presenter")
+    }
+}

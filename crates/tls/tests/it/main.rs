@@ -1,0 +1,5 @@
+//! TLS ports, their certificates and their clients, over loopback.
+#![allow(clippy::unwrap_used)]
+
+mod chains;
+mod ports;
