@@ -6,7 +6,7 @@ use std::path::Path;
 use super::Settings;
 use super::keys::{self, Key};
 use super::layers::Source;
-use super::value::{show_ms, split_address};
+use super::value::{has_placeholder, show_ms, split_address};
 use crate::failure::CommandError;
 
 /// Each listener, and what others are told of it.
@@ -35,7 +35,8 @@ pub(super) fn check(settings: &Settings) -> Result<(), CommandError> {
     refuse_no_session(settings)?;
     refuse_double_seeds(settings)?;
     refuse_unnamed_data_dir(settings)?;
-    refuse_tilde(settings)
+    refuse_tilde(settings)?;
+    refuse_list_or_placeholder(settings)
 }
 
 /// A wildcard means "here": nobody else could connect to it.
@@ -213,6 +214,26 @@ fn refuse_tilde(settings: &Settings) -> Result<(), CommandError> {
         .next(settings.args.serve_in(&meant)))
 }
 
+/// Refuses a data directory that looks like a list, as Kafka's `log.dirs` takes it, or like an unexpanded variable.
+/// A directory that exists may hold a node's data, so it is accepted whatever its name is.
+fn refuse_list_or_placeholder(settings: &Settings) -> Result<(), CommandError> {
+    let dir = settings.text(&keys::DATA_DIR);
+    let problem = match dir {
+        _ if Path::new(dir).exists() => return Ok(()),
+        _ if has_placeholder(dir) => "contains a variable, which Floe does not expand",
+        _ if dir.contains(',') => "looks like a list, but a node has exactly one data directory",
+        _ => return Ok(()),
+    };
+    let source = &settings.setting(&keys::DATA_DIR).source;
+    Err(
+        CommandError::usage(format!("{} = '{dir}' {problem}", keys::DATA_DIR.path))
+            .at(format!(
+                "set by {source}; if this name is intended, create the directory first"
+            ))
+            .next(settings.args.serve_elsewhere()),
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -262,6 +283,37 @@ mod tests {
         );
         says(&["storage.data_dir=~nobody/floe"], &["--data-dir /DIR"]);
         assert_eq!(refusal(&["storage.data_dir=/a/~/b"]), None);
+    }
+
+    #[test]
+    fn a_data_directory_that_is_a_list_or_a_variable_is_refused_unless_it_exists() {
+        says(&["storage.data_dir=/a,/b"], &["exactly one", "--data-dir"]);
+        says(
+            &["storage.data_dir=/data/${HOSTNAME}"],
+            &["does not expand"],
+        );
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("a,b");
+        std::fs::create_dir(&dir).unwrap();
+        assert_eq!(
+            refusal(&[&format!("storage.data_dir={}", dir.display())]),
+            None
+        );
+    }
+
+    #[test]
+    fn a_variable_in_a_text_setting_is_warned_of() {
+        let args = SettingArgs {
+            set: vec!["node.rack=${ZONE}".to_owned()],
+            ..SettingArgs::default()
+        };
+        let warnings: Vec<_> = load(&args).unwrap().warnings().collect();
+        assert!(
+            warnings
+                .iter()
+                .any(|line| line.contains("node.rack = '${ZONE}'")),
+            "{warnings:?}"
+        );
     }
 
     #[test]

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use super::SettingArgs;
 use super::file::{self, nearest_key};
-use super::keys::{KEYS, Key, find};
+use super::keys::{KEYS, Key, TLS_PRINCIPAL, find};
 use super::misspelt::meant_by;
-use super::value::Value;
+use super::value::{Value, has_placeholder};
 use crate::failure::{CommandError, ExitStatus};
 
 /// Where a value is from.
@@ -185,13 +185,24 @@ impl Settings {
 
     /// Warnings about settings that have no effect.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.misspelt.iter().map(|(name, key)| {
+        let misspelt = self.misspelt.iter().map(|(name, key)| {
             let right = key.env_name();
             format!(
                 "warning: environment variable {name} sets nothing; {} is set by {right}",
                 key.path
             )
-        })
+        });
+        // A cluster may have been founded with such a name, so it is not refused. The replacement in a rule of
+        // tls.principal uses `$` legitimately.
+        let unexpanded = self.iter().filter(|(key, setting)| {
+            key.path != TLS_PRINCIPAL.path && has_placeholder(&setting.text)
+        });
+        misspelt.chain(unexpanded.map(|(key, setting)| {
+            format!(
+                "warning: {} = '{}' is used literally; Floe does not expand variables",
+                key.path, setting.text
+            )
+        }))
     }
 
     /// Every key with its setting, in the order of the table.

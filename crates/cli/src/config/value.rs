@@ -1,5 +1,6 @@
 //! Values of configuration keys: text with a unit in, a checked value out.
 
+use std::net::Ipv6Addr;
 use std::time::Duration;
 
 /// What a key holds, and what is allowed.
@@ -140,10 +141,49 @@ pub(crate) fn split_address(text: &str) -> Option<(&str, u16)> {
     Some((host, port.parse().ok()?))
 }
 
+/// Whether `text` has a placeholder that a shell or template engine should have replaced.
+pub(crate) fn has_placeholder(text: &str) -> bool {
+    let mut after_dollar = text.split('$').skip(1);
+    let is_variable =
+        |rest: &str| rest.starts_with(|c: char| c.is_ascii_alphabetic() || "_{(".contains(c));
+    after_dollar.any(is_variable) || text.contains("{{")
+}
+
 fn check_address(text: &str) -> Result<(), String> {
+    if has_placeholder(text) {
+        return Err(
+            "expected host:port; Floe does not expand variables, so substitute the value first"
+                .to_owned(),
+        );
+    }
+    if text.contains(',') {
+        return Err("expected one host:port, not a list".to_owned());
+    }
     match split_address(text) {
-        Some(_) => Ok(()),
+        Some((host, _)) if is_host(host) => Ok(()),
+        Some((host, _)) => Err(format!(
+            "expected host:port, and '{host}' is not a host name or IP address"
+        )),
         None => Err("expected host:port".to_owned()),
+    }
+}
+
+/// Underscores are not valid in DNS host names, but container runtimes resolve them.
+fn is_host(host: &str) -> bool {
+    let is_name = |name: &str| {
+        name.chars()
+            .all(|c| c.is_alphanumeric() || "-._".contains(c))
+    };
+    match host
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+    {
+        Some(inner) => {
+            let (ip, zone) = inner.split_once('%').unwrap_or((inner, ""));
+            ip.parse::<Ipv6Addr>().is_ok() && is_name(zone)
+        }
+        // The wildcard gets a more specific error later.
+        None => host == "*" || is_name(host),
     }
 }
 
@@ -269,6 +309,34 @@ mod tests {
             let shown = parse_duration(&show_ms(ms)).map(|time| time.as_millis());
             assert_eq!(shown, Ok(u128::from(ms)));
         }
+    }
+
+    #[test]
+    fn a_host_must_be_a_name_or_an_ip_address() {
+        for good in [
+            "db-1.example.com.:1",
+            "stack_floe_1:1",
+            "[fe80::1%eth0]:1",
+            "10.0.0.1:1",
+        ] {
+            assert!(Kind::Address.parse(good).is_ok(), "{good}");
+        }
+        for (bad, words) in [
+            ("${HOSTNAME}:9092", "does not expand variables"),
+            ("$(POD_NAME).floe:9092", "does not expand variables"),
+            ("$HOSTNAME:9092", "does not expand variables"),
+            ("{{ host }}:9092", "does not expand variables"),
+            ("a,b:9092", "not a list"),
+            ("a:9092,b:9092", "not a list"),
+            ("%H:9092", "not a host name"),
+            ("db 1:9092", "not a host name"),
+            ("user@db1:9092", "not a host name"),
+            ("[db1]:9092", "not a host name"),
+        ] {
+            let error = Kind::Address.parse(bad).unwrap_err();
+            assert!(error.contains(words), "{bad}: {error}");
+        }
+        assert!(Kind::Seeds.parse("1@${HOSTNAME}:9292").is_err());
     }
 
     #[test]
