@@ -78,3 +78,31 @@ fn a_node_that_is_alone_keeps_what_was_checkpointed() {
     assert!(stdout(&read).starts_with("kept\n"), "{read:?}");
     assert!(node.floe(&["produce", "t"], b"more\n").status.success());
 }
+
+#[test]
+fn a_node_that_is_restored_from_an_old_snapshot_is_sent_to_begin_empty() {
+    let cluster = Cluster::up(3);
+    let (data, config) = (cluster.data_dir(3), cluster.home(3).join("node.toml"));
+    let snapshot = cluster.home(3).join("snapshot");
+    cluster.stop(3);
+    let copied = Command::new("cp")
+        .arg("-a")
+        .args([&data, &snapshot])
+        .status();
+    assert!(copied.unwrap().success());
+    cluster.start(3);
+    // Without node 2, the topic exists only once node 3 has acknowledged it.
+    cluster.stop(2);
+    let created = cluster.floe(&["topic", "create", "t", "--replication", "1"]);
+    assert!(created.status.success(), "{created:?}");
+    cluster.kill(3);
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&snapshot, &data).unwrap();
+
+    let next = format!("mv {0} {0}.damaged", data.display());
+    // The first start learns of the loss from node 1, the second usually from its own disk.
+    for _ in 0..2 {
+        let output = floe(&["serve", "--config", config.to_str().unwrap()]);
+        refused(&output, 1, &["older snapshot", &next]);
+    }
+}

@@ -58,6 +58,7 @@ async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailu
             Ok(())
         }
         Err(OpenRaftGroupError::ShuttingDown) => Ok(()),
+        Err(OpenRaftGroupError::Damaged { .. }) => Err(NodeFailure::MetadataLost),
         Err(error) => Err(NodeFailure::Metadata(Arc::new(error))),
     }
 }

@@ -174,6 +174,12 @@ pub enum NodeFailure {
         "the cluster is closed, and anybody could pass for a node at this one's port for nodes"
     )]
     Unguarded,
+    /// The metadata log on this disk lacks entries that the node had acknowledged.
+    #[error(
+        "the metadata log has lost entries that this node had acknowledged; the data directory was restored from \
+         an older snapshot or backup, or it is damaged"
+    )]
+    MetadataLost,
     /// The replica of the metadata group ended by an error.
     #[error("the replica of the metadata group ended by an error; the log says which")]
     MetadataStopped,

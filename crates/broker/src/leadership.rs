@@ -79,13 +79,14 @@ async fn report_all(core: &Core, leaders: Vec<(RaftGroupId, LeaderReport)>) -> V
 fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
     let role = core.raft.group(group).map(|raft| raft.role());
     if role.is_some_and(|role| role.state == RoleState::Stopped) && !core.stop.is_cancelled() {
+        let raft = core.raft.group(group);
+        let is_damaged = raft.is_some_and(|raft| raft.log().is_damaged().is_some());
         if group == RaftGroupId::METADATA {
-            core.fail(NodeFailure::MetadataStopped);
-        } else if core
-            .raft
-            .group(group)
-            .is_some_and(|raft| raft.log().is_damaged().is_some())
-        {
+            core.fail(match is_damaged {
+                true => NodeFailure::MetadataLost,
+                false => NodeFailure::MetadataStopped,
+            });
+        } else if is_damaged {
             core.look_again.notify_one();
         } else {
             core.spawn_until_stop(layout::reopen(Arc::clone(core), group));

@@ -7,6 +7,9 @@ use floe_model::NodeId;
 use floe_rpc::Refusal;
 use parking_lot::Mutex;
 
+/// A refusal that is part of a normal join is logged only if it lasts this long.
+const TRANSIENT_LIMIT: Duration = Duration::from_secs(10);
+
 /// What the seeds said when they were last asked.
 #[derive(Default)]
 pub(crate) struct Objections {
@@ -19,6 +22,7 @@ pub(crate) struct Objection {
     pub(crate) refusal: Refusal,
     /// When it was first heard.
     pub(crate) since: Duration,
+    is_logged: bool,
 }
 
 impl Objections {
@@ -61,11 +65,44 @@ impl Objections {
             by_seed.remove(&seed);
             return;
         };
-        let known = by_seed.get(&seed).map(|known| &known.refusal);
-        if known != Some(&refusal) {
-            tracing::warn!(%seed, %refusal, "a seed and this node refuse each other");
-            let since = now;
-            by_seed.insert(seed, Objection { refusal, since });
+        let fresh = || Objection {
+            refusal: refusal.clone(),
+            since: now,
+            is_logged: false,
+        };
+        let objection = by_seed.entry(seed).or_insert_with(fresh);
+        if objection.refusal != refusal {
+            *objection = fresh();
         }
+        let is_transient = matches!(refusal, Refusal::Unsealed { .. } | Refusal::NotReady);
+        let is_lasting = now.saturating_sub(objection.since) >= TRANSIENT_LIMIT;
+        if !objection.is_logged && (is_lasting || !is_transient) {
+            objection.is_logged = true;
+            tracing::warn!(%seed, %refusal, "the handshake with a seed was refused");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_model::Level;
+
+    use super::*;
+
+    #[test]
+    fn a_refusal_that_is_part_of_joining_is_logged_only_if_it_lasts() {
+        let objections = Objections::default();
+        let is_logged = |refusal: Refusal, now: Duration| {
+            objections.note(NodeId(1), Some(refusal), now);
+            objections.all()[&NodeId(1)].is_logged
+        };
+        let unsealed = || Refusal::Unsealed {
+            level: Level::FIRST,
+        };
+        assert!(!is_logged(unsealed(), Duration::ZERO));
+        assert!(objections.is_disk_unmarked());
+        assert!(!is_logged(unsealed(), TRANSIENT_LIMIT / 2));
+        assert!(is_logged(unsealed(), TRANSIENT_LIMIT));
+        assert!(is_logged(Refusal::TlsRequired, TRANSIENT_LIMIT));
     }
 }

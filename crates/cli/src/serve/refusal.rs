@@ -88,7 +88,8 @@ pub(crate) fn explain_failure(failure: &NodeFailure, home: &Home) -> CommandErro
         NodeFailure::StorePoisoned { .. } | NodeFailure::Store(_) => failed
             .at("what was acknowledged is on disk; look at the disk before the next start")
             .next(verify(&home.dir)),
-        NodeFailure::Metadata(_) | NodeFailure::MetadataStopped => failed.next(verify(&home.dir)),
+        NodeFailure::MetadataLost if home.has_peers => begin_empty(failed, &home.dir),
+        NodeFailure::MetadataLost | NodeFailure::Metadata(_) | NodeFailure::MetadataStopped => failed.next(verify(&home.dir)),
         NodeFailure::WrongCluster { .. } => failed
             .at(format!("no record in {dir} was changed"))
             .next(home.begin_elsewhere()),
