@@ -1,8 +1,9 @@
 """The packages in target/packages, installed and started as a user would: the .deb on Debian 11, the image as its
 configuration says. Each runs in a root folder, a network and mounts of its own.
 
-Needs root, debootstrap and, the first time, Debian's packages; scripts/test --full makes what it looks at."""
+Needs root, debootstrap, Podman and, the first time, Debian's packages; scripts/test --full makes what it looks at."""
 
+import gzip
 import json
 import os
 import re
@@ -14,6 +15,7 @@ import tempfile
 import time
 import unittest
 from pathlib import Path
+from typing import Any
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).parents[2] / "target"))
 PACKAGES = TARGET / "packages"
@@ -38,6 +40,12 @@ def run(*command: str | Path, text: str = "") -> str:
     if done.returncode != 0:
         raise AssertionError(f"{command} ended with {done.returncode}: {done.stdout}{done.stderr}")
     return done.stdout
+
+
+def script(path: Path, line: str) -> None:
+    """Writes an executable shell script of one line."""
+    path.write_text(f"#!/bin/sh\n{line}\n")
+    path.chmod(0o755)
 
 
 class Node:
@@ -91,15 +99,8 @@ class Packages(unittest.TestCase):
         self.addCleanup(node.process.kill)
         return node
 
-    def test_the_program_needs_no_glibc_above_that_of_debian_11(self) -> None:
-        run("tar", "-xzf", package("floe-*.tar.gz"), "-C", self.dir)
-        [program] = self.dir.glob("floe-*/floe")
-        needed = re.findall(r"GLIBC_(\d+)\.(\d+)", run("objdump", "-T", program))
-        newest = max((int(major), int(minor)) for major, minor in needed)
-        self.assertLessEqual(newest, (2, 31))
-        self.assertTrue(run(program, "version").startswith("floe "))
-
-    def test_the_deb_installs_on_debian_11_and_its_service_runs_as_its_user(self) -> None:
+    def debian_11(self) -> Path:
+        """A fresh root directory of Debian 11, with the package at /floe.deb."""
         base = TARGET / "debian-11"
         if not (base / "complete").exists():
             shutil.rmtree(base, ignore_errors=True)
@@ -110,6 +111,29 @@ class Packages(unittest.TestCase):
         # An installed system has it.
         (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
         shutil.copy(package("floe_*.deb"), root / "floe.deb")
+        return root
+
+    def unpack_image(self) -> tuple[Path, Any]:
+        """The root directory of the image, and its configuration."""
+        image, root = self.dir / "image", self.dir / "root"
+        run("mkdir", image, root)
+        run("tar", "-xf", package("floe-*.image.tar"), "-C", image)
+        [described] = json.loads((image / "manifest.json").read_text())
+        for layer in described["Layers"]:
+            with tarfile.open(image / layer) as files:
+                files.extractall(root, numeric_owner=True)
+        return root, json.loads((image / described["Config"]).read_text())["config"]
+
+    def test_the_program_needs_no_glibc_above_that_of_debian_11(self) -> None:
+        run("tar", "-xzf", package("floe-*.tar.gz"), "-C", self.dir)
+        [program] = self.dir.glob("floe-*/floe")
+        needed = re.findall(r"GLIBC_(\d+)\.(\d+)", run("objdump", "-T", program))
+        newest = max((int(major), int(minor)) for major, minor in needed)
+        self.assertLessEqual(newest, (2, 31))
+        self.assertTrue(run(program, "version").startswith("floe "))
+
+    def test_the_deb_installs_on_debian_11_and_its_service_runs_as_its_user(self) -> None:
+        root = self.debian_11()
         said = run("chroot", root, "dpkg", "--install", "/floe.deb")
         self.assertIn("systemctl enable --now floe", said)
         verify = ["unshare", "--mount", "--net", "bash", "-c", ENTER, "bash", str(root), str(root)]
@@ -134,15 +158,55 @@ class Packages(unittest.TestCase):
         self.assertFalse(config.exists())
         self.assertTrue(any(data.iterdir()))
 
+    def test_removing_the_deb_obeys_policy_and_only_purging_disables_the_service(self) -> None:
+        root = self.debian_11()
+        run("chroot", root, "dpkg", "--install", "/floe.deb")
+        run("chroot", root, "systemctl", "enable", "floe")
+        link = root / "etc/systemd/system/multi-user.target.wants/floe.service"
+        # From here on systemd seems to run, and systemctl only records its arguments.
+        (root / "run/systemd/system").mkdir(parents=True, exist_ok=True)
+        calls = root / "calls"
+        script(root / "bin/systemctl", 'echo "$@" >>/calls')
+        for policy, is_stopped in [(101, False), (0, True)]:
+            script(root / "usr/sbin/policy-rc.d", f"exit {policy}")
+            run("chroot", root, "dpkg", "--install", "/floe.deb")
+            run("chroot", root, "dpkg", "--remove", "floe")
+            self.assertNotIn("disable", calls.read_text())
+            self.assertEqual("stop floe.service" in calls.read_text(), is_stopped)
+        self.assertTrue(link.is_symlink())
+        run("chroot", root, "dpkg", "--purge", "floe")
+        self.assertFalse(link.is_symlink())
+
+    def test_the_service_is_restarted_without_a_limit(self) -> None:
+        run("dpkg-deb", "--extract", package("floe_*.deb"), self.dir)
+        unit = (self.dir / "usr/lib/systemd/system/floe.service").read_text().splitlines()
+        self.assertLessEqual({"Restart=on-failure", "RestartSec=2", "StartLimitIntervalSec=0"}, set(unit))
+
+    def test_every_package_has_the_notices_of_what_it_contains(self) -> None:
+        run("dpkg-deb", "--extract", package("floe_*.deb"), self.dir / "deb")
+        run("tar", "-xzf", package("floe-*.tar.gz"), "-C", self.dir)
+        image, _ = self.unpack_image()
+        deb = self.dir / "deb/usr/share/doc/floe"
+        [in_tarball] = self.dir.glob("floe-*/THIRD-PARTY-NOTICES")
+        for file in [deb / "copyright", in_tarball, image / "usr/share/doc/floe/THIRD-PARTY-NOTICES"]:
+            # A crate, C code that a crate bundles, and a JavaScript library.
+            for holder in ["Tokio Contributors", "Meta Platforms", "Jason Miller"]:
+                self.assertTrue(holder in file.read_text(encoding="utf-8"), f"{file} lacks {holder}")
+        self.assertTrue(gzip.decompress((deb / "changelog.gz").read_bytes()).startswith(b"floe ("))
+        self.assertIn("glibc", (image / "usr/share/doc/libc6/SOURCE").read_text())
+        self.assertTrue((image / "usr/share/doc/libc6/copyright").exists())
+        self.assertTrue((image / "usr/share/common-licenses/LGPL-2.1").exists())
+
+    def test_podman_loads_the_image_under_the_name_floe(self) -> None:
+        storage = [f"--{name}={self.dir / name}" for name in ["root", "runroot", "tmpdir"]]
+        podman = ["podman", *storage, "--storage-driver=vfs", "--events-backend=none", "--cgroup-manager=cgroupfs"]
+        run(*podman, "load", "--input", package("floe-*.image.tar"))
+        [image] = json.loads(run(*podman, "image", "inspect", "floe"))
+        self.assertEqual(image["RepoTags"], ["docker.io/library/floe:latest"])
+        self.assertEqual(image["Config"]["Entrypoint"], ["/usr/bin/floe"])
+
     def test_the_image_starts_as_its_configuration_says(self) -> None:
-        image, root = self.dir / "image", self.dir / "root"
-        run("mkdir", image, root)
-        run("tar", "-xf", package("floe-*.image.tar"), "-C", image)
-        [described] = json.loads((image / "manifest.json").read_text())
-        for layer in described["Layers"]:
-            with tarfile.open(image / layer) as files:
-                files.extractall(root, numeric_owner=True)
-        config = json.loads((image / described["Config"]).read_text())["config"]
+        root, config = self.unpack_image()
         node = self.start(root, config["User"], config["Entrypoint"] + config["Cmd"])
         node.serve_a_record()
         self.assertEqual(f"{node.user_id()}:{node.user_id()}", config["User"])
