@@ -1,5 +1,8 @@
 //! One closed node with TLS, met at each of its ports: by users, by certificates and by crowds of strangers.
 
+mod audit;
+mod sessions;
+
 use std::fs;
 use std::process::Output;
 use std::time::Duration;
@@ -97,20 +100,33 @@ impl ClosedNode {
         answer.starts_with(&[0, 0]).then_some(stream)
     }
 
-    async fn page(&self, path: &str) -> String {
-        let mut stream = over_tls(&self.machine(), &self.http).await;
-        let head = format!(
-            "GET {path} HTTP/1.0\r\nHost: localhost\r\nAuthorization: Basic {BASIC}\r\n\r\n"
-        );
+    /// Sends an HTTP request such as `GET /`, with more header lines.
+    async fn send(&self, machine: &Env, request: &str, headers: &str) -> Stream {
+        let mut stream = over_tls(machine, &self.http).await;
+        let head = format!("{request} HTTP/1.0\r\nHost: localhost\r\n{headers}\r\n");
         stream.write_all(head.as_bytes()).await.unwrap();
         stream.flush().await.unwrap();
-        let mut answer = Vec::new();
-        // Servers end TLS as they like.
-        drop(timeout(PATIENCE, stream.read_to_end(&mut answer)).await);
-        let answer = String::from_utf8(answer).unwrap();
+        stream
+    }
+
+    /// The response to an HTTP request with these Basic credentials.
+    async fn request(&self, request: &str, basic: &str) -> String {
+        let header = format!("Authorization: Basic {basic}\r\n");
+        read_to_end(self.send(&self.machine(), request, &header).await).await
+    }
+
+    async fn page(&self, path: &str) -> String {
+        let answer = self.request(&format!("GET {path}"), BASIC).await;
         assert!(answer.contains(" 200 OK"), "{answer}");
         answer
     }
+}
+
+async fn read_to_end(mut stream: Stream) -> String {
+    let mut answer = Vec::new();
+    // Servers end TLS as they like.
+    drop(timeout(PATIENCE, stream.read_to_end(&mut answer)).await);
+    String::from_utf8(answer).unwrap()
 }
 
 async fn over_tls(machine: &Env, port: &ReservedPort) -> Stream {
@@ -181,7 +197,7 @@ async fn ten_thousand_strangers_at_any_port_hurt_neither_users_nor_new_logins() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_is_a_user_with_his_rules_at_both_ports() {
+async fn a_certificate_is_a_user_with_its_acls_at_every_port() {
     let closed = ClosedNode::start(&["tls.principal=CN"]);
     let dir = closed.secrets.path();
     cert(dir, &["client", "billing"]);
@@ -196,6 +212,12 @@ async fn a_certificate_is_a_user_with_his_rules_at_both_ports() {
     assert!(
         told.contains("ledger") && !told.contains("hidden"),
         "{told}"
+    );
+
+    let listed = read_to_end(closed.send(&machine, "GET /api/v1/topics", "").await).await;
+    assert!(
+        listed.contains("ledger") && !listed.contains("hidden"),
+        "{listed}"
     );
 
     let client = Client::builder().certificate_files(ca(dir), files.cert, files.key);

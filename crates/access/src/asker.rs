@@ -2,11 +2,35 @@
 
 use std::fmt;
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use crate::UserName;
+use crate::{Session, UserName};
+
+/// The protocol in which a request arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// The protocol of `floe` and `floe-client`.
+    Native,
+    /// Kafka's protocol.
+    Kafka,
+    /// The console, its API and the health endpoints.
+    Http,
+}
+
+impl Protocol {
+    /// The name in the audit log.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Native => "native",
+            Self::Kafka => "kafka",
+            Self::Http => "http",
+        }
+    }
+}
 
 /// Whoever asks, as a listener knows him.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Asker {
     /// The user; `None` is somebody who did not log in.
     pub user: Option<UserName>,
@@ -14,6 +38,10 @@ pub struct Asker {
     pub address: IpAddr,
     /// Whether he has shown that the machine of a node is his: he may do everything.
     pub is_local_administrator: bool,
+    /// The protocol of the connection.
+    pub protocol: Protocol,
+    /// The session of an authenticated connection.
+    pub session: Option<Arc<Session>>,
 }
 
 impl Asker {
@@ -24,6 +52,8 @@ impl Asker {
             user: None,
             address: address.to_canonical(),
             is_local_administrator: false,
+            protocol: Protocol::Native,
+            session: None,
         }
     }
 
@@ -34,6 +64,18 @@ impl Asker {
             user: Some(user),
             ..Self::stranger(address)
         }
+    }
+
+    /// The same principal on a connection of another protocol.
+    #[must_use]
+    pub fn via(self, protocol: Protocol) -> Self {
+        Self { protocol, ..self }
+    }
+
+    /// Whether the user was deleted after this connection was authenticated. Such a connection has no rights.
+    #[must_use]
+    pub fn has_session_ended(&self) -> bool {
+        self.session.as_deref().is_some_and(Session::has_ended)
     }
 
     /// His name, with Kafka's word for a stranger.

@@ -9,7 +9,8 @@ use crate::{Mechanism, QuotaEntity, QuotaRate, Rule, ScramRecord, UserName};
 /// the log of the metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessEdit {
-    /// Gives a user a password, and makes the user if there is none.
+    /// Sets a user's password, and creates the user if necessary. The node that proposes this edit removes the
+    /// credentials of mechanisms that the same request does not set, because they may be of an earlier password.
     SetPassword {
         /// The user.
         user: UserName,
@@ -25,7 +26,7 @@ pub enum AccessEdit {
         /// For which way to log in.
         mechanism: Mechanism,
     },
-    /// Removes a user. Rules that name him stay.
+    /// Deletes a user. The node that proposes this edit also removes the ACLs that allow the user something.
     RemoveUser {
         /// The user.
         user: UserName,
@@ -116,6 +117,11 @@ pub enum EditRefusal {
     /// [`AccessEdit::OnlyFirst`] was not met.
     #[error("the cluster has had users")]
     HadUsers,
+    /// A user tried to change their own password on a connection that was authenticated with an earlier one.
+    #[error(
+        "the password has changed since this connection was authenticated: connect again with the current password"
+    )]
+    StaleCredential,
 }
 
 /// What there is too much of.

@@ -5,12 +5,14 @@
 
 mod asker;
 mod edit;
+mod implied_edits;
 mod quota;
 mod rule;
 mod rules;
 mod scram;
 mod scram_record;
 mod secret;
+mod session;
 mod state;
 mod user_name;
 mod users;
@@ -18,10 +20,12 @@ mod users;
 #[cfg(test)]
 mod tests;
 
-pub use asker::Asker;
+pub use asker::{Asker, Protocol};
 pub use edit::{AccessEdit, EditRefusal, TooMany};
 pub use quota::{ClientQuota, QuotaEntity, QuotaKey, QuotaName, QuotaRate, QuotaShare};
-pub use rule::{Grant, NamePattern, Need, Operation, Permission, Resource, ResourceKind, Rule};
+pub use rule::{
+    Grant, ImpossibleTopic, NamePattern, Need, Operation, Permission, Resource, ResourceKind, Rule,
+};
 pub use rules::RULES_MAX;
 pub use scram::{
     ScramClient, ScramConfirmation, ScramError, ScramServer, VerifiedLogin, check_plain,
@@ -29,5 +33,6 @@ pub use scram::{
 };
 pub use scram_record::{FoundRecord, Mechanism, ScramRecord};
 pub use secret::Secret;
+pub use session::{Credential, Session};
 pub use state::{Access, Phase, USERS_MAX, User};
 pub use user_name::{InvalidUserName, UserName};

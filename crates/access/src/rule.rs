@@ -143,6 +143,8 @@ pub enum Need<'a> {
     With(Operation, Resource<'a>),
     /// To do this with one resource, or with the cluster.
     WithOrOnCluster(Operation, Resource<'a>),
+    /// To delete a topic. As in Kafka, that requires Delete on the cluster, or Delete and Describe on the topic.
+    ToDeleteTopic(&'a str),
     /// To do this with some resource of a kind, whichever.
     WithAny(Operation, ResourceKind),
 }
@@ -155,6 +157,7 @@ impl Need<'_> {
             Self::With(operation, _)
             | Self::WithOrOnCluster(operation, _)
             | Self::WithAny(operation, _) => *operation,
+            Self::ToDeleteTopic(_) => Operation::Delete,
         }
     }
 
@@ -163,6 +166,7 @@ impl Need<'_> {
     pub fn resource(&self) -> String {
         match self {
             Self::With(_, resource) | Self::WithOrOnCluster(_, resource) => resource.to_string(),
+            Self::ToDeleteTopic(name) => Resource::Topic(name).to_string(),
             Self::WithAny(_, kind) => format!("any {kind:?}").to_lowercase(),
         }
     }
@@ -216,6 +220,35 @@ pub struct Rule {
     pub user: Option<UserName>,
     /// What it says about whom and from where.
     pub grant: Grant,
+}
+
+/// A topic name or prefix in an ACL that no topic can match.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "no topic can match '{name}': '*' is a wildcard only as the whole name of a literal pattern; for names that \
+     begin alike, use a prefix without '*'"
+)]
+pub struct ImpossibleTopic {
+    /// The name or prefix.
+    pub name: String,
+}
+
+impl Rule {
+    /// Refuses a topic pattern that uses `*` like a glob. Topic names cannot contain it, so the ACL would allow or
+    /// deny nothing.
+    ///
+    /// # Errors
+    /// The pattern contains `*`.
+    pub fn check_wildcard(&self) -> Result<(), ImpossibleTopic> {
+        match &self.name {
+            NamePattern::Exactly(name) | NamePattern::Prefix(name)
+                if self.kind == ResourceKind::Topic && name.contains('*') =>
+            {
+                Err(ImpossibleTopic { name: name.clone() })
+            }
+            NamePattern::Any | NamePattern::Exactly(_) | NamePattern::Prefix(_) => Ok(()),
+        }
+    }
 }
 
 /// What a rule says to those it is for.

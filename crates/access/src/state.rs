@@ -156,6 +156,11 @@ impl Access {
                 self.may(asker, operation, resource)
                     || self.may(asker, operation, Resource::Cluster)
             }
+            Need::ToDeleteTopic(name) => {
+                let on_topic = |operation| self.may(asker, operation, Resource::Topic(name));
+                (on_topic(Operation::Delete) && on_topic(Operation::Describe))
+                    || self.may(asker, Operation::Delete, Resource::Cluster)
+            }
             Need::WithAny(operation, kind) => self.may_with_any(asker, operation, kind),
         }
     }
@@ -185,18 +190,19 @@ impl Access {
     }
 
     /// Whether somebody may make a change. Until the cluster is closed only superusers change users and
-    /// rules, so that no stranger leaves a back door; quotas are for everybody then. In a closed one whoever
-    /// may alter the cluster changes the rules and users that are no superusers.
+    /// rules, so that no stranger leaves a back door. In a closed one whoever may alter the cluster changes the
+    /// rules and users that are no superusers. Anonymous clients can change quotas only until a superuser exists.
     #[must_use]
     pub fn may_edit(&self, asker: &Asker, edit: &AccessEdit) -> bool {
         if self.is_superuser(asker) {
             return true;
         }
         let is_of_superuser = |name| self.users.get(name).is_some_and(|user| user.is_superuser);
-        let is_closed = self.phase() == Phase::Closed;
+        let is_closed = self.is_closed;
         let may = |operation| self.may(asker, operation, Resource::Cluster);
         match edit {
-            AccessEdit::SetQuota { .. } => !is_closed || may(Operation::AlterConfigs),
+            AccessEdit::SetQuota { .. } if is_closed => may(Operation::AlterConfigs),
+            AccessEdit::SetQuota { .. } => asker.user.is_some() || self.phase() == Phase::Open,
             AccessEdit::AddRule(_) | AccessEdit::RemoveRule(_) => {
                 is_closed && may(Operation::Alter)
             }

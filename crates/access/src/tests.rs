@@ -262,6 +262,51 @@ fn whoever_may_alter_a_closed_cluster_changes_rules_and_users_but_no_superuser()
     assert!(!may(&closed, &quota), "that takes AlterConfigs");
     assert!(!may(&closed, &password("admin")) && !may(&closed, &superuser("bob", true)));
     assert!(closed.may_edit(&asker("admin"), &superuser("bob", true)));
+    let anonymous = Asker::stranger(IpAddr::from([10, 0, 0, 1]));
+    assert!(open.may_edit(&anonymous, &quota));
+    assert!(!prepared.may_edit(&anonymous, &quota) && !closed.may_edit(&anonymous, &quota));
+}
+
+fn with_implied(access: &Access, edit: AccessEdit) -> Access {
+    let implied = access.implied_edits(std::slice::from_ref(&edit));
+    edited(access, std::iter::once(edit).chain(implied))
+}
+
+fn on_topic(topic: &str, user: &str, permission: Permission, what: Operation) -> AccessEdit {
+    let name = NamePattern::Exactly(topic.to_owned());
+    AccessEdit::AddRule(rule(name, Some(user), permission, what))
+}
+
+#[test]
+fn deleting_a_user_removes_its_grants_and_widens_no_access() {
+    for is_allowed in [false, true] {
+        let edits = [
+            password("app"),
+            AccessEdit::SetWithoutRules { is_allowed },
+            on_topic("private", "app", Permission::Allow, Operation::Read),
+            on_topic("shared", "app", Permission::Allow, Operation::Read),
+            on_topic("shared", "bob", Permission::Allow, Operation::Read),
+            on_topic("denied", "app", Permission::Deny, Operation::Read),
+        ];
+        let before = edited(&Access::default(), edits);
+        let after = with_implied(&before, AccessEdit::RemoveUser { user: user("app") });
+        let reads = |name, topic| after.may(&asker(name), Operation::Read, Resource::Topic(topic));
+        for topic in ["private", "shared", "denied"] {
+            assert!(!reads("app", topic), "{topic}");
+            assert_eq!(reads("bob", topic), topic == "shared", "{topic}");
+        }
+        assert_eq!(after.rules().count(), 2 + usize::from(is_allowed));
+    }
+}
+
+#[test]
+fn deleting_a_topic_requires_describe_too() {
+    let delete = on_topic("t", "app", Permission::Allow, Operation::Delete);
+    let allowed = edited(&Access::default(), [delete]);
+    let deny = on_topic("t", "app", Permission::Deny, Operation::Describe);
+    let hidden = edited(&allowed, [deny]);
+    let may = |access: &Access| access.meets(&asker("app"), crate::Need::ToDeleteTopic("t"));
+    assert!(may(&allowed) && !may(&hidden));
 }
 
 #[test]

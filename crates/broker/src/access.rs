@@ -7,18 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Access, AccessEdit, Asker, Need, Operation, Phase, Resource};
-use floe_metadata::Command;
-use floe_model::{ErrorCode, Level, RequestId};
+use floe_access::{Access, Asker, Need, Operation, Phase, Resource};
+use floe_model::ErrorCode;
 use floe_rpc::Failure;
 
 use crate::Broker;
-use crate::core::{LetThroughRequest, METADATA_TIMEOUT};
+use crate::core::LetThroughRequest;
 
-/// A cluster of this age may still be at the level that it was founded with.
-const NEW_CLUSTER_MS: i64 = 60_000;
-/// How long a change waits for it to rise.
-const FIRST_LEVEL_LIMIT: Duration = Duration::from_secs(3);
 /// How long a refusal waits for the controller.
 const CONFIRM_LIMIT: Duration = Duration::from_millis(2_500);
 
@@ -114,7 +109,7 @@ impl Broker {
     /// # Errors
     /// The asker has none of them; the denial names the first.
     pub async fn authorize_one(&self, asker: &Asker, needs: &[Need<'_>]) -> Result<(), Denial> {
-        let meets = |access: &Access| needs.iter().any(|&need| access.meets(asker, need));
+        let allows = |access: &Access| needs.iter().any(|&need| meets(access, asker, need));
         let Some((access, is_closed)) = self.rules_in_force() else {
             return Ok(());
         };
@@ -127,7 +122,7 @@ impl Broker {
         let mut is_certain = true;
         if is_closed {
             match self.newest_access().await {
-                Ok(newest) if newest.phase() != Phase::Closed || meets(&newest) => return Ok(()),
+                Ok(newest) if newest.phase() != Phase::Closed || allows(&newest) => return Ok(()),
                 Ok(_) => {}
                 Err(_) => is_certain = false,
             }
@@ -161,7 +156,7 @@ impl Broker {
                 Ok(newest) if newest.phase() != Phase::Closed => return Judgement::All,
                 Ok(newest) => {
                     let needs = needs.iter();
-                    are_met = needs.map(|&need| newest.meets(asker, need)).collect();
+                    are_met = needs.map(|&need| meets(&newest, asker, need)).collect();
                 }
                 Err(_) => is_certain = false,
             }
@@ -206,50 +201,6 @@ impl Broker {
         }
     }
 
-    /// Changes users, rules and quotas, all or nothing.
-    ///
-    /// # Errors
-    /// The asker may not, an edit is refused, or the controller did not answer.
-    pub async fn alter_access(&self, asker: &Asker, edits: Vec<AccessEdit>) -> Result<(), Failure> {
-        self.check_serving()?;
-        self.await_first_level().await;
-        let access = self.newest_access().await?;
-        if let Some(edit) = edits.iter().find(|edit| !access.may_edit(asker, edit)) {
-            return Err(not_his(&access, asker, edit));
-        }
-        // An empty list of edits passes the check without any right, so it must not reach the metadata log.
-        if edits.is_empty() {
-            return Ok(());
-        }
-        let rng = &self.core.env.rng;
-        let mut seed = [0; 32];
-        seed[..16].copy_from_slice(&rng.bytes16());
-        seed[16..].copy_from_slice(&rng.bytes16());
-        let (id, command) = (
-            RequestId(rng.bytes16()),
-            Command::AlterAccess { edits, seed },
-        );
-        let controller = &self.core.controller;
-        let proposed = controller.propose_request(id, &command, METADATA_TIMEOUT);
-        proposed.await?;
-        Ok(())
-    }
-
-    /// A cluster that was founded a moment ago is about to rise to the level that users take.
-    async fn await_first_level(&self) {
-        let core = &self.core;
-        let state = core.metadata.state();
-        let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);
-        let age_ms = core.env.clock.wall_ms().saturating_sub(formed_at_ms);
-        if state.level() < Level::ACCESS && age_ms < NEW_CLUSTER_MS {
-            let has_risen = core
-                .metadata
-                .wait_for(|view| view.state.level() >= Level::ACCESS);
-            // Running out is told by what comes next.
-            drop(tokio::time::timeout(FIRST_LEVEL_LIMIT, has_risen).await);
-        }
-    }
-
     /// The rules, and whether they are enforced; `None` while there is nothing to check.
     fn rules_in_force(&self) -> Option<(Arc<Access>, bool)> {
         match self.access_phase() {
@@ -286,19 +237,18 @@ impl Broker {
             Operation::Describe | Operation::DescribeConfigs
         );
         match self.access_phase() {
-            Some(_) => access.meets(asker, need),
-            None => only_looks && (access.meets(asker, need) || self.is_open_to_looks()),
+            Some(_) => meets(access, asker, need),
+            None => only_looks && (meets(access, asker, need) || self.is_open_to_looks()),
         }
     }
 
     fn note_denied(&self, asker: &Asker, need: Need<'_>, is_refused: bool) {
         let core = &self.core;
         core.metrics.not_allowed(need.operation(), is_refused);
-        let now = core.env.clock.now();
         if is_refused {
-            core.access_log.refused(asker, need, now);
+            self.audit_denial(asker, need.operation().name(), &need.resource(), "");
         } else {
-            let wall_ms = core.env.clock.wall_ms();
+            let (now, wall_ms) = (core.env.clock.now(), core.env.clock.wall_ms());
             core.access_log.let_pass(asker, need, now, wall_ms);
         }
     }
@@ -310,20 +260,7 @@ impl Broker {
     }
 }
 
-fn not_his(access: &Access, asker: &Asker, edit: &AccessEdit) -> Failure {
-    let reason = match access.phase() {
-        Phase::Open => {
-            "the cluster has no superuser yet; make the first one on the machine of a node:  \
-                        floe user create NAME --superuser --local DATA_DIR"
-                .to_owned()
-        }
-        Phase::Prepared => format!("{asker} is no superuser; only they change users and rules"),
-        Phase::Closed if matches!(edit, AccessEdit::SetQuota { .. }) => {
-            format!("{asker} is not allowed: AlterConfigs on the cluster")
-        }
-        Phase::Closed => format!(
-            "{asker} is not allowed: rules and users take Alter on the cluster, superusers a superuser"
-        ),
-    };
-    Failure::denied(reason)
+/// Whether the ACLs allow this. A connection whose user was deleted has no rights, whoever has the name now.
+fn meets(access: &Access, asker: &Asker, need: Need<'_>) -> bool {
+    !asker.has_session_ended() && access.meets(asker, need)
 }

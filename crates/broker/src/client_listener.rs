@@ -1,6 +1,7 @@
 //! Accepts native clients. Each connection is a task that ends when the client goes or the node
 //! stops; a bad connection ends itself only.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use floe_env::{Listener, Port, Strangers};
@@ -14,9 +15,10 @@ use tarpc::RequestName as _;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use crate::client_gate::ConnectionGate;
 use crate::client_rights::ClientService;
 use crate::core::Core;
-use crate::{Broker, client_quotas};
+use crate::{Broker, SESSION_END_GRACE, client_quotas};
 
 /// Connections whose handshake is not over.
 const STRANGERS_MAX: usize = 1024;
@@ -47,8 +49,9 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
         let served = Arc::clone(&core);
         core.spawn(async move {
             let _place = place;
-            let broker = Broker::new(Arc::clone(&served));
             let peer_addr = connection.peer_addr;
+            let gate = ConnectionGate::new(Broker::new(Arc::clone(&served)), peer_addr.ip());
+            let session_ended = CancellationToken::new();
             served.metrics.connections.inc();
             let limits = ServerLimits::default();
             let room = &served.answer_room;
@@ -58,24 +61,38 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
             let port = ClientPort {
                 me: &me,
                 tls: tls.as_ref(),
-                gate: Some(&broker),
+                gate: Some(&gate),
                 read_gate: Some(&read_gate),
             };
             let make_handler = |caller| {
                 drop(stranger);
-                let service = ClientService::new(broker.clone(), caller, peer_addr.ip());
+                let service = gate.admit(caller, tls.as_ref(), session_ended.clone());
                 let service = service.with_read_gate(read_gate.clone());
                 let (core, hang_up) = (Arc::clone(&served), stop.clone());
                 move |context, request| answer(&core, &service, &hang_up, context, request)
             };
-            let stop = stop.clone();
-            let ended = serve_client(connection, port, limits, make_handler, wanted, stop).await;
+            let serving =
+                serve_client(connection, port, limits, make_handler, wanted, stop.clone());
+            let ended = tokio::select! {
+                biased;
+                ended = serving => ended,
+                never = stop_after(&session_ended, &stop) => match never {},
+            };
             served.metrics.connections.dec();
             if let Err(error) = ended {
+                gate.audit_end(&error);
                 tracing::debug!(%peer_addr, %error, "client connection ended");
             }
         });
     }
+}
+
+/// Stops the connection when its session has ended. It never returns, so that the connection joins its handlers.
+async fn stop_after(session_ended: &CancellationToken, stop: &CancellationToken) -> Infallible {
+    session_ended.cancelled().await;
+    tokio::time::sleep(SESSION_END_GRACE).await;
+    stop.cancel();
+    std::future::pending().await
 }
 
 /// Serves one request and measures how long it takes. `hang_up` disconnects a client that is no longer

@@ -5,20 +5,23 @@
 //! anything is looked up or checked, and topics that a client may not see do not exist for it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Asker, Need, Operation, Phase, Resource, ResourceKind};
+use floe_access::{Asker, Credential, Need, Operation, Phase, Resource, ResourceKind};
+use floe_env::Tls;
 use floe_metadata::State;
 use floe_model::{ErrorCode, GroupName, TopicId, TopicName};
 use floe_rpc::{
-    Caller, CommittedOffset, Failure, GroupDescription, GroupPositions, PartitionKey, ReadGate,
-    TopicInfo, TopicsRequest,
+    Caller, CommittedOffset, Failure, FetchPartReply, GroupDescription, GroupPositions,
+    PartitionKey, ReadGate, TopicInfo, TopicsRequest,
 };
+use tokio_util::sync::CancellationToken;
 
 use crate::core::METADATA_TIMEOUT;
-use crate::{Broker, Judgement, ProducerAccount};
+use crate::{AuditedChange, Broker, Judgement, OpenSession, ProducerAccount, SESSION_ENDED};
 
 /// A node as one client may use it.
 #[derive(Clone)]
@@ -31,6 +34,9 @@ pub(crate) struct ClientService {
     ends_at: Option<Duration>,
     pub(crate) producer: Arc<ProducerAccount>,
     pub(crate) read_gate: ReadGate,
+    session: Option<Arc<OpenSession>>,
+    /// The TLS of the port, if a user authenticated without it.
+    unused_tls: Option<Arc<dyn Tls>>,
 }
 
 impl ClientService {
@@ -55,11 +61,77 @@ impl ClientService {
             ends_at,
             producer: Arc::default(),
             read_gate: ReadGate::default(),
+            session: None,
+            unused_tls: None,
         }
     }
 
     pub(crate) fn with_read_gate(self, read_gate: ReadGate) -> Self {
         Self { read_gate, ..self }
+    }
+
+    /// Binds the connection of a user to a session. `ended` is cancelled when that user is deleted.
+    pub(crate) fn in_session(
+        mut self,
+        credential: Option<Credential>,
+        unused_tls: Option<Arc<dyn Tls>>,
+        ended: CancellationToken,
+    ) -> Self {
+        if self.asker.user.is_none() {
+            return self;
+        }
+        if let Some(tls) = &unused_tls {
+            self.broker.note_plaintext_login(&self.asker, &**tls);
+        }
+        let session = self
+            .broker
+            .open_session(self.asker, credential, None, ended);
+        self.asker = session.asker().clone();
+        self.session = Some(Arc::new(session));
+        Self { unused_tls, ..self }
+    }
+
+    /// Starts the audit record of a change that this client is authorized to make.
+    pub(crate) fn audit(&self, action: &'static str, resource: impl Display) -> AuditedChange {
+        AuditedChange::begin(&self.asker, action, resource)
+    }
+
+    /// A topic as the audit log names it.
+    pub(crate) fn topic_resource(&self, id: TopicId) -> String {
+        match self.broker.core.metadata.state().topic(&id) {
+            Some(topic) => Resource::Topic(topic.name.as_str()).to_string(),
+            None => format!("topic id {id}"),
+        }
+    }
+
+    /// Runs a long poll of these partitions, and withholds what the client lost the right to read meanwhile.
+    pub(crate) async fn while_readable(
+        &self,
+        keys: Vec<PartitionKey>,
+        fetch: impl Future<Output = Result<Vec<FetchPartReply>, Failure>>,
+        refuse: impl Fn(PartitionKey, Failure) -> FetchPartReply,
+    ) -> Result<Vec<FetchPartReply>, Failure> {
+        let version = self.broker.access().version();
+        let replies = match &self.session {
+            Some(session) => session.ended().run_until_cancelled(fetch).await,
+            None => Some(fetch.await),
+        };
+        let Some(replies) = replies.filter(|_| !self.asker.has_session_ended()) else {
+            let ended = |key| refuse(key, Failure::denied(SESSION_ENDED));
+            return Ok(keys.into_iter().map(ended).collect());
+        };
+        let mut replies = replies?;
+        if self.broker.access().version() != version && self.broker.seems_closed() {
+            let served = replies.iter().filter(|reply| reply.outcome.is_ok());
+            let ids = served.map(|reply| reply.key.topic_id).collect();
+            let refused = self.refused_topics(Operation::Read, ids).await;
+            for reply in &mut replies {
+                if let Some(failure) = refused.get(&reply.key.topic_id) {
+                    *reply = refuse(reply.key, failure.clone());
+                }
+            }
+        }
+        Ok(replies)
     }
 
     /// Whose quotas count.
@@ -104,7 +176,10 @@ impl ClientService {
     pub(crate) fn as_superuser(&self) -> Result<&Broker, Failure> {
         let is_closed = !self.is_free() && self.broker.access_phase() != Some(Phase::Prepared);
         if is_closed && !self.broker.access().is_superuser(&self.asker) {
-            return Err(Failure::denied(format!("{} is no superuser", self.asker)));
+            let reason = format!("{} is no superuser", self.asker);
+            let broker = &self.broker;
+            broker.audit_denial(&self.asker, "inject_fault", "the cluster", &reason);
+            return Err(Failure::denied(reason));
         }
         Ok(&self.broker)
     }
@@ -118,7 +193,13 @@ impl ClientService {
     /// deleted, or its session may have expired.
     pub(crate) fn is_admitted(&self) -> bool {
         let core = &self.broker.core;
-        if self.ends_at.is_some_and(|end| core.env.clock.now() >= end) {
+        if self.ends_at.is_some_and(|end| core.env.clock.now() >= end)
+            || self.asker.has_session_ended()
+            || self
+                .unused_tls
+                .as_ref()
+                .is_some_and(|tls| tls.is_required())
+        {
             return false;
         }
         match &self.asker.user {
@@ -148,6 +229,30 @@ impl ClientService {
             }
         }
         Ok(&self.broker)
+    }
+
+    /// For deleting a topic.
+    pub(crate) async fn for_topic_deletion(&self, id: TopicId) -> Result<&Broker, Failure> {
+        if self.is_free() {
+            return Ok(&self.broker);
+        }
+        let name = self.broker.known_topic_name(&id).await?;
+        self.with_one(&[Need::ToDeleteTopic(name.as_str())]).await
+    }
+
+    /// Starts the audit records of the topics that this request creates automatically.
+    pub(crate) fn audit_auto_creation(&self, request: &TopicsRequest) -> Vec<AuditedChange> {
+        let core = &self.broker.core;
+        if !request.auto_create || core.config.auto_create_topics != Some(true) {
+            return Vec::new();
+        }
+        let state = core.metadata.state();
+        let names = request.names.iter().flatten();
+        let missing = names.filter(|name| state.topic_named(name).is_none());
+        let missing = missing.map(|name| Resource::Topic(name.as_str()));
+        missing
+            .map(|topic| self.audit("create_topic", topic).with("automatic", true))
+            .collect()
     }
 
     /// For a look at topics, and for making those that are missing where nodes do that.

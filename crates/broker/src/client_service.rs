@@ -2,16 +2,18 @@
 //!
 //! The broker's own methods carry the work, so that callers in this process need no rpc context.
 
+use std::pin::pin;
+
 use floe_access::{Need, Operation, Resource};
 use floe_model::{GroupName, LeaderEpoch, NodeAddress, Offset, TopicId, TopicName};
 use floe_rpc::{
     AccessEdits, AccessQuestion, AccessReport, AlterTopic, ChaosRequest, ChaosState, ClientApi,
     ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset, CreateTopic, ElectLeaders, Failure,
     Fetch, FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat, GroupHeartbeatReply,
-    GroupListing, JoinGroup, JoinGroupReply, LeaveGroup, ListOffsets, ListedOffset, MovePlan,
-    NodeFindings, NodeState, NodeStats, OrderMoves, PositionsPage, PositionsRequest, Produce,
-    ProducePartReply, ProducerIdentity, RecordTime, RecordTimes, SetReplication, TopicInfo, Topics,
-    TopicsRequest, Trim, UpgradeCluster, WireBatch,
+    GroupListing, JoinGroup, JoinGroupReply, LeaveGroup, ListOffsets, ListedOffset, MoveOrder,
+    MovePlan, NodeFindings, NodeOrder, NodeState, NodeStats, OrderMoves, PositionsPage,
+    PositionsRequest, Produce, ProducePartReply, ProducerIdentity, RecordTime, RecordTimes,
+    SetReplication, TopicInfo, Topics, TopicsRequest, Trim, UpgradeCluster, WireBatch,
 };
 use tarpc::context::Context;
 
@@ -28,7 +30,12 @@ impl ClientApi for ClientService {
 
     async fn topics(self, _: Context, request: TopicsRequest) -> Result<Topics, Failure> {
         let broker = self.with_named_topics(&request).await?;
-        let mut found = broker.topics(request).await?;
+        let creations = self.audit_auto_creation(&request);
+        let found = broker.topics(request).await;
+        for creation in creations {
+            creation.record_ref(&found);
+        }
+        let mut found = found?;
         found.topics.retain(|topic| self.sees_topic(&topic.name));
         let topics = found.topics.into_iter().map(|topic| self.shown(topic));
         Ok(Topics {
@@ -39,7 +46,13 @@ impl ClientApi for ClientService {
 
     async fn create_topic(self, _: Context, request: CreateTopic) -> Result<TopicInfo, Failure> {
         let broker = self.with_one(&to_create(&request.name)).await?;
-        let made = broker.create_topic(request.clone()).await?;
+        let change = self
+            .audit("create_topic", Resource::Topic(request.name.as_str()))
+            .with("partitions", request.partitions)
+            .with_some("replication_factor", request.replication)
+            .with_some("if_not_exists", request.if_not_exists.then_some(true))
+            .with_settings(&request.configs);
+        let made = change.record(broker.create_topic(request.clone()).await)?;
         Ok(self.shown(made))
     }
 
@@ -53,7 +66,14 @@ impl ClientApi for ClientService {
             (true, _) => &[partitions],
         };
         let broker = self.with_all(needs).await?;
-        let altered = broker.alter_topic(request.clone()).await?;
+        let settings = request.configs.iter();
+        let settings =
+            settings.map(|(name, value)| (name, value.as_deref().unwrap_or("(default)")));
+        let change = self
+            .audit("alter_topic", topic)
+            .with_some("partitions", request.partitions)
+            .with_settings(settings);
+        let altered = change.record(broker.alter_topic(request.clone()).await)?;
         Ok(self.shown(altered))
     }
 
@@ -65,24 +85,28 @@ impl ClientApi for ClientService {
     }
 
     async fn delete_topic(self, _: Context, topic_id: TopicId) -> Result<TopicName, Failure> {
-        let broker = match self.with_topics(Operation::Delete, [topic_id]).await {
-            Ok(broker) => broker,
-            Err(denied) => {
-                let by_cluster = self.with(Operation::Delete, CLUSTER).await;
-                by_cluster.map_err(|_| denied)?
-            }
-        };
-        broker.delete_topic_with_id(topic_id).await
+        let broker = self.for_topic_deletion(topic_id).await?;
+        let change = self.audit("delete_topic", self.topic_resource(topic_id));
+        change.record(broker.delete_topic_with_id(topic_id).await)
     }
 
     async fn elect_leaders(self, _: Context, request: ElectLeaders) -> Result<u32, Failure> {
         let broker = self.with(Operation::Alter, CLUSTER).await?;
-        broker.elect_leaders(request).await
+        let topic = request.topic.as_ref();
+        let resource = topic.map_or(CLUSTER, |topic| Resource::Topic(topic.as_str()));
+        let change = self
+            .audit("elect_leaders", resource)
+            .with_some("partition", request.partition.map(|index| index.0))
+            .with_some("leader", request.to.map(|node| node.0));
+        change.record(broker.elect_leaders(request).await)
     }
 
     async fn set_replication(self, _: Context, request: SetReplication) -> Result<u32, Failure> {
         let broker = self.with(Operation::Alter, CLUSTER).await?;
-        broker.set_replication(request).await
+        let change = self
+            .audit("reassign_replicas", Resource::Topic(request.topic.as_str()))
+            .with("replication_factor", request.replication);
+        change.record(broker.set_replication(request).await)
     }
 
     async fn init_producer(self, _: Context) -> Result<ProducerIdentity, Failure> {
@@ -157,8 +181,9 @@ impl ClientApi for ClientService {
             leader_epoch: LeaderEpoch(-1),
             outcome: Err(failure),
         };
-        self.by_part(Operation::Read, parts, |part| part.key, fetch, refuse)
-            .await
+        let keys = parts.iter().map(|part| part.key).collect();
+        let fetching = self.by_part(Operation::Read, parts, |part| part.key, fetch, refuse);
+        self.while_readable(keys, pin!(fetching), refuse).await
     }
 
     async fn list_offsets(
@@ -182,7 +207,17 @@ impl ClientApi for ClientService {
     async fn trim(self, _: Context, request: Trim) -> Result<(), Failure> {
         let topics = request.parts.iter().map(|(key, _)| key.topic_id);
         let broker = self.with_topics(Operation::Delete, topics).await?;
-        broker.trim(request).await
+        let changes = request.parts.iter().map(|(key, offset)| {
+            self.audit("delete_records", self.topic_resource(key.topic_id))
+                .with("partition", key.partition.0)
+                .with("before_offset", offset.0)
+        });
+        let changes: Vec<_> = changes.collect();
+        let result = broker.trim(request).await;
+        for change in changes {
+            change.record_ref(&result);
+        }
+        result
     }
 
     async fn find_coordinator(self, _: Context, group: GroupName) -> Result<NodeAddress, Failure> {
@@ -224,7 +259,18 @@ impl ClientApi for ClientService {
         self.with(Operation::Read, group).await?;
         let topics = request.offsets.iter().map(|offset| offset.0.key.topic_id);
         let broker = self.with_topics(Operation::Read, topics).await?;
-        broker.commit_offsets(request).await
+        if !request.member_id.is_empty() {
+            return broker.commit_offsets(request).await;
+        }
+        let offsets = request.offsets.iter().map(|(offset, _)| offset);
+        let change = offsets.fold(self.audit("reset_offsets", group), |change, offset| {
+            let topic = self.topic_resource(offset.key.topic_id);
+            change.with(
+                &format!("{topic}/{}", offset.key.partition),
+                offset.offset.0,
+            )
+        });
+        change.record(broker.commit_offsets(request).await)
     }
 
     async fn fetch_offsets(
@@ -258,7 +304,8 @@ impl ClientApi for ClientService {
     async fn delete_group(self, _: Context, group: GroupName) -> Result<(), Failure> {
         let named = Resource::Group(group.as_str());
         let broker = self.with(Operation::Delete, named).await?;
-        broker.delete_group(group.clone()).await
+        let change = self.audit("delete_group", named);
+        change.record(broker.delete_group(group.clone()).await)
     }
 
     async fn node_stats(self, _: Context) -> Result<NodeStats, Failure> {
@@ -273,7 +320,12 @@ impl ClientApi for ClientService {
     ) -> Result<ClusterLevel, Failure> {
         let operation = to_change_unless(request.is_question);
         let broker = self.with(operation, CLUSTER).await?;
-        broker.upgrade_cluster(request).await
+        let without: Vec<_> = request.without.iter().map(|node| node.0).collect();
+        let change = self
+            .audit("upgrade_cluster", CLUSTER)
+            .with("without_nodes", without)
+            .unless(request.is_question);
+        change.record(broker.upgrade_cluster(request).await)
     }
 
     async fn node_states(self, _: Context) -> Result<Vec<NodeState>, Failure> {
@@ -284,11 +336,35 @@ impl ClientApi for ClientService {
     async fn order_moves(self, _: Context, request: OrderMoves) -> Result<MovePlan, Failure> {
         let operation = to_change_unless(request.is_question);
         let broker = self.with(operation, CLUSTER).await?;
-        broker.order_moves(request).await
+        let change = match request.what {
+            MoveOrder::Node { node, order } => {
+                let action = match order {
+                    NodeOrder::Stay => "keep_node",
+                    NodeOrder::Drain => "drain_node",
+                    NodeOrder::Remove => "remove_node",
+                };
+                self.audit(action, format!("node {node}"))
+            }
+            MoveOrder::Balance { is_on } => {
+                self.audit("balance_cluster", CLUSTER).with("on", is_on)
+            }
+        };
+        let change = change.unless(request.is_question);
+        change.record(broker.order_moves(request).await)
     }
 
     async fn chaos(self, _: Context, request: ChaosRequest) -> Result<ChaosState, Failure> {
-        self.as_superuser()?.chaos(request)
+        let broker = self.as_superuser()?;
+        let node = format!("node {}", broker.node_id());
+        let change = match &request {
+            ChaosRequest::Describe => return broker.chaos(request),
+            ChaosRequest::Heal => self.audit("heal_faults", node),
+            ChaosRequest::Inject { fault, length_ms } => self
+                .audit("inject_fault", node)
+                .with("fault", fault)
+                .with("length_ms", length_ms),
+        };
+        change.record(broker.chaos(request))
     }
 
     async fn group_positions(

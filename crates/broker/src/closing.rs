@@ -175,9 +175,9 @@ impl Broker {
     ) -> Result<(), Failure> {
         if edits.contains(&AccessEdit::SetClosed { is_closed: true }) {
             if asker.user.is_none() {
-                return Err(refused(
-                    "who closes a cluster logs in as a superuser, or would be locked out",
-                ));
+                let reason = "who closes a cluster logs in as a superuser, or would be locked out";
+                self.audit_denial(asker, "close_cluster", "the cluster", reason);
+                return Err(refused(reason));
             }
             self.core.check_guards().map_err(refused)?;
         }
@@ -185,7 +185,7 @@ impl Broker {
     }
 }
 
-fn refused(reason: impl Into<String>) -> Failure {
+pub(crate) fn refused(reason: impl Into<String>) -> Failure {
     let detail = FailureDetail::Reason(Excerpt::new(reason));
     Failure::new(ErrorCode::InvalidRequest, detail)
 }

@@ -5,6 +5,7 @@
 
 mod access_log;
 mod answer_room;
+mod audit_log;
 mod byte_budget;
 mod cluster_clock;
 mod coordinator_request;
@@ -42,8 +43,10 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::access_log::AccessLog;
-pub use self::access_log::LetThroughRequest;
+pub use self::access_log::{LetThroughRequest, WITHOUT_TLS};
 pub(crate) use self::answer_room::{AnswerRoom, hold};
+use self::audit_log::AuditLog;
+pub(crate) use self::audit_log::{AuditLine, Origin, Rejection};
 use self::byte_budget::ByteBudget;
 pub(crate) use self::cluster_clock::{ClockDifference, ClusterClock, DeletionTime};
 pub(crate) use self::coordinator_request::{CoordinatorRequest, MemberReply, Reply};
@@ -112,6 +115,7 @@ pub(crate) struct Core {
     pub(crate) producer_id_prefix: i64,
     pub(crate) metrics: Counters,
     pub(crate) access_log: AccessLog,
+    pub(crate) audit_log: AuditLog,
     pub(crate) logins: Logins,
     pub(crate) quota_meters: QuotaMeters,
     pub(crate) peer_facts: PeerFacts,
@@ -177,6 +181,7 @@ impl Core {
             producer_id_prefix: 1 + env.rng.below((1 << 31) - 1).cast_signed(),
             metrics: Counters::default(),
             access_log: AccessLog::default(),
+            audit_log: AuditLog::default(),
             logins: Logins::default(),
             quota_meters: QuotaMeters::default(),
             peer_facts: PeerFacts::default(),

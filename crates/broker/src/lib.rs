@@ -6,12 +6,15 @@
 //! caller asked for less, what the caller asked for). Several nodes run in one process.
 
 mod access;
+mod access_changes;
 mod administration;
 pub mod api;
+mod audit;
 mod belonging;
 mod bootstrap;
 mod broker;
 mod chaos;
+mod client_gate;
 mod client_listener;
 mod client_quotas;
 mod client_rights;
@@ -65,6 +68,7 @@ mod replication;
 mod reserved_topics;
 mod retention;
 mod seeds;
+mod sessions;
 mod status;
 mod steward;
 mod stop_verdict;
@@ -72,8 +76,11 @@ mod survivor;
 mod topic_rules;
 mod topics;
 
-pub use crate::core::{GatewayMetrics, LetThroughRequest, ProducerAccount, WarningPace};
+pub use crate::core::{
+    GatewayMetrics, LetThroughRequest, ProducerAccount, WITHOUT_TLS, WarningPace,
+};
 pub use access::{Denial, Judgement};
+pub use audit::AuditedChange;
 pub use broker::Broker;
 pub use config::{NodeConfig, RaftTimings, Seed, StewardTimings};
 pub use failure::{NodeFailure, ShutdownError, StartError};
@@ -84,5 +91,6 @@ pub use inspection::ReplicatedState;
 pub use logins::LoginRefusal;
 pub use node::{Node, start_node};
 pub use produce::ProduceAdmission;
+pub use sessions::{OpenSession, SESSION_END_GRACE, SESSION_ENDED};
 pub use status::{NodeStatus, NotReadyReason, PartitionStatus};
 pub use survivor::{KeptPartition, ResetOffset, Survival, SurvivalError, survive};

@@ -8,16 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{
-    Access, FoundRecord, Mechanism, Phase, ScramRecord, Secret, UserName, check_plain,
+    Access, Asker, Credential, FoundRecord, Mechanism, Phase, ScramRecord, Secret, UserName,
+    check_plain,
 };
+use floe_env::Tls;
 use floe_model::to_hex;
-use floe_rpc::{ClientGate, LoginClaim};
-use futures::future::BoxFuture;
 
 use crate::Broker;
 
-/// How long a stranger waits until this node knows whether the cluster is closed.
-const PHASE_LIMIT: Duration = Duration::from_secs(1);
 /// Between a wrong proof and its refusal, at least, and as much again at random.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -38,6 +36,29 @@ impl Broker {
         let iterations = ScramRecord::ITERATIONS_MIN;
         let record = ScramRecord::derive(Mechanism::ScramSha256, password, &salt, iterations);
         drop(self.core.logins.local.set(record));
+    }
+
+    /// The secret with which this node's console authenticates on behalf of users whose certificates it has
+    /// verified. It never leaves this process: other nodes receive only its SCRAM record, over peer connections.
+    #[must_use]
+    pub fn console_secret(&self) -> &Secret {
+        let rng = &self.core.env.rng;
+        let (secret, _) = self.core.logins.console.get_or_init(|| {
+            let secret = Secret::new([rng.bytes16(), rng.bytes16()].concat());
+            let (salt, iterations) = (rng.bytes16(), ScramRecord::ITERATIONS_MIN);
+            let record = ScramRecord::derive(Mechanism::ScramSha256, &secret, &salt, iterations);
+            (secret, record)
+        });
+        secret
+    }
+
+    /// Notes that a user authenticated without TLS on a port that has it. `floe access status` lists the user if
+    /// closing the cluster makes the port require TLS.
+    pub fn note_plaintext_login(&self, asker: &Asker, port: &dyn Tls) {
+        if port.is_required_when_closed() && self.access_phase() != Some(Phase::Closed) {
+            let wall_ms = self.core.env.clock.wall_ms();
+            self.core.access_log.note_plaintext(asker, wall_ms);
+        }
     }
 
     /// How long a login counts; then the client logs in anew. For ever, unless that is configured.
@@ -64,7 +85,7 @@ impl Broker {
             .await
     }
 
-    async fn is_refusal_settled(
+    pub(crate) async fn is_refusal_settled(
         &self,
         used: &FoundRecord,
         find: impl Fn(&Access) -> FoundRecord + Send,
@@ -94,16 +115,21 @@ impl Broker {
         &self,
         user: &str,
         password: Secret,
-    ) -> Result<UserName, LoginRefusal> {
+    ) -> Result<(UserName, Credential), LoginRefusal> {
+        let verified = |(mechanism, found): (Mechanism, FoundRecord)| {
+            let user = UserName::new(user).map_err(|_| LoginRefusal::Wrong)?;
+            let record = found.record;
+            Ok((user, Credential { mechanism, record }))
+        };
         let known = found(&self.access(), user);
         if self.fits(known.clone(), password.clone()).await {
-            return UserName::new(user).map_err(|_| LoginRefusal::Wrong);
+            return verified(known);
         }
         let newest = self.settled_access().await.ok_or(LoginRefusal::Unsure)?;
         let newest = found(&newest, user);
         let is_newer = newest.1.is_known && newest.1.record != known.1.record;
-        if is_newer && self.fits(newest, password).await {
-            return UserName::new(user).map_err(|_| LoginRefusal::Wrong);
+        if is_newer && self.fits(newest.clone(), password).await {
+            return verified(newest);
         }
         self.pause().await;
         Err(LoginRefusal::Wrong)
@@ -121,67 +147,18 @@ impl Broker {
         hashed.await.unwrap_or(false)
     }
 
-    async fn pause(&self) {
+    pub(crate) async fn pause(&self) {
         let more_ms = self.core.env.rng.below(PAUSE.as_millis() as u64);
         tokio::time::sleep(PAUSE + Duration::from_millis(more_ms)).await;
     }
 }
 
 /// What a user's password is checked against, by the way to log in that the user has.
-fn found(access: &Access, user: &str) -> (Mechanism, FoundRecord) {
+pub(crate) fn found(access: &Access, user: &str) -> (Mechanism, FoundRecord) {
     let records = Mechanism::ALL.map(|one| (one, access.scram_record(user, one)));
     let [first, second] = records;
     match second.1.is_known && !first.1.is_known {
         true => second,
         false => first,
-    }
-}
-
-impl ClientGate for Broker {
-    fn admits_strangers(&self) -> BoxFuture<'_, Option<bool>> {
-        Box::pin(async {
-            let phase = tokio::time::timeout(PHASE_LIMIT, self.known_access_phase());
-            match phase.await {
-                Ok(phase) => Some(phase != Phase::Closed),
-                // For now he may only see how the cluster is.
-                Err(_) => self.is_open_to_looks().then_some(true),
-            }
-        })
-    }
-
-    fn nonce(&self) -> String {
-        self.login_nonce()
-    }
-
-    fn find(&self, claim: &LoginClaim) -> (Mechanism, FoundRecord) {
-        match (claim, self.core.logins.local.get()) {
-            (LoginClaim::User(name), _) => found(&self.access(), name),
-            (LoginClaim::LocalAdministrator, Some(record)) => {
-                let record = record.clone();
-                let is_known = true;
-                (Mechanism::ScramSha256, FoundRecord { record, is_known })
-            }
-            // No user has this name.
-            (LoginClaim::LocalAdministrator, None) => found(&self.access(), UserName::ANONYMOUS),
-        }
-    }
-
-    fn is_refusal_final<'a>(
-        &'a self,
-        claim: &'a LoginClaim,
-        used: &'a FoundRecord,
-    ) -> BoxFuture<'a, bool> {
-        Box::pin(async move {
-            match claim {
-                LoginClaim::LocalAdministrator => {
-                    self.pause().await;
-                    true
-                }
-                LoginClaim::User(name) => {
-                    self.is_refusal_settled(used, |access| found(access, name).1)
-                        .await
-                }
-            }
-        })
     }
 }

@@ -3,6 +3,7 @@
 mod confirmer;
 mod controller;
 mod machine;
+mod sessions;
 mod view;
 
 use std::time::Duration;
@@ -10,6 +11,7 @@ use std::time::Duration;
 pub(crate) use confirmer::Confirmer;
 pub(crate) use controller::{Controller, ProposalError};
 pub(crate) use machine::{MetadataMachine, skip_or_stop};
+pub(crate) use sessions::TrackedSession;
 pub(crate) use view::{MetadataPublisher, MetadataWatch, publisher};
 
 /// How long the node itself waits for a metadata change before it tries anew.

@@ -98,6 +98,8 @@ pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Nod
         core.spawn_until_stop(node_facts::run(Arc::clone(&core)));
         core.spawn_until_stop(level::follow(Arc::clone(&core)));
         core.spawn_until_stop(closing::run(Arc::clone(&core)));
+        let audited = Arc::clone(&core);
+        core.spawn_until_stop(async move { audited.audit_log.run().await });
         core.spawn_until_stop(bootstrap::run(Arc::clone(&core), publisher));
         Ok(Node {
             core,

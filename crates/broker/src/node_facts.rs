@@ -83,5 +83,6 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
         running_ms: u64::try_from(running.as_millis()).unwrap_or(u64::MAX),
         is_upgrade_manual: core.config.is_upgrade_manual,
         peer_guard: core.peer_guard(),
+        console_record: core.logins.console.get().map(|(_, record)| record.clone()),
     }
 }

@@ -54,17 +54,30 @@ impl Broker {
         (outcome, busy)
     }
 
-    /// Counts a connection that an address made. Tells how long it is to wait for its first answer.
+    /// Counts a new connection. If the address exceeds its rate, returns how long that will last; the connection
+    /// is then not counted, so that a client that keeps retrying gets in again.
     #[must_use]
     pub fn charge_connection(&self, address: IpAddr) -> Duration {
         let share = QuotaShare {
             user: None,
             client_id: Some(address.to_canonical().to_string()),
         };
-        match self.access().connection_rate(address) {
-            Some(rate) => self.count(QuotaKey::ConnectionCreationRate, share, 1.0, rate),
-            None => Duration::ZERO,
+        let Some(rate) = self.access().connection_rate(address) else {
+            return Duration::ZERO;
+        };
+        let count = |amount| {
+            self.count(
+                QuotaKey::ConnectionCreationRate,
+                share.clone(),
+                amount,
+                rate,
+            )
+        };
+        let wait = count(1.0);
+        if !wait.is_zero() {
+            count(-1.0);
         }
+        wait
     }
 
     fn count(&self, key: QuotaKey, share: QuotaShare, amount: f64, rate: QuotaRate) -> Duration {

@@ -1,9 +1,10 @@
 //! `floe access`: whether logins are needed and rules hold.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, IsTerminal as _};
 
 use clap::{Args, Subcommand, ValueEnum};
+use floe_broker::WITHOUT_TLS;
 use floe_client::{AccessEdit, AccessQuestion, AccessReport};
 use floe_console::documents::access_word;
 use futures::future::join_all;
@@ -16,6 +17,9 @@ use crate::output::Stdout;
 use crate::program::typeable;
 use crate::stderr::{draw, say};
 use crate::user::change;
+
+/// The operation of a row that reports a connection without TLS.
+const CONNECT: &str = "Connect";
 
 /// Subcommands of `floe access`.
 #[derive(Debug, Subcommand)]
@@ -145,7 +149,9 @@ async fn close(args: CloseArgs) -> Result<(), CommandError> {
         say("the cluster is closed already");
         return Ok(());
     }
-    if !args.yes {
+    if args.yes {
+        document.plaintext_warning().into_iter().for_each(say);
+    } else {
         for line in document.lines(&here) {
             say(line);
         }
@@ -214,11 +220,11 @@ impl AccessDocument {
         let first = &reports[0];
         let mut refused: BTreeMap<_, (u64, i64)> = BTreeMap::new();
         for one in reports.iter().flat_map(|report| &report.let_through) {
-            let key = (
-                one.asker.clone(),
-                one.operation.name(),
-                one.resource.clone(),
-            );
+            let operation = match one.resource.ends_with(WITHOUT_TLS) {
+                true => CONNECT,
+                false => one.operation.name(),
+            };
+            let key = (one.asker.clone(), operation, one.resource.clone());
             let (count, last_ms) = refused.entry(key).or_default();
             *count += one.count;
             *last_ms = one.last_ms.max(*last_ms);
@@ -279,6 +285,7 @@ impl AccessDocument {
                 numbers(&self.unguarded_nodes)
             ));
         }
+        lines.extend(self.plaintext_warning());
         if !self.silent_nodes.is_empty() {
             lines.push(format!(
                 "node {} did not tell what it let through",
@@ -286,6 +293,19 @@ impl AccessDocument {
             ));
         }
         lines
+    }
+
+    /// Names the users whom closing the cluster disconnects because they do not use TLS.
+    fn plaintext_warning(&self) -> Option<String> {
+        let rows = self.would_refuse.iter();
+        let rows = rows.filter(|row| row.operation == CONNECT);
+        let users: BTreeSet<_> = rows.map(|row| row.who.as_str()).collect();
+        (!users.is_empty()).then(|| {
+            format!(
+                "authenticated without TLS, which a closed cluster refuses: {}. Move these clients to TLS, or set tls.kafka and tls.client to 'optional'",
+                Vec::from_iter(users).join(", ")
+            )
+        })
     }
 
     fn print_refusals(&self, out: &mut Stdout) -> Result<(), CommandError> {

@@ -1,5 +1,6 @@
 //! `floe acl`: rules, with the words of Kafka's.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use clap::{ArgGroup, Args, Subcommand};
@@ -125,8 +126,12 @@ pub(crate) async fn run(command: AclCommand) -> Result<(), CommandError> {
 
 async fn edit(args: RuleArgs, edit: fn(Rule) -> AccessEdit) -> Result<(), CommandError> {
     let rules = args.rules()?;
+    let is_removal = matches!(edit(rules[0].clone()), AccessEdit::RemoveRule(_));
+    if !is_removal {
+        check_wildcards(&rules)?;
+    }
     let connection = Connection::open(&args.connect).await?;
-    if edit(rules[0].clone()) == AccessEdit::RemoveRule(rules[0].clone()) {
+    if is_removal {
         let known = all_rules(&connection).await?;
         if let Some(unknown) = rules.iter().find(|rule| !known.contains(rule)) {
             let RuleRow {
@@ -147,6 +152,28 @@ async fn edit(args: RuleArgs, edit: fn(Rule) -> AccessEdit) -> Result<(), Comman
     change(&connection, rules.into_iter().map(edit).collect()).await?;
     let plural = if count == 1 { "" } else { "s" };
     say(format_args!("{count} rule{plural} changed"));
+    Ok(())
+}
+
+/// Refuses topic patterns that use `*` like a glob. Other names can contain `*`, so they get only a warning.
+fn check_wildcards(rules: &[Rule]) -> Result<(), CommandError> {
+    let mut literal = BTreeSet::new();
+    for rule in rules {
+        rule.check_wildcard().map_err(|error| {
+            CommandError::usage(error.to_string())
+                .next("all topics:  --topic '*',  or those with a prefix:  --topic-prefix orders")
+        })?;
+        if let NamePattern::Exactly(name) | NamePattern::Prefix(name) = &rule.name
+            && name.contains('*')
+        {
+            literal.insert(name);
+        }
+    }
+    for name in literal {
+        say(format_args!(
+            "warning: the '*' in '{name}' matches only a literal '*'; it is a wildcard only as a whole name"
+        ));
+    }
     Ok(())
 }
 

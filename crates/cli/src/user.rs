@@ -2,7 +2,9 @@
 
 use clap::{Args, Subcommand};
 use floe_access::Secret;
-use floe_client::{AccessEdit, AccessQuestion, AccessReport, Mechanism, Phase, UserInfo, UserName};
+use floe_client::{
+    AccessEdit, AccessFault, AccessQuestion, AccessReport, Mechanism, Phase, UserInfo, UserName,
+};
 use floe_model::to_hex;
 use serde::Serialize;
 use std::path::PathBuf;
@@ -25,11 +27,11 @@ pub(crate) enum UserCommand {
     Create(CreateArgs),
     /// Give a user a new password
     ///
-    /// Connections that exist stay, so that it can be rolled out.
+    /// Users can change their own password. Existing connections stay open, so that it can be rolled out.
     Passwd(PasswdArgs),
     /// Say whether a user may do everything
     Alter(AlterArgs),
-    /// Delete a user, who is out at the next request
+    /// Delete a user, end all of its sessions, and remove the ACLs that allow it something
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
     /// All users
@@ -168,10 +170,15 @@ async fn passwd(args: PasswdArgs) -> Result<(), CommandError> {
     let name = user_name(&args.name)?;
     let (password, shown) = args.password.get()?;
     let connection = Connection::open(&args.connect).await?;
-    let user = existing(&connection, &args.name).await?;
+    let is_superuser = match connection.admin().access(AccessQuestion::default()).await {
+        Ok(report) => existing_in(&report, &connection, &args.name)?.is_superuser,
+        // A user who may not list users can still change their own password. The cluster refuses any other.
+        Err(error) if error.access() == Some(AccessFault::Denied) => false,
+        Err(error) => return Err(connection.explain(&error)),
+    };
     let edits = password_edits(&connection, &args.name, &password).await?;
     change(&connection, edits).await?;
-    show(&args.output, &name, user.is_superuser, shown)
+    show(&args.output, &name, is_superuser, shown)
 }
 
 async fn alter(args: AlterArgs) -> Result<(), CommandError> {
@@ -283,8 +290,15 @@ fn find(report: &AccessReport, name: &str) -> Option<UserInfo> {
 }
 
 async fn existing(connection: &Connection, name: &str) -> Result<UserInfo, CommandError> {
-    let report = access(connection).await?;
-    find(&report, name).ok_or_else(|| {
+    existing_in(&access(connection).await?, connection, name)
+}
+
+fn existing_in(
+    report: &AccessReport,
+    connection: &Connection,
+    name: &str,
+) -> Result<UserInfo, CommandError> {
+    find(report, name).ok_or_else(|| {
         let missing = CommandError::new(ExitStatus::NotFound, format!("user '{name}' not found"));
         let names = report.users.iter().map(|user| user.name.as_str());
         match nearest(name, names) {

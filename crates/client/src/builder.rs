@@ -6,6 +6,7 @@ use std::path::Path;
 
 use floe_access::Secret;
 use floe_env::Env;
+use floe_model::NodeId;
 use floe_rpc::{ClientLogin, LoginClaim};
 
 use crate::error::Cause;
@@ -118,6 +119,14 @@ impl ClientBuilder {
     #[must_use]
     pub fn local_login(self, password: impl Into<Vec<u8>>) -> Self {
         self.claiming(LoginClaim::LocalAdministrator, password)
+    }
+
+    /// Authenticates as the console of `node`, acting for `user`. Only that node's process has the secret.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn console_login(self, node: NodeId, user: &str, secret: impl Into<Vec<u8>>) -> Self {
+        let user = user.to_owned();
+        self.claiming(LoginClaim::Console { node, user }, secret)
     }
 
     /// Finds the cluster behind `seeds`, as [`Client::connect`] does.

@@ -305,8 +305,14 @@ impl Error {
             Cause::DeadlineExceeded {
                 last: Some(last), ..
             } => last.attempts(),
+            Cause::Entangled { refusal } => refusal.attempts(),
             _ => &[],
         }
+    }
+
+    /// Whether a node rejected the client's password. Retrying cannot help, so a producer or consumer reports it.
+    pub(crate) fn is_login_rejected(&self) -> bool {
+        self.access() == Some(AccessFault::LoginFailed)
     }
 
     /// `is_outcome_unknown`, counting a node that did not know what it did.
@@ -464,7 +470,13 @@ struct Attempts<'a>(&'a [Attempt]);
 
 impl fmt::Display for Attempts<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("no node of the cluster could be reached")?;
+        let is_rejection = |attempt: &Attempt| attempt.access() == Some(AccessFault::LoginFailed);
+        f.write_str(match self.0.iter().any(is_rejection) {
+            true => {
+                "authentication failed (the password may have changed, or the user was deleted)"
+            }
+            false => "no node of the cluster could be reached",
+        })?;
         for (place, attempt) in self.0.iter().enumerate() {
             let before = if place == 0 { ": " } else { ", " };
             write!(f, "{before}{attempt}")?;

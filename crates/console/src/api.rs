@@ -8,9 +8,8 @@ mod topics;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::Secret;
 use floe_broker::Broker;
-use floe_client::{Admin, NodeId, NodeInfo, PieceReader};
+use floe_client::{Admin, ClientBuilder, NodeId, NodeInfo, PieceReader};
 use floe_env::Env;
 use floe_web::{Answer, Document, Request, StatusCode};
 use serde_json::{Value, json};
@@ -59,6 +58,8 @@ pub(crate) struct Api {
     pub(crate) searches: Semaphore,
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) stop: CancellationToken,
+    /// Cancelled when the viewer's user is deleted.
+    pub(crate) session_ended: CancellationToken,
     pub(crate) tasks: TaskTracker,
     node: NodeId,
 }
@@ -69,7 +70,8 @@ impl Api {
         broker: &Broker,
         options: ConsoleOptions,
         env: &Env,
-        login: Option<(String, Secret)>,
+        login: ClientBuilder,
+        session_ended: CancellationToken,
         stop: &CancellationToken,
         tasks: &TaskTracker,
     ) -> Self {
@@ -81,11 +83,14 @@ impl Api {
             searches: Semaphore::new(search::AT_ONCE),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             stop: stop.clone(),
+            session_ended: session_ended.clone(),
             tasks: tasks.clone(),
             node: broker.node_id(),
             looker: Arc::clone(&looker),
         };
-        api.spawn(looker.run());
+        api.spawn(async move {
+            session_ended.run_until_cancelled(looker.run()).await;
+        });
         api
     }
 

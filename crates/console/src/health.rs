@@ -1,6 +1,7 @@
 //! The health of this node: for probes, service managers and Prometheus.
 
-use floe_broker::Broker;
+use floe_access::Asker;
+use floe_broker::{AuditedChange, Broker};
 use floe_web::{Document, Method, StatusCode};
 use serde_json::json;
 
@@ -13,6 +14,7 @@ pub(crate) async fn answer(
     path: &str,
     broker: &Broker,
     tells_reasons: bool,
+    asker: Option<&Asker>,
 ) -> Document {
     let is_question = method == Method::GET || method == Method::HEAD;
     match path {
@@ -20,8 +22,8 @@ pub(crate) async fn answer(
         "/livez" => livez(broker),
         "/readyz" => readyz(broker, tells_reasons),
         "/metrics" => metrics(broker),
-        "/stopz" if is_question => stopz(broker, false).await,
-        "/stopz" if method == Method::POST => stopz(broker, true).await,
+        "/stopz" if is_question => stopz(broker, None).await,
+        "/stopz" if method == Method::POST => stopz(broker, asker).await,
         "/stopz" => Document::not_allowed("GET, HEAD, POST"),
         _ => {
             let pages = ["/livez", "/readyz", "/stopz", "/metrics"];
@@ -60,9 +62,19 @@ fn readyz(broker: &Broker, tells_reasons: bool) -> Document {
     )
 }
 
-/// 200 when the node may stop now, else 503 and why not. With `takes_turn` no other node may meanwhile.
-async fn stopz(broker: &Broker, takes_turn: bool) -> Document {
-    match broker.may_stop(takes_turn).await {
+/// 200 when the node may stop now, else 503 and why not. If a principal claims the turn, no other node may meanwhile.
+async fn stopz(broker: &Broker, claimed_by: Option<&Asker>) -> Document {
+    let node = format!("node {}", broker.node_id());
+    let claim = claimed_by.map(|asker| AuditedChange::begin(asker, "stop_node", node));
+    let verdict = broker.may_stop(claim.is_some()).await;
+    match (claim, &verdict) {
+        (None, _) => {}
+        (Some(claim), Ok(verdict)) if !verdict.is_yes() => {
+            claim.failed("the node may not stop now")
+        }
+        (Some(claim), _) => claim.record_ref(&verdict),
+    }
+    match verdict {
         Ok(verdict) if verdict.is_yes() => {
             let yes = json!({ "may_stop": true });
             Document::json(StatusCode::OK, &yes)

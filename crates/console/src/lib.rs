@@ -7,6 +7,7 @@
 //! the paths.
 
 mod api;
+mod audit;
 mod behind;
 mod changes;
 mod cursor;

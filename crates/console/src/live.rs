@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_broker::SESSION_ENDED;
 use floe_client::{Client, Consumer, Error, Message, Start};
 use floe_web::{Answer, Event, Request};
 use serde_json::json;
@@ -30,6 +31,7 @@ impl Api {
             Ok(place) => self.begin(request, topic).await.map(|begun| (place, begun)),
             Err(_) => Err("too many streams are open: close another tab".to_owned()),
         };
+        let session_ended = self.session_ended.clone();
         match begun {
             Err(reason) => {
                 // There is room for one event.
@@ -38,6 +40,8 @@ impl Api {
             Ok((place, (question, consumer))) => self.spawn(async move {
                 let _place = place;
                 tokio::select! {
+                    biased;
+                    () = session_ended.cancelled() => drop(events.try_send(end(SESSION_ENDED))),
                     reason = show(&question, consumer, &events) => drop(events.try_send(end(&reason))),
                     () = events.closed() => {}
                 }

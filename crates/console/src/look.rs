@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::Secret;
 use floe_client::{
-    Admin, Client, ClusterInfo, Error, ErrorKind, GroupListing, GroupName, GroupPhase,
-    GroupPositions, NodeId, NodeInfo, NodeState, Offset, PartitionKey, PositionsRequest, TopicId,
-    TopicInfo,
+    Admin, Client, ClientBuilder, ClusterInfo, Error, ErrorKind, GroupListing, GroupName,
+    GroupPhase, GroupPositions, NodeId, NodeInfo, NodeState, Offset, PartitionKey,
+    PositionsRequest, TopicId, TopicInfo,
 };
 use floe_env::Env;
 use parking_lot::Mutex;
@@ -96,8 +95,8 @@ struct LatestLook {
 pub(crate) struct Looker {
     pub(crate) env: Env,
     client_addr: String,
-    /// Whom to log in as.
-    login: Option<(String, Secret)>,
+    /// Has the viewer's credentials, if any.
+    builder: ClientBuilder,
     client: OnceCell<Client>,
     latest: watch::Sender<LatestLook>,
     /// When somebody asked last, and since when a look must be newer. Held for one look at them.
@@ -107,10 +106,10 @@ pub(crate) struct Looker {
 }
 
 impl Looker {
-    pub(crate) fn new(client_addr: String, login: Option<(String, Secret)>, env: Env) -> Self {
+    pub(crate) fn new(client_addr: String, builder: ClientBuilder, env: Env) -> Self {
         Self {
             client_addr,
-            login,
+            builder,
             client: OnceCell::new(),
             latest: watch::Sender::default(),
             wanted: Mutex::default(),
@@ -122,11 +121,7 @@ impl Looker {
 
     /// The client, connected when somebody first asks.
     pub(crate) async fn client(&self) -> Result<&Client, Error> {
-        let builder = Client::builder().from_env(self.env.clone());
-        let builder = match &self.login {
-            Some((user, password)) => builder.login(user.as_str(), password.expose()),
-            None => builder,
-        };
+        let builder = self.builder.clone().from_env(self.env.clone());
         let connect = || builder.connect(&self.client_addr);
         self.client.get_or_try_init(connect).await
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use floe_client::{Error, ErrorKind};
+use floe_client::{AccessFault, Error, ErrorKind};
 use floe_web::{Answer, Document, StatusCode};
 use serde_json::json;
 
@@ -28,6 +28,10 @@ impl Refusal {
     /// The query or the body is wrong.
     pub(crate) fn invalid(error: impl Display) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "invalid", error)
+    }
+
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
     }
 
     /// With the command that helps or shows more.
@@ -60,6 +64,8 @@ impl From<Refusal> for Answer {
 impl From<Error> for Refusal {
     fn from(error: Error) -> Self {
         let (status, code) = match error.kind() {
+            _ if error.access() == Some(AccessFault::Denied) => (StatusCode::FORBIDDEN, "denied"),
+            _ if error.access().is_some() => (StatusCode::UNAUTHORIZED, "login_required"),
             ErrorKind::NotFound => (StatusCode::NOT_FOUND, "not_found"),
             ErrorKind::InvalidInput => (StatusCode::BAD_REQUEST, "invalid"),
             ErrorKind::OutOfRange => (StatusCode::BAD_REQUEST, "out_of_range"),

@@ -1,17 +1,17 @@
 //! The HTTP server of one node.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use floe_access::{Operation, Phase};
+use floe_access::{Operation, Phase, Protocol};
 use floe_broker::Broker;
-use floe_env::{Env, Listener};
+use floe_env::{Env, Listener, TlsError};
 use floe_web::{Answer, Assets, Document, Guards, Handler, Request, Server, StatusCode, assets};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::health;
-use crate::viewers::Viewers;
+use crate::viewers::{Viewers, has_credentials};
+use crate::{audit, health};
 
 /// Paths that probes and Prometheus use, under whatever name.
 const HEALTH: [&str; 4] = ["/livez", "/readyz", "/stopz", "/metrics"];
@@ -107,23 +107,24 @@ impl Pages {
         };
         let may = self.viewers.authorize(request, operation);
         // A probe never waits until this node knows the cluster.
-        let tells_reasons = match path {
-            "/livez" => true,
-            "/readyz" => self.broker.access().phase() != Phase::Closed || may.await.is_ok(),
-            _ => {
-                may.await?;
-                true
-            }
+        let (tells_reasons, asker) = match path {
+            "/livez" => (true, None),
+            "/readyz" if self.broker.access().phase() != Phase::Closed => (true, None),
+            // A probe without credentials is served, so it is not a failed authentication.
+            "/readyz" => (has_credentials(request) && may.await.is_ok(), None),
+            _ => (true, Some(may.await?)),
         };
-        Ok(health::answer(method, path, &self.broker, tells_reasons).await)
+        Ok(health::answer(method, path, &self.broker, tells_reasons, asker.as_ref()).await)
     }
 
     async fn page(&self, request: &Request) -> Result<Answer, Document> {
         let parts = request.parts();
         match parts.as_slice() {
             ["api", "v1", path @ ..] => {
-                let api = self.viewers.api(request).await?;
+                let (asker, api) = self.viewers.api(request).await?;
+                let change = audit::begin(&asker, request, path);
                 let answer = Box::pin(api.answer(request, path)).await;
+                audit::finish(&self.broker, &asker, request, change, &answer);
                 Ok(answer.unwrap_or_else(Answer::from))
             }
             // Each of these shows itself with what the API answers. Browsers ask for the login here.
@@ -144,6 +145,11 @@ impl Handler for Pages {
             true => self.viewers.api(head).await.map(drop),
             false => Ok(()),
         }
+    }
+
+    fn note_refused_certificate(&self, address: IpAddr, error: &TlsError) {
+        let (broker, reason) = (&self.broker, error.to_string());
+        broker.audit_failed_authentication(Protocol::Http, address, None, &reason);
     }
 
     async fn answer(&self, request: Request) -> Answer {

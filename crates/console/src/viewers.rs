@@ -1,20 +1,26 @@
-//! Who looks at the console, and what each of them gets to see.
+//! Authenticates the viewers of the console, and keeps a native client for each of them.
 //!
-//! In an open cluster all viewers are one stranger. A user who logs in has a client of his own, so the cluster
-//! decides what he may, as it does for every client. Invariants: no password is taken without TLS; none goes
-//! further than to the nodes, as a SCRAM proof; and no node speaks for a user to another.
+//! In a cluster that is not closed, all viewers share one anonymous client. An authenticated user has a separate
+//! client, so the cluster authorizes the user's requests like those of any other client.
+//!
+//! Invariants:
+//! - Passwords are accepted only over TLS, and reach other nodes only as SCRAM proofs.
+//! - The console acts for a user without a password only after it has verified the user's certificate.
+//! - The client of a deleted user is never used again.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use floe_access::{Asker, Operation, Phase, Resource, Secret, UserName};
-use floe_broker::{Broker, LoginRefusal};
-use floe_env::Env;
+use floe_access::{Asker, Credential, Operation, Phase, Protocol, Resource, Secret, UserName};
+use floe_broker::{Broker, LoginRefusal, OpenSession};
+use floe_client::Client;
+use floe_env::{Env, Port};
 use floe_web::{Document, Request, StatusCode, header};
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::ConsoleOptions;
@@ -24,6 +30,8 @@ use crate::api::Api;
 const USERS_MAX: usize = 32;
 /// How long a request waits until this node knows whether the cluster is closed.
 const PHASE_LIMIT: Duration = Duration::from_secs(5);
+/// How many colons of an HTTP Basic header are tried as the end of the user name.
+const COLONS_MAX: usize = 8;
 
 /// Everybody who looks.
 pub(crate) struct Viewers {
@@ -33,19 +41,38 @@ pub(crate) struct Viewers {
     stop: CancellationToken,
     tasks: TaskTracker,
     strangers: Arc<Api>,
-    /// Held for one look or change.
-    users: Mutex<BTreeMap<UserName, KnownUser>>,
+    /// Keyed by the user and by whether a password was used. Held for one lookup or change.
+    users: Mutex<BTreeMap<(UserName, bool), KnownUser>>,
 }
 
-/// A user who proved his password.
+/// An authenticated user.
 struct KnownUser {
-    password: Secret,
-    /// The users and rules that it was checked under.
-    version: u64,
+    /// `None` for a user with a certificate.
+    password: Option<Secret>,
+    session: OpenSession,
     api: Arc<Api>,
-    /// Ends what the client does in the background.
-    stop: CancellationToken,
+    /// Ends the client's background work when the entry is dropped.
+    _stop: DropGuard,
     last_seen: Duration,
+}
+
+/// Audits a failed authentication when it is dropped. The server cancels a request whose client disconnects, and
+/// that must not let a client guess passwords unnoticed.
+struct Attempt<'a> {
+    broker: &'a Broker,
+    address: IpAddr,
+    user: Option<&'a str>,
+    /// `None` once the attempt has succeeded.
+    failure: Option<&'static str>,
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if let Some(reason) = self.failure {
+            let broker = self.broker;
+            broker.audit_failed_authentication(Protocol::Http, self.address, self.user, reason);
+        }
+    }
 }
 
 impl Viewers {
@@ -56,7 +83,12 @@ impl Viewers {
         stop: &CancellationToken,
         tasks: &TaskTracker,
     ) -> Self {
-        let strangers = Api::start(&broker, options.clone(), env, None, stop, tasks);
+        if env.net.tls(Port::Http).is_some() {
+            // The other nodes must have its record before the first viewer with a certificate arrives.
+            let _created = broker.console_secret();
+        }
+        let (anonymous, never) = (Client::builder(), CancellationToken::new());
+        let strangers = Api::start(&broker, options.clone(), env, anonymous, never, stop, tasks);
         Self {
             broker,
             options,
@@ -68,47 +100,48 @@ impl Viewers {
         }
     }
 
-    /// The API as whoever sent a request may use it.
-    pub(crate) async fn api(&self, request: &Request) -> Result<Arc<Api>, Document> {
+    /// The principal of a request, and the API as that principal may use it.
+    pub(crate) async fn api(&self, request: &Request) -> Result<(Asker, Arc<Api>), Document> {
         if !self.is_closed().await {
-            return Ok(Arc::clone(&self.strangers));
+            return Ok((principal(request, None), Arc::clone(&self.strangers)));
         }
-        let (name, password) = credentials(request)?;
-        let (user, api) = self.log_in(&name, password).await?;
+        let (user, api) = match certified_user(request) {
+            Some(user) if request.header("authorization").is_none() => {
+                (user.clone(), self.api_of(request, user, None))
+            }
+            Some(_) | None => self.log_in(request).await?,
+        };
         // The console's client connects from this node's address, so the cluster cannot apply rules about the
         // viewer's address.
-        let asker = Asker::user(user, request.peer().address);
+        let asker = principal(request, Some(user));
         if self.broker.access().denies_by_address(&asker) {
             let error = format!(
                 "a rule denies {asker} something from {}, which the console cannot keep to: use floe",
                 asker.address
             );
+            let (method, path) = (request.method().as_str(), request.path());
+            self.broker.audit_denial(&asker, method, path, &error);
             return Err(refused(StatusCode::FORBIDDEN, "denied", &error));
         }
-        Ok(api)
+        Ok((asker, api))
     }
 
-    /// Whether whoever sent a request may do something with the cluster.
+    /// The principal of a request, if it is authorized for an operation on the cluster.
     pub(crate) async fn authorize(
         &self,
         request: &Request,
         operation: Operation,
-    ) -> Result<(), Document> {
-        let peer = request.peer();
-        let certified = || UserName::new(peer.user.as_deref()?).ok();
-        let asker = match self.is_closed().await {
-            false => Asker::stranger(peer.address),
-            true => match certified() {
-                Some(user) => Asker::user(user, peer.address),
-                None => {
-                    let (name, password) = credentials(request)?;
-                    Asker::user(self.log_in(&name, password).await?.0, peer.address)
-                }
-            },
+    ) -> Result<Asker, Document> {
+        let user = match certified_user(request) {
+            _ if !self.is_closed().await => None,
+            Some(user) => Some(user),
+            None => Some(self.log_in(request).await?.0),
         };
+        let asker = principal(request, user);
         let may = self.broker.authorize(&asker, operation, Resource::Cluster);
         may.await
-            .map_err(|denial| refused(StatusCode::FORBIDDEN, "denied", &denial.to_string()))
+            .map_err(|denial| refused(StatusCode::FORBIDDEN, "denied", &denial.to_string()))?;
+        Ok(asker)
     }
 
     /// Whether viewers must log in. Otherwise passwords are ignored, because they may be meant for a proxy.
@@ -120,88 +153,173 @@ impl Viewers {
         }
     }
 
-    async fn log_in(&self, name: &str, password: Secret) -> Result<(UserName, Arc<Api>), Document> {
-        let (now, version) = (self.env.clock.now(), self.broker.access().version());
-        if let Ok(user) = UserName::new(name)
-            && let Some(known) = self.users.lock().get_mut(&user)
-            && known.version == version
-            && known.password.is_same(&password)
-        {
-            known.last_seen = now;
-            return Ok((user, Arc::clone(&known.api)));
+    /// Authenticates a request by its HTTP Basic header.
+    async fn log_in(&self, request: &Request) -> Result<(UserName, Arc<Api>), Document> {
+        let candidates = request.header("authorization").and_then(basic);
+        let candidates = candidates.unwrap_or_default();
+        let mut attempt = Attempt {
+            broker: &self.broker,
+            address: request.peer().address,
+            // A longer candidate could contain a part of the password.
+            user: candidates.first().map(|(name, _)| name.as_str()),
+            failure: Some("the request does not use TLS"),
+        };
+        if !request.peer().is_encrypted {
+            return Err(refused(
+                StatusCode::FORBIDDEN,
+                "tls_required",
+                "this cluster is closed: open https:// instead of http:// to log in; the node needs tls.cert and tls.key",
+            ));
         }
-        let user = match self.broker.log_in_plain(name, password.clone()).await {
-            Ok(user) => user,
+        if candidates.is_empty() {
+            attempt.failure = Some("the request has no credentials");
+            return Err(ask_for_login(
+                "this cluster is closed: log in as one of its users",
+            ));
+        }
+        attempt.failure = Some("the request ended before the password was verified");
+        match self.verify(request, &candidates).await {
+            Ok(verified) => {
+                attempt.failure = None;
+                Ok(verified)
+            }
             Err(LoginRefusal::Wrong) => {
-                return Err(ask_for_login("user name or password is wrong"));
+                let error = "user name or password is wrong";
+                attempt.failure = Some(error);
+                Err(ask_for_login(error))
             }
             Err(LoginRefusal::Unsure) => {
-                return Err(refused(
+                let error = "nobody can check the password now: try again in a moment";
+                attempt.failure = Some(error);
+                Err(refused(
                     StatusCode::SERVICE_UNAVAILABLE,
                     "unavailable",
-                    "nobody can check the password now: try again in a moment",
-                ));
+                    error,
+                ))
             }
-        };
+        }
+    }
+
+    /// Finds the candidate that has the right password.
+    async fn verify(
+        &self,
+        request: &Request,
+        candidates: &[(String, Secret)],
+    ) -> Result<(UserName, Arc<Api>), LoginRefusal> {
+        let cached = candidates.iter().find_map(|(name, password)| {
+            let user = UserName::new(name.as_str()).ok()?;
+            let api = self.cached(&mut self.users.lock(), &user, Some(password))?;
+            Some((user, api))
+        });
+        if let Some(cached) = cached {
+            return Ok(cached);
+        }
+        let mut refusal = LoginRefusal::Wrong;
+        for (name, password) in candidates {
+            match self.broker.log_in_plain(name, password.clone()).await {
+                Ok((user, credential)) => {
+                    let api = self.api_of(request, user.clone(), Some((password, credential)));
+                    return Ok((user, api));
+                }
+                Err(LoginRefusal::Unsure) => refusal = LoginRefusal::Unsure,
+                Err(LoginRefusal::Wrong) => {}
+            }
+        }
+        Err(refusal)
+    }
+
+    /// The API of a user who was authenticated in the same way before, if that still holds.
+    fn cached(
+        &self,
+        users: &mut BTreeMap<(UserName, bool), KnownUser>,
+        user: &UserName,
+        password: Option<&Secret>,
+    ) -> Option<Arc<Api>> {
+        let known = users.get_mut(&(user.clone(), password.is_some()))?;
+        let session = known.session.asker().session.as_ref()?;
+        let (credential, passwords) = (session.credential(), known.password.as_ref().zip(password));
+        let holds = !session.has_ended()
+            && credential.is_none_or(|one| one.is_current(&self.broker.access(), user))
+            && passwords.is_none_or(|(known, sent)| known.is_same(sent));
+        holds.then(|| {
+            known.last_seen = self.env.clock.now();
+            Arc::clone(&known.api)
+        })
+    }
+
+    /// The API of a user who has just been authenticated, by a verified password or else by a certificate.
+    fn api_of(
+        &self,
+        request: &Request,
+        user: UserName,
+        verified: Option<(&Secret, Credential)>,
+    ) -> Arc<Api> {
+        let (broker, (password, credential)) = (&self.broker, verified.unzip());
         let mut users = self.users.lock();
         // Another request of the same page may have come first.
-        let same = users
-            .get_mut(&user)
-            .filter(|known| known.password.is_same(&password));
-        if let Some(known) = same {
-            (known.version, known.last_seen) = (version, now);
-            return Ok((user, Arc::clone(&known.api)));
+        if let Some(api) = self.cached(&mut users, &user, password) {
+            return api;
         }
-        let stop = self.stop.child_token();
-        let login = Some((name.to_owned(), password.clone()));
+        let login = match password {
+            Some(password) => Client::builder().login(user.as_str(), password.expose()),
+            None => {
+                let secret = broker.console_secret().expose();
+                Client::builder().console_login(broker.node_id(), user.as_str(), secret)
+            }
+        };
+        let (stop, ended) = (self.stop.child_token(), CancellationToken::new());
+        let asker = principal(request, Some(user.clone()));
+        let session = broker.open_session(asker, credential, None, ended.clone());
         let options = self.options.clone();
-        let api = Api::start(&self.broker, options, &self.env, login, &stop, &self.tasks);
+        let api = Api::start(broker, options, &self.env, login, ended, &stop, &self.tasks);
         let api = Arc::new(api);
         let known = KnownUser {
-            password,
-            version,
+            password: password.cloned(),
+            session,
             api: Arc::clone(&api),
-            stop,
-            last_seen: now,
+            _stop: stop.drop_guard(),
+            last_seen: self.env.clock.now(),
         };
-        if let Some(before) = users.insert(user.clone(), known) {
-            before.stop.cancel();
-        }
+        users.insert((user, password.is_some()), known);
         if users.len() > USERS_MAX {
             let oldest = users.iter().min_by_key(|(_, known)| known.last_seen);
-            let oldest = oldest.map(|(name, _)| name.clone());
-            if let Some(known) = oldest.and_then(|name| users.remove(&name)) {
-                known.stop.cancel();
+            if let Some(oldest) = oldest.map(|(key, _)| key.clone()) {
+                users.remove(&oldest);
             }
         }
-        Ok((user, api))
+        api
     }
 }
 
-/// The basic-auth credentials of a request, or the response that asks for them or for TLS.
-fn credentials(request: &Request) -> Result<(String, Secret), Document> {
-    if !request.peer().is_encrypted {
-        return Err(refused(
-            StatusCode::FORBIDDEN,
-            "tls_required",
-            "this cluster is closed: open https:// instead of http:// to log in; the node needs tls.cert and tls.key",
-        ));
-    }
-    let sent = request.header("authorization").and_then(basic);
-    sent.ok_or_else(|| ask_for_login("this cluster is closed: log in as one of its users"))
+/// Whether a request has a client certificate or an authorization header.
+pub(crate) fn has_credentials(request: &Request) -> bool {
+    request.peer().user.is_some() || request.header("authorization").is_some()
 }
 
-/// Name and password of HTTP Basic.
-fn basic(header: &str) -> Option<(String, Secret)> {
+fn certified_user(request: &Request) -> Option<UserName> {
+    UserName::new(request.peer().user.as_deref()?).ok()
+}
+
+fn principal(request: &Request, user: Option<UserName>) -> Asker {
+    let anonymous = Asker::stranger(request.peer().address).via(Protocol::Http);
+    Asker { user, ..anonymous }
+}
+
+/// The names and passwords that an HTTP Basic header can mean. A colon separates the two, but both may contain
+/// colons themselves.
+fn basic(header: &str) -> Option<Vec<(String, Secret)>> {
     let (scheme, encoded) = header.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;
     }
     let sent = Secret::new(BASE64_STANDARD.decode(encoded.trim()).ok()?);
     let bytes = sent.expose();
-    let colon = bytes.iter().position(|&byte| byte == b':')?;
-    let name = std::str::from_utf8(&bytes[..colon]).ok()?.to_owned();
-    Some((name, Secret::new(&bytes[colon + 1..])))
+    let colons = memchr::memchr_iter(b':', bytes).take(COLONS_MAX);
+    let candidates = colons.map_while(|colon| {
+        let name = std::str::from_utf8(&bytes[..colon]).ok()?.to_owned();
+        Some((name, Secret::new(&bytes[colon + 1..])))
+    });
+    Some(candidates.collect())
 }
 
 fn refused(status: StatusCode, code: &'static str, error: &str) -> Document {

@@ -52,6 +52,11 @@ pub trait Tls: Send + Sync {
     /// Whether there must be no connection without TLS.
     fn is_required(&self) -> bool;
 
+    /// Whether the port refuses connections without TLS once the cluster is closed.
+    fn is_required_when_closed(&self) -> bool {
+        self.is_required()
+    }
+
     /// What it means that a stream of this port failed. The refusal of a certificate may come as late as the
     /// first answer.
     fn explain(&self, error: io::Error) -> TlsError;

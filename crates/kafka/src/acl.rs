@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use floe_access::{
     Grant, NamePattern, Operation, Permission, Resource, ResourceKind, Rule, UserName,
 };
+use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{AclCreation, DeleteAclsFilter, DescribeAclsRequest};
 
 use crate::admin_error::AdminError;
@@ -120,7 +121,7 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Rule, AdminError> {
             return Err(AdminError::invalid(text));
         }
     };
-    Ok(Rule {
+    let rule = Rule {
         kind: *kind,
         name,
         user: user(&wanted.principal)?,
@@ -136,7 +137,10 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Rule, AdminError> {
             operation: operation(wanted.operation)?,
             address: address(&wanted.host)?,
         },
-    })
+    };
+    let checked = rule.check_wildcard();
+    checked.map_err(|error| AdminError::invalid(error.to_string()))?;
+    Ok(rule)
 }
 
 fn operation(code: i8) -> Result<Option<Operation>, AdminError> {
@@ -170,6 +174,13 @@ fn user(principal: &str) -> Result<Option<UserName>, AdminError> {
 fn address(host: &str) -> Result<Option<IpAddr>, AdminError> {
     if host == EVERY {
         return Ok(None);
+    }
+    let network = host.split_once('/').map(|(network, _)| network);
+    if network.is_some_and(|network| network.parse::<IpAddr>().is_ok()) {
+        let text = format!(
+            "'{host}' is an address range, which ACLs do not support: create one ACL per address"
+        );
+        return Err(AdminError::new(KafkaError::UNSUPPORTED_VERSION, text));
     }
     let address: Result<IpAddr, _> = host.parse();
     let address = address.map_err(|_| {
@@ -304,9 +315,14 @@ mod tests {
             ("User:ANONYMOUS", "*", "did not log in"),
             ("Group:admins", "*", "User:NAME"),
             ("User:alice", "db1.example", "host name"),
+            ("User:alice", "10.0.0.0/8", "address range"),
         ] {
             let refused = rule(&wanted("orders", LITERAL, principal, host)).unwrap_err();
             assert!(refused.message.contains(reason), "{}", refused.message);
+        }
+        for (name, pattern) in [("*", PREFIXED), ("orders*", LITERAL)] {
+            let refused = rule(&wanted(name, pattern, "User:alice", "*")).unwrap_err();
+            assert!(refused.message.contains("wildcard"), "{}", refused.message);
         }
         assert!(rule(&wanted("orders", MATCH, "User:alice", "*")).is_err());
     }

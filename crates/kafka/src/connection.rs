@@ -9,9 +9,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Asker, UserName};
+use floe_access::{Protocol, UserName};
+use floe_broker::SESSION_END_GRACE;
 use floe_env::{AcceptedConnection, Connection, Port, SecuredStream, TlsError};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, select};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, split};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
@@ -26,6 +27,9 @@ use crate::frame_reader::{FrameReader, ReadEnd, RequestFrame};
 use crate::frame_writer::write_frame;
 use crate::login::{Admission, Login};
 use crate::request_room::RequestRoom;
+
+/// The longest time that a connection above `connection_creation_rate` is held before it is closed, as in Kafka.
+const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// What a connection needs of its gateway.
 #[derive(Clone)]
@@ -67,21 +71,28 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     // Until it logs in, the connection acts as the user of its certificate.
     let user = secured.user.and_then(|name| UserName::new(name).ok());
     if let Some(user) = user {
-        cx.asker = Arc::new(Asker::user(user, peer_addr.ip()));
+        cx.open_session(user, None, None);
     }
     let login = Login::new(secured.uris.is_some(), place, now + limits.login_limit);
+    let memory = Arc::clone(&cx.connection);
     let (from, to) = split(secured.stream);
     let (queue, pending) = mpsc::channel(limits.pipeline_max);
     let reading = end.run_until_cancelled(read_requests(from, queue, cx, login, setting, &end));
     let writing = write_answers(to, pending, limits, &shared);
-    tokio::pin!(reading, writing);
+    let session_end = async {
+        memory.session_ended.cancelled().await;
+        end.cancel();
+        tokio::time::sleep(SESSION_END_GRACE).await;
+    };
+    tokio::pin!(reading, writing, session_end);
     tokio::select! {
         biased;
+        () = &mut session_end => {}
         () = &mut writing => {}
         end = &mut reading => {
             log_end(&shared, peer_addr, end);
             // The reader let go of the queue: the writer ends behind what is in it.
-            if timeout(limits.drain_limit, writing).await.is_err() {
+            if timeout(limits.drain_limit, select(session_end, writing)).await.is_err() {
                 tracing::debug!(%peer_addr, "answers left behind");
             }
         }
@@ -98,8 +109,18 @@ async fn secure(
     let Connection { stream, peer_addr } = connection;
     if shared.broker.has_quotas() {
         let wait = shared.broker.charge_connection(peer_addr.ip());
-        tokio::time::sleep(wait).await;
+        if !wait.is_zero() {
+            if let Some(left_out) = shared.may_warn() {
+                tracing::warn!(%peer_addr, left_out, "a Kafka connection exceeds connection_creation_rate and is closed");
+            }
+            tokio::time::sleep(wait.min(REFUSAL_DELAY_MAX)).await;
+            return None;
+        }
     }
+    let audit = |reason: &str| {
+        let broker = &shared.broker;
+        broker.audit_failed_authentication(Protocol::Kafka, peer_addr.ip(), None, reason);
+    };
     let Some(tls) = shared.env.net.tls(Port::Kafka) else {
         return Some(stream.into());
     };
@@ -108,14 +129,15 @@ async fn secure(
         Ok(AcceptedConnection::Ready(secured)) => return Some(secured),
         // Not a byte: a client would take it for the length of an answer.
         Ok(AcceptedConnection::Plain(_)) => {
-            if let Some(left_out) = shared.may_warn() {
-                tracing::warn!(%peer_addr, left_out, "a Kafka client without TLS was turned away: set its security.protocol to SSL");
-            }
+            audit(
+                "a Kafka client without TLS was turned away: set its security.protocol to SSL or SASL_SSL",
+            );
             return None;
         }
         Err(error) => error,
     };
     match &error {
+        TlsError::Certificate(_) => audit(&error.to_string()),
         // Port scanners and health checks.
         TlsError::Io(_) | TlsError::Timeout => {
             tracing::debug!(%peer_addr, %error, "no TLS with a Kafka client");

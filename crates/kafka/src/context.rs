@@ -1,17 +1,20 @@
 //! What a request handler may use: the node, its machine, and who asks.
 
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use floe_access::Asker;
-use floe_broker::{Broker, WarningPace};
+use floe_access::{Asker, Credential, Mechanism, Protocol, UserName};
+use floe_broker::{AuditedChange, Broker, OpenSession, WarningPace};
 use floe_env::{Env, Strangers};
+use tokio_util::sync::CancellationToken;
 
 use crate::addresses::Addresses;
 use crate::endpoints::Endpoints;
 use crate::fetch_sessions::FetchSessions;
 use crate::missing_topics::MissingTopics;
 use crate::pattern_subscription::PatternSubscription;
+use crate::standalone_commits::StandaloneCommits;
 use crate::throttle::Pause;
 
 /// What all connections of a gateway share.
@@ -45,6 +48,8 @@ pub(crate) struct RequestContext {
     /// Who it is.
     pub(crate) asker: Arc<Asker>,
     pub(crate) connection: Arc<ConnectionMemory>,
+    /// Keeps the session tracked for as long as any request of it is in progress.
+    session: Option<Arc<OpenSession>>,
 }
 
 /// What is remembered from one request of a connection to the next.
@@ -53,6 +58,9 @@ pub(crate) struct ConnectionMemory {
     /// When it is read again.
     pub(crate) pause: Pause,
     pub(crate) pattern: PatternSubscription,
+    /// Cancelled when the connection's user is deleted.
+    pub(crate) session_ended: CancellationToken,
+    pub(crate) standalone_commits: StandaloneCommits,
 }
 
 impl RequestContext {
@@ -62,9 +70,37 @@ impl RequestContext {
             shared,
             client_id: None,
             peer_addr,
-            asker: Arc::new(Asker::stranger(peer_addr.ip())),
+            asker: Arc::new(Asker::stranger(peer_addr.ip()).via(Protocol::Kafka)),
             connection: Arc::default(),
+            session: None,
         }
+    }
+
+    /// Makes an authenticated user the principal of the connection; see [`Broker::open_session`].
+    pub(crate) fn open_session(
+        &mut self,
+        user: UserName,
+        credential: Option<Credential>,
+        mechanism: Option<Mechanism>,
+    ) {
+        let asker = Asker::user(user, self.peer_addr.ip()).via(Protocol::Kafka);
+        let ended = self.connection.session_ended.clone();
+        let session = self
+            .broker()
+            .open_session(asker, credential, mechanism, ended);
+        self.asker = Arc::new(session.asker().clone());
+        self.session = Some(Arc::new(session));
+    }
+
+    /// Starts the audit record of a change that this client is authorized to make.
+    pub(crate) fn audit(&self, action: &'static str, resource: impl Display) -> AuditedChange {
+        AuditedChange::begin(&self.asker, action, resource)
+    }
+
+    /// Logs that this client failed to authenticate.
+    pub(crate) fn audit_failed_authentication(&self, user: Option<&str>, reason: &str) {
+        let (broker, address) = (self.broker(), self.peer_addr.ip());
+        broker.audit_failed_authentication(Protocol::Kafka, address, user, reason);
     }
 
     /// Notes how the client calls itself in a request.

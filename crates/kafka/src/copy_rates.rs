@@ -1,6 +1,7 @@
 //! The throttles of replicas that move: the only settings of nodes that change while they run.
 //! `kafka-reassign-partitions --throttle` sets them on single nodes, `--verify` takes them back.
 
+use floe_broker::AuditedChange;
 use floe_broker::api::MoveRate;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::IncrementalAlterableConfig;
@@ -67,12 +68,17 @@ pub(crate) async fn alter(
     if validate_only || edits.is_empty() {
         return Ok(());
     }
+    let change = edits
+        .iter()
+        .fold(audit(cx, node), |change, (throttle, bytes)| {
+            change.with(throttle.name, bytes)
+        });
     let edit = |rate: &mut MoveRate| {
         for (throttle, bytes) in edits {
             *(throttle.rate)(rate) = bytes;
         }
     };
-    Ok(cx.broker().edit_copy_rate(node, edit).await?)
+    Ok(change.record(cx.broker().edit_copy_rate(node, edit).await)?)
 }
 
 /// Takes back what was set on the node with this name, or by the empty name on all.
@@ -86,7 +92,13 @@ pub(crate) async fn reset(
         return Ok(());
     }
     let edit = |rate: &mut MoveRate| *rate = MoveRate::default();
-    Ok(cx.broker().edit_copy_rate(node, edit).await?)
+    let change = audit(cx, node).with("reset", true);
+    Ok(change.record(cx.broker().edit_copy_rate(node, edit).await)?)
+}
+
+fn audit(cx: &RequestContext, node: Option<NodeId>) -> AuditedChange {
+    let resource = node.map_or_else(|| "the cluster".to_owned(), |node| format!("node {node}"));
+    cx.audit("set_throttle", resource)
 }
 
 fn bytes(config: &IncrementalAlterableConfig) -> Result<Option<u64>, AdminError> {

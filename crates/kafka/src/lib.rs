@@ -37,6 +37,7 @@ mod pattern_subscription;
 mod produced_batch;
 mod quota_entity;
 mod request_room;
+mod standalone_commits;
 mod throttle;
 mod topic_lookup;
 

@@ -4,13 +4,14 @@
 //! wire is read as that user's. Invariant: after a failed login nothing more is served, and no answer tells
 //! whether the user exists.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_access::{Access, Asker, Mechanism, Phase, ScramServer, Secret, UserName};
-use floe_broker::LoginRefusal;
-use floe_env::StrangerPlace;
+use floe_access::{Access, Credential, Mechanism, Phase, ScramServer, Secret, UserName};
+use floe_broker::{LoginRefusal, SESSION_ENDED};
+use floe_env::{Port, StrangerPlace, Tls};
 use floe_kafka_codec::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
@@ -56,7 +57,7 @@ enum Stage {
     Agreed(Exchange),
     /// The server has answered the first message.
     Begun(Exchange, Box<ScramServer>),
-    User(SaslMechanism),
+    User,
     /// Nothing more is served.
     Over,
 }
@@ -73,10 +74,22 @@ enum Step {
     /// What the client is told; the exchange goes on.
     Continue(Vec<u8>, Box<ScramServer>),
     /// What it is told last, and who it is.
-    Done(Vec<u8>, UserName),
-    Refused(String),
+    Done(Vec<u8>, UserName, Credential),
+    Refused {
+        user: Option<String>,
+        reason: String,
+    },
     /// The user may be newer than what is known here: the client comes again.
-    Unsure,
+    Unsure { user: String },
+}
+
+impl Step {
+    fn refused(user: Option<&str>, reason: impl Display) -> Self {
+        Self::Refused {
+            user: user.map(str::to_owned),
+            reason: reason.to_string(),
+        }
+    }
 }
 
 /// A login that counts.
@@ -97,8 +110,8 @@ pub(crate) struct Login {
     place: Option<StrangerPlace>,
     /// When a stranger's time is up.
     deadline: Duration,
-    /// The version of users and rules in which the user was there.
-    seen_version: u64,
+    /// The TLS of the port, if a user authenticated without it.
+    unused_tls: Option<Arc<dyn Tls>>,
 }
 
 impl Login {
@@ -113,7 +126,7 @@ impl Login {
             is_encrypted,
             place,
             deadline,
-            seen_version: 0,
+            unused_tls: None,
         }
     }
 
@@ -159,7 +172,8 @@ impl Login {
         cx.note_client_id(received.header.client_id.as_deref());
         match (&self.stage, received.header.api()) {
             (Stage::Over, _) => Admission::Answered(Answer::Close),
-            (&Stage::User(mechanism), _) => self.admit_user(cx, mechanism, received),
+            _ if cx.asker.has_session_ended() => self.turn_away(cx, SESSION_ENDED),
+            (Stage::User, _) => self.admit_user(cx, received),
             (Stage::Stranger, Some(ApiKey::SaslHandshake)) => {
                 Admission::Answered(self.agree(cx, &received))
             }
@@ -186,12 +200,7 @@ impl Login {
 
     /// Admits a request of a logged-in client. If its session expires, it may log in again, and is turned
     /// away once the session is over.
-    fn admit_user(
-        &mut self,
-        cx: &RequestContext,
-        mechanism: SaslMechanism,
-        received: RawRequest,
-    ) -> Admission {
+    fn admit_user(&mut self, cx: &RequestContext, received: RawRequest) -> Admission {
         let now = cx.env().clock.now();
         if let Some(session) = &self.session
             && let Some(ends_at) = session.ends_at
@@ -204,9 +213,13 @@ impl Login {
                 return self.turn_away(cx, "its login has ended, and it did not log in anew");
             }
         }
-        match self.is_still_there(cx, mechanism) {
-            true => Admission::Request(received),
-            false => self.turn_away(cx, "the user of this connection was deleted"),
+        match self
+            .unused_tls
+            .as_ref()
+            .is_some_and(|tls| tls.is_required())
+        {
+            true => self.turn_away(cx, "the port now requires TLS: use SASL_SSL"),
+            false => Admission::Request(received),
         }
     }
 
@@ -220,33 +233,9 @@ impl Login {
     }
 
     fn turn_away(&mut self, cx: &RequestContext, why: &str) -> Admission {
-        if let Some(left_out) = cx.shared.may_warn() {
-            let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref());
-            let user = cx.asker.name();
-            tracing::warn!(%peer_addr, ?client_id, ?user, left_out, "a Kafka client was turned away: {why}");
-        }
+        cx.audit_failed_authentication(cx.asker.user.as_ref().map(UserName::as_str), why);
         self.stage = Stage::Over;
         Admission::Answered(Answer::Close)
-    }
-
-    /// Whether the user was not deleted meanwhile. A new password changes nothing here.
-    fn is_still_there(&mut self, cx: &RequestContext, mechanism: SaslMechanism) -> bool {
-        if cx.is_open() {
-            return true;
-        }
-        let access = cx.broker().access();
-        if access.version() != self.seen_version {
-            let user = cx.asker.user.as_ref().and_then(|name| access.user(name));
-            let can_log_in = user.is_some_and(|user| match mechanism {
-                SaslMechanism::Plain => !user.records.is_empty(),
-                SaslMechanism::Scram(mechanism) => user.records.contains_key(&mechanism),
-            });
-            if !can_log_in {
-                return false;
-            }
-            self.seen_version = access.version();
-        }
-        true
     }
 
     /// Whether this user may log in on this connection: a repeated login must keep the user and the mechanism.
@@ -288,14 +277,10 @@ impl Login {
                 dispatch::encode::<SaslHandshakeRequest>(&answer, &received.header)
             }
             None => {
-                if let Some(left_out) = cx.shared.may_warn() {
-                    let wanted = &request.mechanism;
-                    let is_encrypted = self.is_encrypted;
-                    tracing::warn!(
-                        peer_addr = %cx.peer_addr, ?wanted, is_encrypted, left_out,
-                        "a Kafka client wants to log in in a way that is not offered here; PLAIN takes TLS"
-                    );
-                }
+                let wanted = &request.mechanism;
+                let reason =
+                    format!("SASL mechanism '{wanted}' is not offered; PLAIN requires TLS");
+                cx.audit_failed_authentication(None, &reason);
                 let answer = response(KafkaError::UNSUPPORTED_SASL_MECHANISM);
                 self.stage = Stage::Over;
                 last(dispatch::encode::<SaslHandshakeRequest>(
@@ -323,7 +308,7 @@ impl Login {
             LoginReply::Bytes(bytes) => {
                 let auth_bytes = bytes.into();
                 let lifetime = match self.stage {
-                    Stage::User(_) => cx.broker().session_lifetime(),
+                    Stage::User => cx.broker().session_lifetime(),
                     _ => None,
                 };
                 let lifetime_ms = lifetime.unwrap_or_default().as_millis();
@@ -378,8 +363,9 @@ impl Login {
             _ => None,
         };
         let next = match step(cx, exchange.mechanism, begun, message).await {
-            Step::Done(_, user) if !self.may_become(cx, &user, exchange.mechanism) => {
-                Step::Refused(format!("{user}: this connection is of somebody else"))
+            Step::Done(_, user, _) if !self.may_become(cx, &user, exchange.mechanism) => {
+                let reason = "re-authentication must keep the user and the mechanism";
+                Step::refused(Some(user.as_str()), reason)
             }
             next => next,
         };
@@ -388,9 +374,18 @@ impl Login {
                 self.stage = Stage::Begun(exchange, server);
                 LoginReply::Bytes(answer)
             }
-            Step::Done(answer, user) => {
+            Step::Done(answer, user, credential) => {
                 tracing::debug!(peer_addr = %cx.peer_addr, %user, "a Kafka client logged in");
-                cx.asker = Arc::new(Asker::user(user, cx.peer_addr.ip()));
+                let is_scram = exchange.mechanism != SaslMechanism::Plain;
+                let mechanism = is_scram.then_some(credential.mechanism);
+                cx.open_session(user, Some(credential), mechanism);
+                if cx.asker.has_session_ended() {
+                    return LoginReply::Nothing;
+                }
+                self.unused_tls = cx.env().net.tls(Port::Kafka).filter(|_| !self.is_encrypted);
+                if let Some(tls) = &self.unused_tls {
+                    cx.broker().note_plaintext_login(&cx.asker, &**tls);
+                }
                 let now = cx.env().clock.now();
                 self.session = Some(Session {
                     mechanism: exchange.mechanism,
@@ -400,23 +395,21 @@ impl Login {
                         .session_lifetime()
                         .map(|lifetime| now + lifetime),
                 });
-                self.stage = Stage::User(exchange.mechanism);
+                self.stage = Stage::User;
                 self.place = None;
                 LoginReply::Bytes(answer)
             }
-            Step::Refused(why) => {
+            Step::Refused { user, reason } => {
                 cx.broker().gateway_metrics().login_failed();
-                if let Some(left_out) = cx.shared.may_warn() {
-                    let client_id = cx.client_id.as_deref();
-                    let mechanism = exchange.mechanism.name();
-                    tracing::warn!(
-                        peer_addr = %cx.peer_addr, ?client_id, mechanism, ?why, left_out,
-                        "a Kafka client did not log in"
-                    );
-                }
+                let reason = format!("{}: {reason}", exchange.mechanism.name());
+                cx.audit_failed_authentication(user.as_deref(), &reason);
                 LoginReply::Refusal
             }
-            Step::Unsure => LoginReply::Nothing,
+            Step::Unsure { user } => {
+                let reason = "the password does not match, and this node's metadata may be stale";
+                cx.audit_failed_authentication(Some(&user), reason);
+                LoginReply::Nothing
+            }
         }
     }
 }
@@ -443,11 +436,15 @@ async fn step(
             let find = |user: &str| (mechanism, access.scram_record(user, mechanism));
             match ScramServer::first(message, &nonce, find) {
                 Ok((server, answer)) => Step::Continue(answer, Box::new(server)),
-                Err(error) => Step::Refused(error.to_string()),
+                Err(error) => Step::refused(None, error),
             }
         }
         (SaslMechanism::Scram(mechanism), Some(server)) => match server.last(message) {
-            Ok(verified) => Step::Done(verified.server_final, verified.user),
+            Ok(verified) => {
+                let record = server.found().record.clone();
+                let credential = Credential { mechanism, record };
+                Step::Done(verified.server_final, verified.user, credential)
+            }
             Err(error) => {
                 let (user, found) = (server.claimed_user(), server.found());
                 match cx
@@ -455,8 +452,10 @@ async fn step(
                     .is_refused_for_sure(user, mechanism, found)
                     .await
                 {
-                    true => Step::Refused(format!("{user}: {error}")),
-                    false => Step::Unsure,
+                    true => Step::refused(Some(user), error),
+                    false => Step::Unsure {
+                        user: user.to_owned(),
+                    },
                 }
             }
         },
@@ -469,20 +468,20 @@ async fn plain(cx: &RequestContext, message: &[u8]) -> Step {
     let (Some(acts_for), Some(user), Some(password), None) =
         (parts.next(), parts.next(), parts.next(), parts.next())
     else {
-        return Step::Refused("not a message of PLAIN".to_owned());
+        return Step::refused(None, "the message is malformed");
     };
     let Ok(name) = std::str::from_utf8(user) else {
-        return Step::Refused("the name is not UTF-8".to_owned());
+        return Step::refused(None, "the name is not UTF-8");
     };
     if !acts_for.is_empty() && acts_for != user {
-        return Step::Refused(format!("{name}: wants to act for somebody else"));
+        return Step::refused(Some(name), "the authorization id names another user");
     }
     match cx.broker().log_in_plain(name, Secret::new(password)).await {
-        Ok(user) => Step::Done(Vec::new(), user),
-        Err(LoginRefusal::Wrong) => {
-            Step::Refused(format!("{name}: user name or password is wrong"))
-        }
-        Err(LoginRefusal::Unsure) => Step::Unsure,
+        Ok((user, credential)) => Step::Done(Vec::new(), user, credential),
+        Err(LoginRefusal::Wrong) => Step::refused(Some(name), "user name or password is wrong"),
+        Err(LoginRefusal::Unsure) => Step::Unsure {
+            user: name.to_owned(),
+        },
     }
 }
 

@@ -39,6 +39,7 @@ enum TopicNeed {
     OnTopic(Operation),
     /// The cluster will do, too.
     OnTopicOrCluster(Operation),
+    ToDelete,
 }
 
 const NOTHING: ApiNeeds = ApiNeeds {
@@ -106,7 +107,7 @@ fn of(api: ApiKey) -> ApiNeeds {
             ..NOTHING
         },
         ApiKey::DeleteTopics => ApiNeeds {
-            topic: Some(TopicNeed::OnTopicOrCluster(O::Delete)),
+            topic: Some(TopicNeed::ToDelete),
             ..NOTHING
         },
         ApiKey::DeleteRecords => on_topic(O::Delete, RequestFamily::Admin),
@@ -160,8 +161,11 @@ fn of(api: ApiKey) -> ApiNeeds {
         | ApiKey::DeleteAcls
         | ApiKey::ElectLeaders
         | ApiKey::AlterPartitionReassignments
-        | ApiKey::UnregisterBroker
-        | ApiKey::AlterUserScramCredentials => on_cluster(O::Alter),
+        | ApiKey::UnregisterBroker => on_cluster(O::Alter),
+        ApiKey::AlterUserScramCredentials => ApiNeeds {
+            besides: "nothing, to change one's own password",
+            ..on_cluster(O::Alter)
+        },
         ApiKey::ListConfigResources | ApiKey::DescribeClientQuotas => {
             on_cluster(O::DescribeConfigs)
         }
@@ -184,6 +188,7 @@ pub fn needs_table() -> String {
             Some(TopicNeed::OnTopicOrCluster(operation)) => {
                 format!("{operation}, or that on the cluster")
             }
+            Some(TopicNeed::ToDelete) => "Delete and Describe, or Delete on the cluster".to_owned(),
         };
         let (cluster, group) = (name(needs.cluster), name(needs.group));
         let besides = needs.besides;
@@ -326,6 +331,7 @@ impl RequestContext {
             TopicNeed::OnTopicOrCluster(operation) => {
                 Need::WithOrOnCluster(operation, Resource::Topic(name))
             }
+            TopicNeed::ToDelete => Need::ToDeleteTopic(name),
         });
         let asked: Vec<_> = asked.collect();
         match self.broker().judge(&self.asker, &asked).await {

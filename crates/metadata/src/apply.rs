@@ -185,5 +185,10 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
         Command::SetBalancing { is_on } => Ok(operations::set_balancing(state, is_on)),
         Command::SetMoveRate { node_id, rate } => operations::set_move_rate(state, node_id, rate),
         Command::AlterAccess { edits, seed } => access::alter(state, edits, seed),
+        Command::ChangeOwnPassword {
+            user,
+            current,
+            edits,
+        } => access::change_own_password(state, &user, &current, edits),
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_access::AccessEdit;
+use floe_access::{AccessEdit, Credential, UserName};
 use floe_model::limits::ENTRY_BYTES_MAX;
 use floe_model::{
     ClusterId, Generation, GroupName, Incarnation, LeaderEpoch, Level, MemberId, MemberRecord,
@@ -252,6 +252,16 @@ pub enum Command {
         /// Random bytes; the first ever stay.
         seed: [u8; 32],
     },
+    /// Applies a user's change of their own password, but only if the user still has the credential that
+    /// authenticated the request. Otherwise a change that races with a deletion would create the user again.
+    ChangeOwnPassword {
+        /// The user.
+        user: UserName,
+        /// The credential that authenticated the request.
+        current: Credential,
+        /// The edits that set the new password.
+        edits: Vec<AccessEdit>,
+    },
 }
 
 impl Command {
@@ -289,6 +299,7 @@ impl Command {
             | Self::SetBalancing { .. }
             | Self::SetMoveRate { .. } => Level::OPERATIONS,
             Self::AlterAccess { .. } => Level::ACCESS,
+            Self::ChangeOwnPassword { .. } => Level::FIFTH,
         }
     }
 }

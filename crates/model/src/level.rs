@@ -19,8 +19,10 @@ impl Level {
     pub const THIRD: Self = Self(3);
     /// Users, rules and quotas.
     pub const ACCESS: Self = Self(4);
+    /// Users can change their own passwords.
+    pub const FIFTH: Self = Self(5);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::ACCESS;
+    pub const NEWEST: Self = Self::FIFTH;
 }
 
 impl Default for Level {

@@ -5,7 +5,7 @@
 
 use floe_access::{FoundRecord, Mechanism, ScramClient, ScramError, ScramServer, Secret, UserName};
 use floe_env::{Env, Stream};
-use floe_model::to_hex;
+use floe_model::{NodeId, to_hex};
 use futures::future::BoxFuture;
 
 use crate::handshake::{
@@ -14,7 +14,7 @@ use crate::handshake::{
 };
 use crate::{PeerIdentity, Refusal};
 
-/// Beside the hello: who wants to log in, [`USER`] or [`LOCAL`].
+/// Beside the hello: who wants to log in, [`USER`], [`LOCAL`], or [`CONSOLE`] followed by a node id.
 const CLAIM: u16 = 4;
 /// One message of SCRAM.
 const SCRAM: u16 = 5;
@@ -23,6 +23,7 @@ const MECHANISM: u16 = 6;
 
 const USER: &str = "user";
 const LOCAL: &str = "local";
+const CONSOLE: &str = "console:";
 
 /// Whom a client says it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +32,13 @@ pub enum LoginClaim {
     User(String),
     /// Whoever owns the machine of this node.
     LocalAdministrator,
+    /// The console of a node, acting for a user whose client certificate that node has verified.
+    Console {
+        /// The node. The password is the secret of its console.
+        node: NodeId,
+        /// The user.
+        user: String,
+    },
 }
 
 /// What a client logs in with.
@@ -71,6 +79,9 @@ pub trait ClientGate: Send + Sync {
     /// Whether clients that do not log in are served; `None` when the node does not know soon.
     fn admits_strangers(&self) -> BoxFuture<'_, Option<bool>>;
 
+    /// Called before the handshake if the connection does not use TLS.
+    fn note_plaintext(&self) {}
+
     /// At least 128 random bits as printable characters without a comma, others with every call.
     fn nonce(&self) -> String;
 
@@ -100,9 +111,14 @@ pub(crate) async fn serve(
 ) -> Result<Result<(Caller, Fields), Refusal>, HandshakeError> {
     let first = field(said, SCRAM).unwrap_or_default();
     let is_local = field(said, CLAIM) == Some(LOCAL);
-    let claim_of = |name: &str| match is_local {
-        true => LoginClaim::LocalAdministrator,
-        false => LoginClaim::User(name.to_owned()),
+    let console = field(said, CLAIM).and_then(|claim| claim.strip_prefix(CONSOLE)?.parse().ok());
+    let claim_of = |name: &str| match console {
+        _ if is_local => LoginClaim::LocalAdministrator,
+        Some(node) => LoginClaim::Console {
+            node: NodeId(node),
+            user: name.to_owned(),
+        },
+        None => LoginClaim::User(name.to_owned()),
     };
     if !is_local {
         // A node that just started may still know users who were deleted. Strangers wait for the same.
@@ -129,6 +145,7 @@ pub(crate) async fn serve(
             let caller = match claim {
                 LoginClaim::LocalAdministrator => Caller::LocalAdministrator,
                 LoginClaim::User(_) => Caller::User(verified.user),
+                LoginClaim::Console { .. } => Caller::Certified(verified.user),
             };
             Ok(Ok((caller, vec![(SCRAM, text(verified.server_final))])))
         }
@@ -152,11 +169,12 @@ pub(crate) async fn dial(
 ) -> Result<PeerIdentity, HandshakeError> {
     within_limit(async {
         let (claim, name) = match &login.claim {
-            LoginClaim::User(name) => (USER, name.as_str()),
-            LoginClaim::LocalAdministrator => (LOCAL, LOCAL),
+            LoginClaim::User(name) => (USER.to_owned(), name.as_str()),
+            LoginClaim::LocalAdministrator => (LOCAL.to_owned(), LOCAL),
+            LoginClaim::Console { node, user } => (format!("{CONSOLE}{node}"), user.as_str()),
         };
         let client = ScramClient::new(name, &to_hex(&env.rng.bytes16()));
-        let said = vec![(CLAIM, claim.to_owned()), (SCRAM, text(client.first()))];
+        let said = vec![(CLAIM, claim), (SCRAM, text(client.first()))];
         let (said, _) = match say_hello(stream, &said, hello).await {
             Err(HandshakeError::Refused(Refusal::UnsupportedVersion { .. })) => {
                 return Err(LoginFault::OlderBuild.into());

@@ -5,6 +5,7 @@
 //! read each other, and a field is never given another meaning.
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
+use floe_access::ScramRecord;
 use floe_model::Level;
 
 use crate::Payload;
@@ -32,6 +33,8 @@ pub struct NodeFacts {
     pub is_upgrade_manual: bool,
     /// What keeps others than nodes from its port for nodes.
     pub peer_guard: PeerGuard,
+    /// The SCRAM-SHA-256 record with which other nodes verify the secret of its console.
+    pub console_record: Option<ScramRecord>,
 }
 
 /// What keeps non-nodes away from the peer port, where every caller has full rights.
@@ -56,6 +59,7 @@ const IS_FIT: u16 = 7;
 const RUNNING_MS: u16 = 8;
 const IS_UPGRADE_MANUAL: u16 = 9;
 const PEER_GUARD: u16 = 10;
+const CONSOLE_RECORD: u16 = 20;
 
 /// Longest text in a field, bytes.
 const TEXT_BYTES_MAX: usize = 256;
@@ -81,6 +85,14 @@ impl NodeFacts {
             out.put_u16(8);
             out.put_u64(value);
         }
+        if let Some(record) = &self.console_record {
+            let iterations = record.iterations.to_be_bytes();
+            let keys = (&record.stored_key, &record.server_key);
+            let value = [&iterations[..], keys.0, keys.1, &record.salt].concat();
+            out.put_u16(CONSOLE_RECORD);
+            out.put_u16(value.len() as u16);
+            out.put_slice(&value);
+        }
         let build = &self.build.as_bytes()[..self.build.len().min(TEXT_BYTES_MAX)];
         out.put_u16(BUILD);
         out.put_u16(build.len() as u16);
@@ -101,6 +113,10 @@ impl NodeFacts {
             rest = next;
             if number == BUILD {
                 found.build = String::from_utf8_lossy(value).into_owned();
+                continue;
+            }
+            if number == CONSOLE_RECORD {
+                found.console_record = scram_record(value);
                 continue;
             }
             let Ok(value) = value.try_get_u64() else {
@@ -130,6 +146,19 @@ impl NodeFacts {
     }
 }
 
+/// Decodes the iterations, two SHA-256 keys and the salt.
+fn scram_record(value: &[u8]) -> Option<ScramRecord> {
+    let (iterations, rest) = value.split_first_chunk()?;
+    let (stored_key, rest) = rest.split_first_chunk::<32>()?;
+    let (server_key, salt) = rest.split_first_chunk::<32>()?;
+    Some(ScramRecord {
+        salt: salt.to_vec(),
+        iterations: u32::from_be_bytes(*iterations),
+        stored_key: stored_key.to_vec(),
+        server_key: server_key.to_vec(),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -146,6 +175,12 @@ mod tests {
             running_ms: 60_000,
             is_upgrade_manual: true,
             peer_guard: PeerGuard::Network,
+            console_record: Some(ScramRecord {
+                salt: vec![1; 16],
+                iterations: 4096,
+                stored_key: vec![2; 32],
+                server_key: vec![3; 32],
+            }),
         }
     }
 

@@ -71,11 +71,16 @@ where
     } = port;
     let secured = tls::accept(connection, Port::Client, tls.cloned(), me, &stop).await?;
     let Some(SecuredStream {
-        mut stream, user, ..
+        mut stream,
+        uris,
+        user,
     }) = secured
     else {
         return Ok(());
     };
+    if let (None, Some(gate)) = (uris, gate) {
+        gate.note_plaintext();
+    }
     let judge = |hello| match hello {
         Hello::Client { cluster_id } => match (me.cluster_id, cluster_id) {
             (Some(ours), Some(theirs)) if ours != theirs => {

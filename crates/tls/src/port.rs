@@ -204,6 +204,10 @@ impl Tls for PortTls {
         }
     }
 
+    fn is_required_when_closed(&self) -> bool {
+        !matches!(self.mode, Mode::Optional)
+    }
+
     fn explain(&self, error: io::Error) -> TlsError {
         explain(error)
     }

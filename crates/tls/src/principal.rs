@@ -132,8 +132,8 @@ impl PrincipalRule {
             return Ok((Self::Default, rest));
         }
         let parts = text.strip_prefix("RULE:").and_then(|rule| {
-            let (pattern, rest) = rule.split_once('/')?;
-            let (replacement, rest) = rest.split_once('/')?;
+            let (pattern, rest) = split_at_slash(rule)?;
+            let (replacement, rest) = split_at_slash(rest)?;
             Some((pattern, replacement, rest))
         });
         let (pattern, replacement, rest) = parts.ok_or_else(|| no_rule(text))?;
@@ -173,20 +173,41 @@ impl PrincipalRule {
     }
 }
 
-/// `$1x` is the first group and an x, as in Java, and not a group called `1x`.
+/// Splits at the first slash that no backslash escapes.
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
+    let mut characters = text.char_indices();
+    loop {
+        match characters.next()? {
+            (at, '/') => return Some((&text[..at], &text[at + 1..])),
+            (_, '\\') => drop(characters.next()),
+            _ => {}
+        }
+    }
+}
+
+/// Translates a replacement from Java's syntax, in which `$1x` is the first group and an x, and a backslash
+/// makes the next character literal.
 fn braced(replacement: &str) -> String {
     let mut text = String::new();
-    let mut rest = replacement;
-    while let Some((before, after)) = rest.split_once('$') {
-        let digits = after.len() - after.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-        text.push_str(before);
-        match digits {
-            0 => text.push_str("$$"),
-            _ => write!(text, "${{{}}}", &after[..digits]).expect("writing to memory cannot fail"),
+    let mut characters = replacement.chars().peekable();
+    while let Some(character) = characters.next() {
+        let literal = match character {
+            '$' if characters.peek().is_some_and(char::is_ascii_digit) => {
+                text.push_str("${");
+                text.extend(std::iter::from_fn(|| {
+                    characters.next_if(char::is_ascii_digit)
+                }));
+                '}'
+            }
+            '\\' => characters.next().unwrap_or('\\'),
+            other => other,
+        };
+        match literal {
+            '$' => text.push_str("$$"),
+            other => text.push(other),
         }
-        rest = &after[digits..];
     }
-    text + rest
+    text
 }
 
 /// A name as `X500Principal.getName()` of Java writes it.
@@ -283,6 +304,15 @@ mod tests {
             user("DEFAULT").as_deref()
         );
         assert_eq!(user("RULE:^OU=(.*)$/$1/"), None, "no rule fits: a stranger");
+    }
+
+    #[test]
+    fn a_backslash_escapes_a_slash_in_patterns_and_replacements() {
+        let service = certificate(&[(DnType::CommonName, "kafka/db1")]);
+        let user = |rules| user(rules, &service);
+        assert_eq!(user(r"RULE:^CN=(.*)\/.*$/$1/").as_deref(), Some("kafka"));
+        let swapped = user(r"RULE:^CN=(.*)\/(.*)$/$2\/\$$1/U, DEFAULT");
+        assert_eq!(swapped.as_deref(), Some("DB1/$KAFKA"));
     }
 
     #[test]

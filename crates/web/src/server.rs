@@ -2,14 +2,14 @@
 
 use std::convert::Infallible;
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{
     AcceptedConnection, Connection, Env, Listener, Net, Port, SecuredStream, StrangerPlace,
-    Strangers, Stream, Vfs,
+    Strangers, Stream, TlsError, Vfs,
 };
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -58,6 +58,9 @@ pub trait Handler: Send + Sync + 'static {
     fn admit(&self, _head: &Request) -> impl Future<Output = Result<(), Document>> + Send {
         std::future::ready(Ok(()))
     }
+
+    /// Called when the TLS handshake fails because the client's certificate is refused.
+    fn note_refused_certificate(&self, _address: IpAddr, _error: &TlsError) {}
 
     /// The answer to one request that has passed the guards and limits.
     fn answer(&self, request: Request) -> impl Future<Output = Answer> + Send;
@@ -161,7 +164,7 @@ async fn serve<H: Handler>(
     stop: CancellationToken,
 ) {
     let address = connection.peer_addr.ip();
-    let securing = secure(&*site.net, connection.stream);
+    let securing = secure(&site, address, connection.stream);
     let Some(Some(SecuredStream { stream, uris, user })) = stop.run_until_cancelled(securing).await
     else {
         return;
@@ -193,8 +196,12 @@ async fn serve<H: Handler>(
 }
 
 /// Takes a connection through TLS, where the port has it.
-async fn secure(net: &dyn Net, stream: Stream) -> Option<SecuredStream> {
-    let Some(tls) = net.tls(Port::Http) else {
+async fn secure<H: Handler>(
+    site: &Site<H>,
+    address: IpAddr,
+    stream: Stream,
+) -> Option<SecuredStream> {
+    let Some(tls) = site.net.tls(Port::Http) else {
         return Some(stream.into());
     };
     match tokio::time::timeout(HEAD_TIMEOUT, tls.accept(stream)).await {
@@ -211,6 +218,9 @@ async fn secure(net: &dyn Net, stream: Stream) -> Option<SecuredStream> {
         }
         Ok(Err(error)) => {
             tracing::debug!(%error, "no TLS with a browser");
+            if matches!(error, TlsError::Certificate(_)) {
+                site.handler.note_refused_certificate(address, &error);
+            }
             None
         }
         Err(_) => None,

@@ -12,6 +12,10 @@ use super::WarningPace;
 /// Most entries in the list; further ones are dropped.
 const LISTED_MAX: usize = 100;
 
+/// Ends the resource of an entry that reports a connection without TLS instead of a missing ACL. The operation of
+/// such an entry has no meaning: released clients cannot decode any other kind of entry.
+pub const WITHOUT_TLS: &str = " without TLS";
+
 /// What a closed cluster would have refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LetThroughRequest {
@@ -36,13 +40,15 @@ pub(crate) struct AccessLog {
     pace: WarningPace,
     /// Held for one look or entry.
     let_through: Mutex<LetThroughCounts>,
+    /// A separate list, so that missing ACLs cannot crowd these entries out.
+    plaintext: Mutex<LetThroughCounts>,
 }
 
 impl AccessLog {
     /// What was let through until now, for nobody refuses it yet.
     pub(crate) fn let_through(&self) -> Vec<LetThroughRequest> {
-        let listed = self.let_through.lock();
-        let entries = listed.iter();
+        let (listed, plaintext) = (self.let_through.lock(), self.plaintext.lock());
+        let entries = listed.iter().chain(plaintext.iter());
         let entry =
             |(key, &(count, last_ms)): (&(String, Operation, String), _)| LetThroughRequest {
                 asker: key.0.clone(),
@@ -57,14 +63,7 @@ impl AccessLog {
     pub(crate) fn let_pass(&self, asker: &Asker, need: Need<'_>, now: Duration, wall_ms: i64) {
         let (name, resource) = (asker.to_string(), need.resource());
         let key = (name, need.operation(), resource);
-        let mut listed = self.let_through.lock();
-        let is_full = listed.len() >= LISTED_MAX;
-        match listed.get_mut(&key) {
-            Some((count, last_ms)) => (*count, *last_ms) = (*count + 1, wall_ms),
-            None if is_full => {}
-            None => drop(listed.insert(key, (1, wall_ms))),
-        }
-        drop(listed);
+        count(&mut self.let_through.lock(), key, wall_ms);
         if let Some(left_out) = self.pace.allow(now) {
             let (user, address) = (asker.name(), asker.address);
             let need = need.to_string();
@@ -72,12 +71,20 @@ impl AccessLog {
         }
     }
 
-    pub(crate) fn refused(&self, asker: &Asker, need: Need<'_>, now: Duration) {
-        if let Some(left_out) = self.pace.allow(now) {
-            let (user, address) = (asker.name(), asker.address);
-            let need = need.to_string();
-            tracing::warn!(?user, %address, ?need, left_out, "not allowed by the rules");
-        }
+    /// Notes a client that closing the cluster would lock out because it does not use TLS.
+    pub(crate) fn note_plaintext(&self, asker: &Asker, wall_ms: i64) {
+        let port = format!("the {} port{WITHOUT_TLS}", asker.protocol.name());
+        let key = (asker.to_string(), Operation::Describe, port);
+        count(&mut self.plaintext.lock(), key, wall_ms);
+    }
+}
+
+fn count(listed: &mut LetThroughCounts, key: (String, Operation, String), wall_ms: i64) {
+    let is_full = listed.len() >= LISTED_MAX;
+    match listed.get_mut(&key) {
+        Some((count, last_ms)) => (*count, *last_ms) = (*count + 1, wall_ms),
+        None if is_full => {}
+        None => drop(listed.insert(key, (1, wall_ms))),
     }
 }
 

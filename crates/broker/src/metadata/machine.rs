@@ -8,6 +8,7 @@ use floe_model::Level;
 use floe_raft::{CorruptState, StateMachine, UnreadableEntry};
 use floe_record::{Entry, EntryBody};
 
+use super::sessions::{extend_to_deleted_users, requested_revocations, snapshot_revocations};
 use super::view::{MetadataPublisher, MetadataWatch};
 
 /// Handles an entry that this build cannot read. At the first level it is skipped, as the first release does,
@@ -52,6 +53,7 @@ impl MetadataMachine {
 
 impl StateMachine for MetadataMachine {
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry> {
+        let (mut revocations, access_version) = (Vec::new(), self.state.access().version());
         let outcome = match &entry.body {
             EntryBody::Control(bytes) => match floe_metadata::decode(bytes) {
                 Ok((_, Command::RaiseLevel { level, .. })) if level > Level::NEWEST => {
@@ -61,6 +63,9 @@ impl StateMachine for MetadataMachine {
                     });
                 }
                 Ok((request, command)) => {
+                    if let Command::AlterAccess { edits, .. } = &command {
+                        revocations = requested_revocations(edits);
+                    }
                     let state = Arc::make_mut(&mut self.state);
                     let outcome = match request {
                         Some(id) => floe_metadata::apply_request(state, id, command),
@@ -75,7 +80,14 @@ impl StateMachine for MetadataMachine {
             },
             EntryBody::Data(_) | EntryBody::Blank | EntryBody::Membership(_) => Bytes::new(),
         };
-        self.publisher.applied(entry.index, Arc::clone(&self.state));
+        let publish = || self.publisher.applied(entry.index, Arc::clone(&self.state));
+        // A refused or repeated command leaves the version unchanged.
+        if self.state.access().version() == access_version {
+            publish();
+        } else {
+            extend_to_deleted_users(&mut revocations, self.state.access());
+            self.publisher.sessions.revoke(&revocations, publish);
+        }
         Ok(outcome)
     }
 
@@ -93,8 +105,10 @@ impl StateMachine for MetadataMachine {
             })?,
             None => State::new(),
         };
+        let revocations = snapshot_revocations(self.state.access(), restored.access());
         self.state = Arc::new(restored);
-        self.publisher.restored(Arc::clone(&self.state));
+        let publish = || self.publisher.restored(Arc::clone(&self.state));
+        self.publisher.sessions.revoke(&revocations, publish);
         Ok(())
     }
 }

@@ -10,6 +10,8 @@ use floe_metadata::State;
 use floe_model::LogIndex;
 use tokio::sync::watch;
 
+use super::sessions::Sessions;
+
 /// The state after the entry `applied`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MetadataView {
@@ -21,11 +23,16 @@ pub(crate) struct MetadataView {
 pub(crate) struct MetadataPublisher {
     view: watch::Sender<MetadataView>,
     access: Arc<KnownPhase>,
+    pub(super) sessions: Arc<Sessions>,
 }
 
 /// Reads the newest view. Clones are independent readers.
 #[derive(Clone)]
-pub(crate) struct MetadataWatch(watch::Receiver<MetadataView>, Arc<KnownPhase>);
+pub(crate) struct MetadataWatch(
+    watch::Receiver<MetadataView>,
+    Arc<KnownPhase>,
+    Arc<Sessions>,
+);
 
 /// The access phase and whether there are quotas, cached because every request needs them. The phase stays
 /// unknown until the metadata here is known to be current: the cluster may have been closed while this node
@@ -85,8 +92,10 @@ pub(crate) fn publisher() -> (MetadataPublisher, MetadataWatch) {
     let publisher = MetadataPublisher {
         view,
         access: Arc::clone(&access),
+        sessions: Arc::default(),
     };
-    (publisher, MetadataWatch(receiver, access))
+    let sessions = Arc::clone(&publisher.sessions);
+    (publisher, MetadataWatch(receiver, access, sessions))
 }
 
 impl MetadataPublisher {
@@ -109,6 +118,11 @@ impl MetadataWatch {
     /// How far the cluster has come with users and rules; `None` until this node knows its cluster.
     pub(crate) fn access_phase(&self) -> Option<Phase> {
         self.1.get()
+    }
+
+    /// The authenticated sessions on this node.
+    pub(crate) fn sessions(&self) -> &Sessions {
+        &self.2
     }
 
     /// Whether anybody has a quota.

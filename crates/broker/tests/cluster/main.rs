@@ -25,6 +25,7 @@ mod released;
 mod restarts;
 mod retention;
 mod scale;
+mod sessions;
 mod stopping;
 mod survival;
 mod topics;

@@ -3,6 +3,7 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use floe_access::Secret;
 use floe_broker::NodeConfig;
 use floe_model::{GroupName, Level, Offset};
 use floe_rpc::{FetchOffsets, PartitionKey};
@@ -13,6 +14,8 @@ use crate::harness::{Cluster, PATIENCE, read_all, topic_name};
 const FORMAT_1: &[u8] = include_bytes!("format-1.tar.zst");
 /// Three nodes of commit 9a2401f that were stopped: a topic with a setting of level 3, and a native group.
 const FORMAT_3: &[u8] = include_bytes!("format-3.tar.zst");
+/// Three nodes of commit 02fdcff that were stopped: a topic, two users, ACLs and a quota.
+const FORMAT_4: &[u8] = include_bytes!("format-4.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -84,6 +87,25 @@ async fn committed(cluster: &Cluster, group: &str) -> Vec<Offset> {
     };
     let committed = tokio::time::timeout(PATIENCE, answered).await.unwrap();
     committed.iter().map(|one| one.offset).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_4_open_whole() {
+    let cluster = Cluster::start_on(unpacked(FORMAT_4), 3, |config| {
+        as_they_were(config);
+        config.journal.journal_bytes = 64 << 20;
+        config.journal.journal_segment_bytes = 16 << 20;
+    })
+    .await;
+    let broker = cluster.broker(1);
+    let level = broker.metadata_state().level();
+    assert_eq!(level, Level::ACCESS, "nodes can still go back");
+    assert_eq!(digest(&cluster, "orders").await, (3, 0xe71f_a219_0541_574b));
+    let login = broker.log_in_plain("app", Secret::new("app")).await;
+    assert!(login.is_ok());
+    let access = broker.access();
+    assert_eq!((access.rules().count(), access.quotas().count()), (3, 1));
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

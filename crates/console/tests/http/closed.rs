@@ -67,6 +67,7 @@ async fn ask_as(served: &TestServer, browser: &Env, user: &str, path: &str) -> (
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::too_many_lines, reason = "one cluster, from open to closed")]
 async fn a_closed_cluster_shows_each_user_what_he_may_see_and_strangers_nothing() {
     let certs = tempfile::tempdir().unwrap();
     let (of_node, browser) = machines(certs.path());
@@ -149,6 +150,17 @@ async fn a_closed_cluster_shows_each_user_what_he_may_see_and_strangers_nothing(
     assert!(status.contains("403"), "{status}");
     let (status, _) = ask_as(&served, &browser, "admin:a:b", "/metrics").await;
     assert!(status.contains("200"), "{status}");
+
+    let (status, body) = ask_as(&served, &browser, "ann:a:b", "/api/v1/topics/salaries").await;
+    assert!(
+        status.contains("403") && body.contains(r#""denied""#),
+        "{status} {body}"
+    );
+
+    let colons = UserName::new("team:ops").unwrap();
+    let edits = password_edits(&colons, &Secret::new("a:b"), [[1; 16], [2; 16]]);
+    broker.alter_access(&owner, edits).await.unwrap();
+    assert!(topics(of("team:ops:a:b").await).is_empty());
 
     // The console is no way around a denial by address.
     for (address, expected) in [([192, 0, 2, 1], "200"), ([127, 0, 0, 1], "403")] {

@@ -12,6 +12,10 @@ use crate::context::RequestContext;
 use crate::needs::denied;
 use crate::quota_entity;
 
+/// A Kafka quota that cannot be set here. Removing it succeeds, because tools such as Strimzi's user operator
+/// remove every quota that they do not set.
+const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
+
 pub(crate) async fn handle(
     cx: &RequestContext,
     _version: i16,
@@ -54,7 +58,9 @@ fn edits(entries: &[AlteredClientQuota]) -> Vec<Result<Vec<AccessEdit>, AdminErr
         if repeated.contains(&entity) {
             return Err(AdminError::duplicate("the entity"));
         }
-        let edits = entry.ops.iter().map(|op| {
+        let ops = entry.ops.iter();
+        let ops = ops.filter(|op| !(op.remove && op.key == CONTROLLER_MUTATION_RATE));
+        let edits = ops.map(|op| {
             let key = quota_entity::key(&op.key)?;
             if !entity.takes(key) {
                 let text = format!("{} cannot be limited for this entity", op.key);

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use floe_access::Resource;
 use floe_kafka_codec::messages::{
     AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -74,7 +75,15 @@ async fn reassign(
         check_count(cx, &topic, index, nodes.len())?;
     }
     let broker = cx.broker();
-    match broker.move_replicas(&topic, index, nodes, limit).await {
+    let replicas = nodes.iter().flatten().map(|node| node.0);
+    let change = cx
+        .audit("reassign_replicas", Resource::Topic(topic.as_str()))
+        .with("partition", index.0);
+    let change = match nodes {
+        Some(_) => change.with("replicas", replicas.collect::<Vec<_>>()),
+        None => change.with("cancel", true),
+    };
+    match change.record(broker.move_replicas(&topic, index, nodes, limit).await) {
         Ok(true) => Ok(()),
         Ok(false) => Err(AdminError::new(
             KafkaError::NO_REASSIGNMENT_IN_PROGRESS,

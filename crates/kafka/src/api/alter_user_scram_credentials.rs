@@ -55,7 +55,9 @@ async fn alter(
     request: AlterUserScramCredentialsRequest,
 ) -> Result<Outcomes, AdminError> {
     let api = ApiKey::AlterUserScramCredentials;
-    cx.may_use(api).await.map_err(denied)?;
+    if !is_own_password(cx, &request) {
+        cx.may_use(api).await.map_err(denied)?;
+    }
     let access = cx.broker().newest_access().await?;
     let mut outcomes = Outcomes::new();
     let mut seen = BTreeSet::new();
@@ -87,6 +89,13 @@ async fn alter(
         cx.broker().alter_access(&cx.asker, edits).await?;
     }
     Ok(outcomes)
+}
+
+/// Whether the request only sets the password of its own principal. The broker decides whether that is allowed.
+fn is_own_password(cx: &RequestContext, request: &AlterUserScramCredentialsRequest) -> bool {
+    let mut names = request.upsertions.iter().map(|one| one.name.as_str());
+    let own = cx.asker.user.as_ref();
+    request.deletions.is_empty() && own.is_some_and(|own| names.all(|name| name == own.as_str()))
 }
 
 fn deletion(access: &Access, wanted: &ScramCredentialDeletion) -> Result<AccessEdit, AdminError> {

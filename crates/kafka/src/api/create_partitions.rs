@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use floe_access::Resource;
 use floe_broker::api::Intent;
 use floe_kafka_codec::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
@@ -67,11 +68,15 @@ async fn add(
         }
     };
     let placed = nodes.is_some();
+    let change = cx
+        .audit("alter_topic", Resource::Topic(&topic.name))
+        .with("partitions", count)
+        .unless(matches!(intent, Intent::Check));
     let added = cx
         .broker()
         .add_partitions(&name, count, nodes, intent)
         .await;
-    added.map_err(|failure| {
+    change.record(added).map_err(|failure| {
         let mut error = AdminError::from(failure);
         if placed && error.code == KafkaError::INVALID_REPLICATION_FACTOR {
             error.code = KafkaError::INVALID_REPLICA_ASSIGNMENT;

@@ -64,7 +64,13 @@ async fn create(
 ) -> Result<PlannedTopic, AdminError> {
     let plan = plan(topic)?;
     let placed = plan.nodes.is_some();
-    let made = cx.broker().make_topic(plan, intent).await;
+    let change = cx
+        .audit("create_topic", Resource::Topic(&topic.name))
+        .with_some("partitions", plan.partitions)
+        .with_some("replication_factor", plan.replication)
+        .with_settings(&plan.configs)
+        .unless(matches!(intent, Intent::Check));
+    let made = change.record(cx.broker().make_topic(plan, intent).await);
     made.map_err(|failure| {
         let mut error = AdminError::from(failure);
         if placed && error.code == KafkaError::INVALID_REPLICATION_FACTOR {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use floe_access::Resource;
 use floe_kafka_codec::messages::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse};
 use floe_kafka_codec::{ApiKey, KafkaError};
 
@@ -34,6 +35,8 @@ pub(crate) async fn handle(
 
 async fn delete(cx: &RequestContext, group_id: &str) -> Result<(), KafkaError> {
     cx.may_use_group(ApiKey::DeleteGroups, group_id).await?;
-    let deleted = cx.broker().delete_group(group_name(group_id)?).await;
+    let group = group_name(group_id)?;
+    let change = cx.audit("delete_group", Resource::Group(group_id));
+    let deleted = change.record(cx.broker().delete_group(group).await);
     deleted.map_err(|failure| kafka_error(failure.code, RequestFamily::Group))
 }

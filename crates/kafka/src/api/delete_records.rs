@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use floe_access::Resource;
 use floe_broker::api::PartitionKey;
 use floe_kafka_codec::messages::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
@@ -61,7 +62,7 @@ async fn delete_in(
         let outcome = match topic_id {
             Ok(topic_id) => {
                 let left = end.saturating_sub(cx.env().clock.now());
-                tokio::time::timeout(left, delete(cx, *topic_id, partition))
+                tokio::time::timeout(left, delete(cx, name, *topic_id, partition))
                     .await
                     .unwrap_or_else(|_| Err(timed_out()))
             }
@@ -112,6 +113,7 @@ async fn prepare(cx: &RequestContext, name: &str) -> Result<TopicId, AdminError>
 
 async fn delete(
     cx: &RequestContext,
+    name: &str,
     topic_id: TopicId,
     wanted: &DeleteRecordsPartition,
 ) -> Result<Offset, AdminError> {
@@ -120,6 +122,10 @@ async fn delete(
         partition: partition_index(wanted.partition_index)?,
     };
     let before = (wanted.offset != HIGH_WATERMARK).then_some(Offset(wanted.offset));
-    let deleted = cx.broker().delete_records(key, before).await;
+    let change = cx
+        .audit("delete_records", Resource::Topic(name))
+        .with("partition", wanted.partition_index)
+        .with("before_offset", wanted.offset);
+    let deleted = change.record(cx.broker().delete_records(key, before).await);
     deleted.map_err(|failure| partition_error(&failure))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use floe_access::Resource;
 use floe_kafka_codec::messages::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
@@ -117,11 +118,17 @@ async fn delete(cx: &RequestContext, topic: DeleteTopicState) -> DeletableTopicR
 
 async fn delete_named(cx: &RequestContext, name: &str) -> Result<TopicId, AdminError> {
     let name = topic_name(name)?;
-    Ok(cx.broker().delete_topic(name).await?)
+    let change = cx.audit("delete_topic", Resource::Topic(name.as_str()));
+    Ok(change.record(cx.broker().delete_topic(name).await)?)
 }
 
 async fn delete_with_id(cx: &RequestContext, topic_id: TopicId) -> Result<String, AdminError> {
-    match cx.broker().delete_topic_with_id(topic_id).await {
+    let resource = match cx.broker().known_topic_name(&topic_id).await {
+        Ok(name) => Resource::Topic(name.as_str()).to_string(),
+        Err(_) => format!("topic id {topic_id}"),
+    };
+    let change = cx.audit("delete_topic", resource);
+    match change.record(cx.broker().delete_topic_with_id(topic_id).await) {
         Ok(name) => Ok(name.as_str().to_owned()),
         Err(failure) if is_unknown(&failure) => Err(AdminError::new(
             KafkaError::UNKNOWN_TOPIC_ID,

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use floe_access::Resource;
 use floe_kafka_codec::messages::{
     ElectLeadersPartitionResult, ElectLeadersRequest, ElectLeadersResponse, ElectLeadersTopic,
     ElectLeadersTopicResult,
@@ -126,7 +127,11 @@ async fn elect(cx: &RequestContext, topic: &str, index: i32, kind: i8) -> Result
             text,
         ));
     }
-    match cx.broker().prefer_leader(&topic, partition).await? {
+    let change = cx
+        .audit("elect_leaders", Resource::Topic(topic.as_str()))
+        .with("partition", index);
+    let elected = cx.broker().prefer_leader(&topic, partition).await;
+    match change.unless(matches!(elected, Ok(None))).record(elected)? {
         None => Err(AdminError::new(
             KafkaError::ELECTION_NOT_NEEDED,
             format!("node {preferred} leads already"),

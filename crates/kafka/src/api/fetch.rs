@@ -5,6 +5,7 @@
 //! has other records than the leader, and says so by the epoch of its last one (KIP-320).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 
 use floe_access::QuotaKey;
 use floe_broker::api::{EpochEnd, Failure, Fetch, FetchPart, LogEnds, PartitionKey, PartitionRead};
@@ -49,8 +50,7 @@ pub(crate) async fn handle(
     if throttle_ms > 0 {
         return throttled(throttle_ms, session_id);
     }
-    let keys = find_keys(cx, &wanted).await;
-    let replies = read(cx, &request, &wanted, keys).await;
+    let replies = read_while_allowed(cx, &request, &wanted).await;
     let mut hints = LeaderHints::new(cx);
     let read_committed = request.isolation_level == 1;
     let mut answer = TopicResponses::default();
@@ -104,6 +104,31 @@ enum Fault {
     Node(Failure),
     /// The client's log ends elsewhere than the leader's.
     Parted { end: EpochEnd, log: LogEnds },
+}
+
+/// Reads the partitions, and withholds what the client lost the right to read during the long poll.
+async fn read_while_allowed(
+    cx: &RequestContext,
+    request: &FetchRequest,
+    wanted: &[PartitionFetch],
+) -> Vec<Result<PartitionRead, Fault>> {
+    let version = cx.broker().access().version();
+    let keys = find_keys(cx, wanted).await;
+    let reading = pin!(read(cx, request, wanted, keys));
+    let session_ended = &cx.connection.session_ended;
+    let replies = session_ended.run_until_cancelled(reading).await;
+    let Some(mut replies) = replies.filter(|_| !cx.asker.has_session_ended()) else {
+        return vec![Err(Fault::Here(KafkaError::TOPIC_AUTHORIZATION_FAILED)); wanted.len()];
+    };
+    if cx.broker().access().version() != version && cx.broker().seems_closed() {
+        let allowed = allowed_topics(cx, wanted).await;
+        for (one, reply) in wanted.iter().zip(&mut replies) {
+            if !allowed.contains(&one.partition.0) {
+                *reply = Err(Fault::Here(allowed.error));
+            }
+        }
+    }
+    replies
 }
 
 async fn find_keys(

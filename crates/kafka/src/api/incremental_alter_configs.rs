@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use floe_access::Resource;
 use floe_broker::api::{ConfigEdit, setting_at};
 use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
@@ -80,8 +81,12 @@ async fn alter(
     }
     let name = topic_name(&resource.resource_name)?;
     let intent = intent(validate_only, TIMEOUT_MS);
+    let change = cx
+        .audit("alter_topic", Resource::Topic(name.as_str()))
+        .with_settings(&edits)
+        .unless(validate_only);
     let edited = cx.broker().edit_topic_config(&name, false, edits, intent);
-    Ok(edited.await?)
+    Ok(change.record(edited.await)?)
 }
 
 fn edit(config: &IncrementalAlterableConfig) -> Result<ConfigEdit, AdminError> {

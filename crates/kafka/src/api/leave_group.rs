@@ -1,6 +1,7 @@
 //! LeaveGroup: takes members out of a classic group; from version 3 on several, each with its
 //! own outcome, and static ones by their instance id.
 
+use floe_access::Resource;
 use floe_broker::api::{Departure, GroupFailure, Refusal};
 use floe_kafka_codec::messages::{
     LeaveGroupMember, LeaveGroupMemberResponse, LeaveGroupRequest, LeaveGroupResponse,
@@ -10,6 +11,9 @@ use floe_model::MemberId;
 
 use crate::context::RequestContext;
 use crate::group_error::{group_error, joined_group, refusal_error};
+
+/// The default reason of Java's `Admin.removeMembersFromConsumerGroup`.
+const ADMIN_REASON: &str = "member was removed by an admin";
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -62,7 +66,24 @@ async fn leave(
         instance_id: member.group_instance_id.clone(),
     };
     let departures = members.iter().map(departure).collect();
-    match cx.broker().leave_kafka_group(group, departures).await {
+    // A member leaves with its own id, whereas an admin client names static members, or gives this reason.
+    let removed = members.iter().filter(|member| {
+        member.member_id.is_empty() || member.reason.as_deref() == Some(ADMIN_REASON)
+    });
+    let removed = removed.map(|member| {
+        member
+            .group_instance_id
+            .as_ref()
+            .unwrap_or(&member.member_id)
+    });
+    let removed: Vec<_> = removed.collect();
+    let change = cx
+        .audit("remove_members", Resource::Group(group_id))
+        .with("members", &removed)
+        .unless(removed.is_empty());
+    let left = cx.broker().leave_kafka_group(group, departures).await;
+    change.record_ref(&left);
+    match left {
         Ok(outcomes) => Ok(outcomes
             .into_iter()
             .map(|outcome| outcome.err().map_or(KafkaError::NONE, refusal_error))

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use floe_access::Resource;
 use floe_broker::api::{PartitionInfo, TopicInfo, TopicsRequest};
 use floe_kafka_codec::messages::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
@@ -201,7 +202,10 @@ async fn by_name(
         }
         // Whoever asks for a topic that is missing hears so and asks again, as on Kafka: tools that
         // delete a topic look whether it is gone.
-        if let Err(failure) = cx.broker().create_for_kafka(&topic).await {
+        let change = cx
+            .audit("create_topic", Resource::Topic(name))
+            .with("automatic", true);
+        if let Err(failure) = change.record(cx.broker().create_for_kafka(&topic).await) {
             answer = Err(failure);
         }
     }

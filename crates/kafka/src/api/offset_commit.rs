@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use floe_access::Resource;
+use floe_broker::AuditedChange;
 use floe_broker::api::{Claim, Claimant, CommittedOffset};
 use floe_kafka_codec::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -54,7 +56,15 @@ pub(crate) async fn handle(
     }
     let outcome = match claimed {
         Ok((group, claimant)) if !stored.is_empty() => {
+            let offsets = stored.iter().map(|(id, committed)| (*id, committed.offset));
+            let commits = &cx.connection.standalone_commits;
+            let is_reset = matches!(claimant, Claimant::Standalone)
+                && commits.is_reset(&group, offsets, cx.env().clock.now());
+            let reset = is_reset.then(|| audit_reset(cx, &request, &refusals));
             let stored = cx.broker().store_offsets(group, claimant, stored).await;
+            if let Some(reset) = reset {
+                reset.record_ref(&stored);
+            }
             stored.map_err(|failure| said_in(version, group_error(&failure)))
         }
         Ok(_) => Ok(()),
@@ -82,6 +92,28 @@ pub(crate) async fn handle(
         topics: topics.collect(),
         ..OffsetCommitResponse::default()
     }
+}
+
+/// Starts the audit record of the offsets that were not refused.
+fn audit_reset(
+    cx: &RequestContext,
+    request: &OffsetCommitRequest,
+    refusals: &BTreeMap<(usize, usize), KafkaError>,
+) -> AuditedChange {
+    let mut change = cx.audit("reset_offsets", Resource::Group(&request.group_id));
+    for (topic_place, topic) in request.topics.iter().enumerate() {
+        for (place, partition) in topic.partitions.iter().enumerate() {
+            if !refusals.contains_key(&(topic_place, place)) {
+                let name = format!(
+                    "{}/{}",
+                    Resource::Topic(&topic.name),
+                    partition.partition_index
+                );
+                change = change.with(&name, partition.committed_offset);
+            }
+        }
+    }
+    change
 }
 
 /// The same answer for every partition.

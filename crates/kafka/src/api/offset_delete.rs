@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use floe_access::Resource;
 use floe_kafka_codec::messages::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteResponse,
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
@@ -67,11 +68,18 @@ async fn delete(
         }
     }
     if !deleted.is_empty() {
+        let topics: Vec<_> = request.topics.iter().map(|topic| &topic.name).collect();
+        let change = cx
+            .audit("delete_offsets", Resource::Group(&request.group_id))
+            .with("topics", topics)
+            .with("partition_count", deleted.len());
         let outcome = cx
             .broker()
             .delete_offsets(group, &readership, deleted)
             .await;
-        outcome.map_err(|failure| code(failure.code))?;
+        change
+            .record(outcome)
+            .map_err(|failure| code(failure.code))?;
     }
     let partition = |topic_place, (place, one): (usize, OffsetDeleteRequestPartition)| {
         let refused = refusals.get(&(topic_place, place));

@@ -34,5 +34,6 @@ async fn unregister(cx: &RequestContext, broker_id: i32) -> Result<(), AdminErro
         let text = format!("there is no node {broker_id}");
         AdminError::new(KafkaError::BROKER_ID_NOT_REGISTERED, text)
     })?;
-    Ok(cx.broker().unregister_node(node_id).await?)
+    let change = cx.audit("remove_node", format!("node {node_id}"));
+    Ok(change.record(cx.broker().unregister_node(node_id).await)?)
 }

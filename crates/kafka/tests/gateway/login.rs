@@ -195,7 +195,7 @@ async fn requests_in_the_middle_of_a_login_end_it() {
 }
 
 #[tokio::test]
-async fn a_deleted_user_is_out_at_the_next_request_and_a_new_password_leaves_connections_alone() {
+async fn a_deleted_user_is_disconnected_and_a_new_password_leaves_connections_alone() {
     let server = Server::start().await;
     server.close(&["alice"]).await;
     let mut client = server.connect_as("alice").await;
@@ -206,7 +206,6 @@ async fn a_deleted_user_is_out_at_the_next_request_and_a_new_password_leaves_con
     server
         .alter(vec![AccessEdit::RemoveUser { user: alice }])
         .await;
-    client.send(12, &MetadataRequest::default()).await;
     assert!(client.is_closed().await);
     server.stop().await;
 }

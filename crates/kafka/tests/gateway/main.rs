@@ -12,6 +12,7 @@ mod quotas;
 mod reading;
 mod rules;
 mod server;
+mod sessions;
 mod slow_readers;
 mod tls;
 mod versions;

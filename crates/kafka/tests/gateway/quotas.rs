@@ -187,3 +187,65 @@ async fn one_fetch_does_not_bring_minutes_of_a_quota() {
     assert_eq!(records.unwrap().size_bytes(), one.len());
     server.stop().await;
 }
+
+#[tokio::test]
+async fn an_anonymous_client_cannot_change_quotas_once_a_superuser_exists() {
+    let server = Server::start().await;
+    server.prepare(&[]).await;
+    let mut client = server.connect().await;
+    let error = limit(&mut client, entity("user", None), "producer_byte_rate", 1.0).await;
+    assert_eq!(error, KafkaError::CLUSTER_AUTHORIZATION_FAILED);
+    assert!(!server.broker().has_quotas());
+    server.stop().await;
+}
+
+/// Strimzi's user operator removes every quota that it does not set.
+#[tokio::test]
+async fn removing_controller_mutation_rate_does_not_fail_the_other_changes() {
+    let server = start().await;
+    let op = |key: &str, remove| ClientQuotaOp {
+        key: key.to_owned(),
+        value: 1024.0.into(),
+        remove,
+    };
+    let request = AlterClientQuotasRequest {
+        entries: vec![AlteredClientQuota {
+            entity: vec![entity("user", Some("app"))],
+            ops: vec![
+                op("producer_byte_rate", false),
+                op("controller_mutation_rate", true),
+            ],
+        }],
+        validate_only: false,
+    };
+    let response = server.connect().await.call(1, &request).await;
+    assert_eq!(response.entries[0].error_code, KafkaError::NONE);
+    assert!(server.broker().has_quotas());
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_connection_above_the_creation_rate_is_closed() {
+    let server = start().await;
+    let mut admin = server.connect().await;
+    let set = limit(
+        &mut admin,
+        entity("ip", None),
+        "connection_creation_rate",
+        1.0,
+    )
+    .await;
+    assert_eq!(set, KafkaError::NONE);
+    let mut served = 0;
+    while served < 100 {
+        let mut client = server.connect().await;
+        client.send(0, &ApiVersionsRequest::default()).await;
+        if client.frame().await.is_none() {
+            break;
+        }
+        served += 1;
+    }
+    // The rate is measured over at least ten seconds.
+    assert!((10..100).contains(&served), "{served}");
+    server.stop().await;
+}

@@ -595,7 +595,7 @@ async fn users_are_made_and_deleted_by_kafkas_requests() {
 }
 
 /// `hashlib.pbkdf2_hmac("sha256", b"pencil", b"salt", 8192)`
-fn pbkdf2_of_pencil() -> Vec<u8> {
+pub(crate) fn pbkdf2_of_pencil() -> Vec<u8> {
     floe_model::from_hex::<32>("764bbc6a77f20f9ae603da11a0409e5d5a625c9d3b308f90b2ffd305028bfaed")
         .unwrap()
         .to_vec()

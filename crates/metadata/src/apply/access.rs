@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use floe_access::AccessEdit;
+use floe_access::{AccessEdit, Credential, EditRefusal, UserName};
 
 use super::{Change, Reach};
 use crate::{MetadataEffect, State};
@@ -10,4 +10,17 @@ use crate::{MetadataEffect, State};
 pub(super) fn alter(state: &mut State, edits: Vec<AccessEdit>, seed: [u8; 32]) -> Change {
     state.access = Arc::new(state.access.edited(edits, seed)?);
     Ok((MetadataEffect::Done, Reach::Facts))
+}
+
+pub(super) fn change_own_password(
+    state: &mut State,
+    user: &UserName,
+    current: &Credential,
+    edits: Vec<AccessEdit>,
+) -> Change {
+    if !current.is_current(&state.access, user) {
+        return Err(EditRefusal::StaleCredential.into());
+    }
+    // Only the first change ever uses its seed, and creating the user was an earlier change.
+    alter(state, edits, [0; 32])
 }

@@ -60,7 +60,7 @@ impl ClientGate for Gate {
                 let [first, second] = found;
                 if second.1.is_known { second } else { first }
             }
-            LoginClaim::LocalAdministrator => {
+            LoginClaim::LocalAdministrator | LoginClaim::Console { .. } => {
                 let mechanism = Mechanism::ScramSha256;
                 let record = ScramRecord::derive(mechanism, &Secret::new(LOCAL), &[3; 16], 4096);
                 let is_known = true;

@@ -50,6 +50,7 @@ impl Fetcher {
             }
             Err(error) => error,
         };
+        self.report_rejected_login(&missing);
         for key in fetch.keys {
             let version = {
                 let mut holding = self.shared.holding.lock();
@@ -65,6 +66,13 @@ impl Fetcher {
                 (Some(version), Some(reply)) => self.take_reply(reply, version, now),
                 (Some(_), None) => self.failed(key, &missing, now),
             }
+        }
+    }
+
+    /// Tells the application that it receives no records because its password is no longer accepted.
+    fn report_rejected_login(&self, error: &Error) {
+        if error.is_login_rejected() {
+            self.shared.holding.lock().report(error.clone());
         }
     }
 
@@ -263,6 +271,9 @@ impl Fetcher {
         outcome: &Result<BTreeMap<PartitionKey, Offset>, Error>,
         now: Duration,
     ) {
+        if let Err(error) = outcome {
+            self.report_rejected_login(error);
+        }
         let rng = self.shared.client.core.env.rng.clone();
         let mut holding = self.shared.holding.lock();
         let mut gone = None;

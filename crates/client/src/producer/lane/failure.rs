@@ -71,6 +71,7 @@ impl Lane {
             // Without an error code from a node the outcome is unknown, except that an oversized request is never sent.
             return match error.cause() {
                 Cause::RequestTooLarge => Verdict::Refused { is_disorder: false },
+                _ if error.is_login_rejected() => Verdict::Refused { is_disorder: false },
                 _ => Verdict::Retry,
             };
         };

@@ -72,3 +72,47 @@ fn edits_happen_all_or_none() {
     assert_eq!(refused, Err(Refusal::Access(EditRefusal::LastSuperuser)));
     assert_eq!(state, before);
 }
+
+#[test]
+fn a_change_of_ones_own_password_cannot_bring_a_deleted_user_back() {
+    let (user, mechanism) = (UserName::new("app").unwrap(), Mechanism::ScramSha256);
+    let record = |salt| ScramRecord {
+        salt: vec![salt; 16],
+        iterations: 4096,
+        stored_key: vec![2; 32],
+        server_key: vec![3; 32],
+    };
+    let set = |salt| AccessEdit::SetPassword {
+        user: user.clone(),
+        mechanism,
+        record: record(salt),
+    };
+    let alter = |edit| Command::AlterAccess {
+        edits: vec![edit],
+        seed: [0; 32],
+    };
+    let change = |from, to| Command::ChangeOwnPassword {
+        user: user.clone(),
+        current: floe_access::Credential {
+            mechanism,
+            record: record(from),
+        },
+        edits: vec![set(to)],
+    };
+    let mut state = formed(1);
+    raise(&mut state, Level::ACCESS);
+    apply(&mut state, alter(set(1))).unwrap();
+    let too_early = apply(&mut state, change(1, 2));
+    assert!(matches!(too_early, Err(Refusal::BelowLevel { .. })));
+    raise(&mut state, Level::FIFTH);
+    apply(&mut state, change(1, 2)).unwrap();
+    let stale = Err(Refusal::Access(EditRefusal::StaleCredential));
+    assert_eq!(apply(&mut state, change(1, 3)), stale);
+    apply(
+        &mut state,
+        alter(AccessEdit::RemoveUser { user: user.clone() }),
+    )
+    .unwrap();
+    assert_eq!(apply(&mut state, change(2, 3)), stale);
+    assert_eq!(state.access().user(&user), None);
+}

@@ -1,0 +1,172 @@
+//! Records administrative changes, failed authentications and denials, for the listeners of all protocols.
+//!
+//! Invariant: a change that was started is logged exactly once. If its handler is cancelled, for example because
+//! the client disconnected, the outcome is logged as unknown.
+
+use std::fmt::{Debug, Display};
+use std::net::IpAddr;
+
+use floe_access::{Asker, Protocol};
+use floe_model::ErrorCode;
+use floe_rpc::Failure;
+
+use crate::Broker;
+use crate::core::{AuditLine, Origin, Rejection};
+
+/// An authorized administrative change that is in progress. It is logged when the value is dropped.
+#[must_use = "create it before the change, and record the outcome afterwards"]
+pub struct AuditedChange {
+    /// `None` if nothing is to be logged.
+    origin: Option<Origin>,
+    action: &'static str,
+    resource: String,
+    details: String,
+    outcome: &'static str,
+    reason: String,
+}
+
+impl AuditedChange {
+    /// Starts the record of a change.
+    pub fn begin(asker: &Asker, action: &'static str, resource: impl Display) -> Self {
+        Self {
+            origin: Some(asker.into()),
+            action,
+            resource: resource.to_string(),
+            details: String::new(),
+            outcome: "unknown",
+            reason: "the request ended before its result was known".to_owned(),
+        }
+    }
+
+    /// Adds a parameter of the change. It must not be a secret.
+    pub fn with(mut self, name: &str, value: impl Debug) -> Self {
+        if !self.details.is_empty() {
+            self.details.push(' ');
+        }
+        self.details.push_str(&format!("{name}={value:?}"));
+        self
+    }
+
+    /// Adds a parameter if the request has it.
+    pub fn with_some(self, name: &str, value: Option<impl Debug>) -> Self {
+        match value {
+            Some(value) => self.with(name, value),
+            None => self,
+        }
+    }
+
+    /// Adds topic settings. The value of an unknown setting is omitted, because it could be a password.
+    pub fn with_settings<'a>(
+        self,
+        settings: impl IntoIterator<Item = (&'a String, impl Debug)>,
+    ) -> Self {
+        settings.into_iter().fold(self, |change, (name, value)| {
+            match floe_metadata::setting(name) {
+                Some(_) => change.with(name, value),
+                None => change.with("unknown_setting", name),
+            }
+        })
+    }
+
+    /// Logs nothing if the request is no change after all, such as a dry run.
+    pub fn unless(mut self, is_no_change: bool) -> Self {
+        self.origin.take_if(|_| is_no_change);
+        self
+    }
+
+    /// Logs the result and passes it on.
+    ///
+    /// # Errors
+    /// The error of `result`.
+    pub fn record<T>(self, result: Result<T, Failure>) -> Result<T, Failure> {
+        self.record_ref(&result);
+        result
+    }
+
+    /// Logs the result. After a retriable error the change may still take effect.
+    pub fn record_ref<T, E: Clone + Into<Failure>>(self, result: &Result<T, E>) {
+        match result.as_ref().map_err(|error| error.clone().into()) {
+            Ok(_) => self.succeeded(),
+            Err(failure) if failure.code.is_retriable() || failure.code == ErrorCode::Timeout => {
+                self.left_unknown(failure);
+            }
+            Err(failure) => self.failed(failure),
+        }
+    }
+
+    /// Logs that the change took effect.
+    pub fn succeeded(self) {
+        self.finish("success", "");
+    }
+
+    /// Logs that the change was refused.
+    pub fn failed(self, reason: impl Display) {
+        self.finish("failure", reason);
+    }
+
+    /// Logs that the change may or may not take effect.
+    pub fn left_unknown(self, reason: impl Display) {
+        self.finish("unknown", reason);
+    }
+
+    fn finish(mut self, outcome: &'static str, reason: impl Display) {
+        (self.outcome, self.reason) = (outcome, reason.to_string());
+    }
+}
+
+impl Drop for AuditedChange {
+    fn drop(&mut self) {
+        if let Some(origin) = &self.origin {
+            let line = AuditLine {
+                origin,
+                action: self.action,
+                resource: &self.resource,
+                details: &self.details,
+                outcome: self.outcome,
+                reason: &self.reason,
+            };
+            line.write_change();
+        }
+    }
+}
+
+impl Broker {
+    /// Logs that a principal was denied an action.
+    pub fn audit_denial(&self, asker: &Asker, action: &str, resource: &str, reason: &str) {
+        let line = AuditLine {
+            origin: &asker.into(),
+            action,
+            resource,
+            details: "",
+            outcome: "denied",
+            reason,
+        };
+        self.core
+            .audit_log
+            .write_rejection(Rejection::Denial, &line);
+    }
+
+    /// Logs a failed authentication. `claimed_user` is the name that the client sent, if it got that far.
+    pub fn audit_failed_authentication(
+        &self,
+        protocol: Protocol,
+        address: IpAddr,
+        claimed_user: Option<&str>,
+        reason: &str,
+    ) {
+        let mut origin = Origin::from(&Asker::stranger(address).via(protocol));
+        if let Some(user) = claimed_user {
+            origin.principal = format!("User:{user}");
+        }
+        let line = AuditLine {
+            origin: &origin,
+            action: "authenticate",
+            resource: "",
+            details: "",
+            outcome: "failure",
+            reason,
+        };
+        let log = &self.core.audit_log;
+        log.write_rejection(Rejection::Authentication, &line);
+    }
+}

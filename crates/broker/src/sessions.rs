@@ -1,0 +1,85 @@
+//! Opens the session of an authenticated connection, for the listeners of all protocols.
+//!
+//! When the user is deleted, the session ends: the connection loses all rights at once, waiting fetches fail,
+//! and the listener closes the connection.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_access::{Asker, Credential, Mechanism, Session};
+use tokio_util::sync::CancellationToken;
+
+use crate::Broker;
+use crate::metadata::{MetadataWatch, TrackedSession};
+
+/// What clients are told when their session ends.
+pub const SESSION_ENDED: &str = "the session has ended because its user was deleted";
+
+/// How long the connection of an ended session may stay open to deliver pending responses, such as the
+/// response to a user who deleted their own account.
+pub const SESSION_END_GRACE: Duration = Duration::from_millis(500);
+
+/// A session that this node tracks until the value is dropped.
+pub struct OpenSession {
+    asker: Asker,
+    ended: CancellationToken,
+    id: Option<u64>,
+    metadata: MetadataWatch,
+}
+
+impl OpenSession {
+    /// The principal, bound to this session.
+    #[must_use]
+    pub fn asker(&self) -> &Asker {
+        &self.asker
+    }
+
+    /// The token that is cancelled when the session ends.
+    #[must_use]
+    pub fn ended(&self) -> &CancellationToken {
+        &self.ended
+    }
+}
+
+impl Drop for OpenSession {
+    fn drop(&mut self) {
+        if let (Some(user), Some(id)) = (&self.asker.user, self.id) {
+            self.metadata.sessions().close(user, id);
+        }
+    }
+}
+
+impl Broker {
+    /// Opens a session for a principal that was authenticated against `credential`, or by a certificate. The
+    /// session ends, and `ended` is cancelled, when the user or the credential of `mechanism` is deleted. It has
+    /// already ended if `credential` was replaced during authentication. A session without a user never ends.
+    #[must_use]
+    pub fn open_session(
+        &self,
+        mut asker: Asker,
+        credential: Option<Credential>,
+        mechanism: Option<Mechanism>,
+        ended: CancellationToken,
+    ) -> OpenSession {
+        let metadata = self.core.metadata.clone();
+        let session = Arc::new(Session::new(credential));
+        let id = asker.user.as_ref().map(|user| {
+            let tracked = TrackedSession {
+                session: Arc::clone(&session),
+                mechanism,
+                ended: ended.clone(),
+            };
+            metadata.sessions().open(user, tracked, || {
+                let credential = session.credential();
+                credential.is_none_or(|credential| credential.is_current(&self.access(), user))
+            })
+        });
+        asker.session = Some(session);
+        OpenSession {
+            asker,
+            ended,
+            id,
+            metadata,
+        }
+    }
+}

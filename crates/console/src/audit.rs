@@ -1,0 +1,68 @@
+//! Audits the requests of the console's API.
+//!
+//! The console carries out a request as a native client, so the node that serves it logs the console's address.
+//! The line written here adds the address of the browser or program that sent the request.
+
+use floe_access::{Asker, Resource};
+use floe_broker::{AuditedChange, Broker};
+use floe_web::{Answer, Method, Request, StatusCode};
+use serde_json::Value;
+
+use crate::refusal::Refusal;
+
+/// The fields of a request body that are logged. The native line has the topic settings.
+const LOGGED_FIELDS: [&str; 5] = ["topic", "partition", "partitions", "replication", "to"];
+
+/// Starts the audit record of a request, if it is an administrative change.
+pub(crate) fn begin(asker: &Asker, request: &Request, path: &[&str]) -> Option<AuditedChange> {
+    if request.is_question() {
+        return None;
+    }
+    let body: Value = request.json().unwrap_or_default();
+    let text = |name: &str| body[name].as_str().unwrap_or_default();
+    let named_group = request.parameter("name").unwrap_or_default();
+    let (action, resource) = match (request.method(), path) {
+        (&Method::POST, ["topics"]) => ("create_topic", Resource::Topic(text("name"))),
+        (&Method::PATCH, ["topics", topic]) => ("alter_topic", Resource::Topic(topic)),
+        (&Method::DELETE, ["topics", topic]) => ("delete_topic", Resource::Topic(topic)),
+        (&Method::POST, ["topics", topic, "trim"]) => ("delete_records", Resource::Topic(topic)),
+        (&Method::POST, ["group", "seek"]) => ("reset_offsets", Resource::Group(text("group"))),
+        (&Method::DELETE, ["group"]) => ("delete_group", Resource::Group(&named_group)),
+        (&Method::POST, ["leaders"]) => ("elect_leaders", Resource::Cluster),
+        _ => return None,
+    };
+    // Other requests ignore the field, so it must not keep them out of the log.
+    let has_preview = matches!(action, "delete_records" | "reset_offsets");
+    let mut change = AuditedChange::begin(asker, action, resource);
+    for name in LOGGED_FIELDS {
+        if let Some(value) = body.get(name) {
+            change = change.with(name, format_args!("{value}"));
+        }
+    }
+    Some(change.unless(has_preview && body["preview"] == true))
+}
+
+/// Logs the outcome of a change, and the denial of any request.
+pub(crate) fn finish(
+    broker: &Broker,
+    asker: &Asker,
+    request: &Request,
+    change: Option<AuditedChange>,
+    result: &Result<Answer, Refusal>,
+) {
+    let refusal = result.as_ref().err();
+    let denial = refusal.filter(|refusal| refusal.status() == StatusCode::FORBIDDEN);
+    if let Some(denial) = denial {
+        let (method, path) = (request.method().as_str(), request.path());
+        broker.audit_denial(asker, method, path, &denial.to_string());
+    }
+    let Some(change) = change else {
+        return;
+    };
+    let change = change.unless(denial.is_some());
+    match refusal {
+        None => change.succeeded(),
+        Some(refusal) if refusal.status().is_server_error() => change.left_unknown(refusal),
+        Some(refusal) => change.failed(refusal),
+    }
+}
