@@ -269,10 +269,17 @@ impl PeerService {
             last_membership: state.membership,
         };
         let snapshot = SnapshotOf::<Types, bytes::Bytes> { meta, snapshot };
-        match replica.raft.install_full_snapshot(vote, snapshot).await {
-            Ok(response) => SnapshotReply::Accepted(layout::encode_vote(&response.vote).into()),
-            Err(_) => SnapshotReply::Failed,
+        let term = vote.leader_id.term;
+        let Ok(response) = replica.raft.install_full_snapshot(vote, snapshot).await else {
+            return SnapshotReply::Failed;
+        };
+        // Openraft accepts a snapshot at once if it holds the same entries, even if they are only in memory. The
+        // leader would count them as durable, and take this replica for damaged after a crash.
+        let is_durable = replica.log.durable_log_id() >= Some(chunk.last_log_id);
+        if response.vote.leader_id.term == term && !is_durable {
+            return SnapshotReply::Failed;
         }
+        SnapshotReply::Accepted(layout::encode_vote(&response.vote).into())
     }
 }
 

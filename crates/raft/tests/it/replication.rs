@@ -198,6 +198,41 @@ async fn a_follower_that_is_down_does_not_keep_a_state_group_from_being_purged()
     cluster.shutdown();
 }
 
+/// The follower holds the entries in memory, so openraft has no need to install the leader's snapshot.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_whose_disk_hangs_does_not_acknowledge_a_snapshot() {
+    let cluster = TestCluster::start(3).await;
+    let machines = cluster.open(GROUP, LogKind::Data).await;
+    cluster.propose(GROUP, "first").await;
+    for machine in machines.values() {
+        until("all to have it", || machine.has("first").then_some(())).await;
+    }
+    let (leader, epoch) = cluster.leader(GROUP).await;
+    let hung = machines.keys().copied().find(|&id| id != leader).unwrap();
+    let group = cluster.group(leader, GROUP);
+    let log = cluster.group(hung, GROUP).log().clone();
+    let acknowledged = || {
+        let mut members = group.members().into_iter();
+        members.find(|one| one.replica.node_id == hung)?.matching
+    };
+    cluster.disks[&hung].hang();
+    fill(&group, epoch).await;
+    let end = group.log().last_log_id();
+    let received = || (log.last_log_id() == end).then_some(());
+    until("the follower to hold all entries in memory", received).await;
+    trim(&group).await;
+
+    // The leader sends its snapshot within half a second. A refusal cannot be observed from here.
+    for _ in 0..30 {
+        assert!(acknowledged() <= log.durable_log_id());
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    cluster.disks[&hung].release();
+    let caught_up = || (acknowledged() >= end).then_some(());
+    until("the follower to acknowledge all entries", caught_up).await;
+    cluster.shutdown();
+}
+
 /// Appends some segments.
 async fn fill(group: &RaftGroup, epoch: LeaderEpoch) {
     for _ in 0..60 {
