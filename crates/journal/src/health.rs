@@ -8,8 +8,7 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -20,8 +19,6 @@ use crate::{PoisonCause, StoreStatus};
 pub(crate) struct Health {
     poisoned: AtomicBool,
     full: AtomicBool,
-    /// When the journal write in progress began, in microseconds of the node's clock; 0 for none.
-    writing_since_us: AtomicU64,
     /// Held for one change.
     facts: Mutex<Facts>,
     status: watch::Sender<StoreStatus>,
@@ -41,7 +38,6 @@ impl Health {
         Self {
             poisoned: AtomicBool::new(false),
             full: AtomicBool::new(false),
-            writing_since_us: AtomicU64::new(0),
             facts: Mutex::new(Facts::default()),
             status: watch::Sender::new(StoreStatus::Healthy),
         }
@@ -75,20 +71,6 @@ impl Health {
     /// Whether produce is refused.
     pub(crate) fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)
-    }
-
-    /// Notes that a journal write begins, or with `None` that it returned.
-    pub(crate) fn set_writing(&self, since: Option<Duration>) {
-        let since_us = since.map_or(0, |since| (since.as_micros() as u64).max(1));
-        self.writing_since_us.store(since_us, Ordering::Relaxed);
-    }
-
-    /// When the journal write in progress began.
-    pub(crate) fn writing_since(&self) -> Option<Duration> {
-        match self.writing_since_us.load(Ordering::Relaxed) {
-            0 => None,
-            since_us => Some(Duration::from_micros(since_us)),
-        }
     }
 
     /// Whether the disk was found full and not seen with room since.

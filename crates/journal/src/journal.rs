@@ -134,14 +134,11 @@ impl Journal {
         self.inner.node.health.watch()
     }
 
-    /// For how long the journal write in progress has not returned; zero when there is none.
+    /// How long changes have waited without any journal write being finished; zero when none wait. This
+    /// includes the time spent creating a journal file.
     #[must_use]
     pub fn writing_for(&self) -> Duration {
-        let node = &self.inner.node;
-        let since = node.health.writing_since();
-        since.map_or(Duration::ZERO, |since| {
-            node.clock.now().saturating_sub(since)
-        })
+        self.inner.node.queue.busy_for()
     }
 
     /// A reading of all counters.

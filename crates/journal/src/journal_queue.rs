@@ -6,9 +6,10 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use floe_env::IoWake;
+use floe_env::{Clock, IoWake};
 use floe_model::LogIndex;
 use floe_record::Entry;
 use parking_lot::Mutex;
@@ -62,25 +63,30 @@ pub(crate) struct JournalQueue {
     /// Held for one push or one take.
     inner: Mutex<Inner>,
     wake: IoWake,
+    clock: Arc<dyn Clock>,
 }
 
 struct Inner {
     frames: VecDeque<QueuedFrame>,
     bytes: u64,
+    /// Since when frames have waited without the writer coming back for more; `None` while it has no work.
+    busy_since: Option<Duration>,
     closing: bool,
     closed: bool,
 }
 
 impl JournalQueue {
-    pub(crate) fn new(wake: IoWake) -> Self {
+    pub(crate) fn new(wake: IoWake, clock: Arc<dyn Clock>) -> Self {
         Self {
             inner: Mutex::new(Inner {
                 frames: VecDeque::new(),
                 bytes: 0,
+                busy_since: None,
                 closing: false,
                 closed: false,
             }),
             wake,
+            clock,
         }
     }
 
@@ -99,6 +105,14 @@ impl JournalQueue {
         self.inner.lock().bytes
     }
 
+    /// How long the writer has had work without finishing a bundle.
+    pub(crate) fn busy_for(&self) -> Duration {
+        let since = self.inner.lock().busy_since;
+        since.map_or(Duration::ZERO, |since| {
+            self.clock.now().saturating_sub(since)
+        })
+    }
+
     /// Adds frames in order. After the writer ended they come back.
     pub(crate) fn push(&self, frames: impl IntoIterator<Item = QueuedFrame>) -> Vec<QueuedFrame> {
         let mut inner = self.inner.lock();
@@ -110,6 +124,9 @@ impl JournalQueue {
             inner.frames.push_back(frame);
         }
         let is_idle = inner.frames.is_empty();
+        if !is_idle {
+            inner.busy_since.get_or_insert_with(|| self.clock.now());
+        }
         drop(inner);
         if !is_idle {
             self.wake.wake();
@@ -136,6 +153,7 @@ impl JournalQueue {
             into.extend(inner.frames.pop_front());
         }
         inner.bytes -= bytes;
+        inner.busy_since = (!into.is_empty()).then(|| self.clock.now());
         inner.closing && inner.frames.is_empty()
     }
 

@@ -76,7 +76,7 @@ impl Journal {
             clock: env.clock.clone(),
             spawn: env.spawn.clone(),
             health: Health::new(),
-            queue: JournalQueue::new(wakes.writer.clone()),
+            queue: JournalQueue::new(wakes.writer.clone(), env.clock.clone()),
             space: JournalSpace::new(
                 journal_dir(&config.dir),
                 usize::try_from(segments_max).unwrap_or(usize::MAX),

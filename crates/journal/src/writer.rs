@@ -131,10 +131,8 @@ impl JournalWriter {
         let crc = encode_bundle(&self.taken, &place, &mut self.buffer);
         let bytes = self.buffer.as_slice();
         let began = self.node.clock.now();
-        self.node.health.set_writing(Some(began));
         let path = self.node.space.path(current.segment.slot);
         let written = write_synced(&current.segment, &path, bytes, current.used_bytes);
-        self.node.health.set_writing(None);
         match written {
             Ok(()) => {}
             // Some file systems write changed blocks elsewhere: then a file that was written ahead needs

@@ -108,6 +108,25 @@ fn applied(log: &RaftGroupLog, index: u64) {
     log.applied(id(index), &mut || Bytes::from_static(b"state"));
 }
 
+/// A node gives up its leaderships by this measure, wherever the writer hangs.
+#[test]
+fn the_time_that_an_append_waits_for_a_hanging_disk_is_reported() {
+    let vfs = disk();
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        let log = create(&journal, GROUP).await;
+        append(&log, 0, 100).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_eq!(journal.writing_for(), Duration::ZERO);
+
+        vfs.set_stall(Duration::from_secs(1_000_000));
+        let waited = Duration::from_secs(6);
+        let appended = tokio::time::timeout(waited, append(&log, 1, 100)).await;
+        assert!(appended.is_err());
+        assert!(journal.writing_for() >= waited);
+    });
+}
+
 /// Waits in virtual time until `holds`.
 async fn until(mut holds: impl FnMut() -> bool) {
     for _ in 0..10_000 {
