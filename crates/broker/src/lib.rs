@@ -76,9 +76,7 @@ mod survivor;
 mod topic_rules;
 mod topics;
 
-pub use crate::core::{
-    GatewayMetrics, LetThroughRequest, ProducerAccount, WITHOUT_TLS, WarningPace,
-};
+pub use crate::core::{GatewayMetrics, LetThroughRequest, WITHOUT_TLS, WarningPace};
 pub use access::{Denial, Judgement};
 pub use audit::AuditedChange;
 pub use broker::Broker;
@@ -90,6 +88,7 @@ pub use floe_rpc::PeerGuard;
 pub use inspection::ReplicatedState;
 pub use logins::LoginRefusal;
 pub use node::{Node, start_node};
+pub use partition::ProducerAccount;
 pub use produce::ProduceAdmission;
 pub use sessions::{OpenSession, SESSION_END_GRACE, SESSION_ENDED};
 pub use status::{NodeStatus, NotReadyReason, PartitionStatus};

@@ -16,11 +16,11 @@ use futures::FutureExt as _;
 
 use crate::Broker;
 use crate::broker::Location;
-use crate::core::{ProduceMemory, ProducerAccount};
 use crate::failure_facts::{no_produce_room, timed_out};
 use crate::intake::Intake;
 use crate::partition::{
-    BatchIdentity, BatchPlace, Offer, OfferAnswer, OfferOutcome, Partition, RequestOutcome,
+    BatchIdentity, BatchPlace, Offer, OfferAnswer, OfferOutcome, Partition, ProduceMemory,
+    ProducerAccount, RequestOutcome,
 };
 
 /// Longest wait that a request may ask for.
@@ -64,7 +64,16 @@ impl Broker {
         timeout_ms: u32,
         free_elsewhere_bytes: impl Fn() -> usize,
     ) -> ProduceAdmission {
-        let taking = account.take(&self.core.produce_room, size_bytes, free_elsewhere_bytes);
+        let room = &self.core.produce_room;
+        let free_bytes = || (room.bytes_max() - room.bytes_in_use()).min(free_elsewhere_bytes());
+        let taking = async {
+            account.wait_for_own_requests(free_bytes).await;
+            let permit = match room.take(size_bytes) {
+                Some(permit) => permit,
+                None => room.wait(size_bytes).await,
+            };
+            account.charge(permit, size_bytes)
+        };
         let mut taking = std::pin::pin!(taking);
         if let Some(memory) = taking.as_mut().now_or_never() {
             return ProduceAdmission {

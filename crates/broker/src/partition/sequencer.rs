@@ -19,8 +19,8 @@ use tokio::sync::oneshot;
 
 use super::missing::MissingBatches;
 use super::offering::EarlyRequest;
+use super::produce_memory::ProduceMemory;
 use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, judge};
-use crate::core::ProduceMemory;
 
 /// Entries of one partition between proposal and outcome. More than one, so that the disk never
 /// waits for the network where there is much to write.

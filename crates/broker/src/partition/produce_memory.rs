@@ -1,6 +1,6 @@
-//! Admits produce requests into the node's memory for them, and makes producers wait when it is used up.
+//! Accounts for the memory that each connection's produce requests hold until their batches have an outcome.
 //!
-//! A connection is not read while its request waits here, so TCP slows the producer down and nothing is refused.
+//! A connection is not read while its request waits for memory, so TCP slows the producer down and nothing is refused.
 //!
 //! Invariants:
 //! - The admitted requests of all connections fit the node's budget. Each connection has at most one more.
@@ -11,8 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit};
-
-use super::byte_budget::ByteBudget;
 
 /// The produce requests of one connection that are in the node's memory.
 #[derive(Default)]
@@ -53,23 +51,19 @@ impl From<OwnedSemaphorePermit> for ProduceMemory {
 }
 
 impl ProducerAccount {
-    /// Waits until `size_bytes` more may be held, and takes them from `budget`. `free_elsewhere_bytes` is what is
-    /// left of other memory that these requests share with those of other connections.
-    pub(crate) async fn take(
-        self: &Arc<Self>,
-        budget: &ByteBudget,
-        size_bytes: usize,
-        free_elsewhere_bytes: impl Fn() -> usize,
-    ) -> ProduceMemory {
-        let free_bytes =
-            || (budget.bytes_max() - budget.bytes_in_use()).min(free_elsewhere_bytes());
+    /// Waits until this connection holds no more than is free for the others.
+    pub(crate) async fn wait_for_own_requests(&self, free_bytes: impl Fn() -> usize) {
         while self.held_bytes.load(Ordering::Acquire) > free_bytes() {
             self.released.notified().await;
         }
-        let permit = match budget.take(size_bytes) {
-            Some(permit) => permit,
-            None => budget.wait(size_bytes).await,
-        };
+    }
+
+    /// Counts a request's share of the node's budget as held by this connection.
+    pub(crate) fn charge(
+        self: &Arc<Self>,
+        permit: OwnedSemaphorePermit,
+        size_bytes: usize,
+    ) -> ProduceMemory {
         self.held_bytes.fetch_add(size_bytes, Ordering::AcqRel);
         ProduceMemory {
             _permit: permit,
@@ -84,25 +78,24 @@ impl ProducerAccount {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
+    use tokio::sync::Semaphore;
 
     use super::*;
 
     #[tokio::test]
     async fn a_connection_whose_requests_are_stuck_leaves_memory_to_others() {
-        let budget = ByteBudget::new(64 << 10);
+        let budget = Arc::new(Semaphore::new(64));
+        let free_bytes = || budget.available_permits();
+        let take = |account: &Arc<ProducerAccount>| {
+            account.wait_for_own_requests(free_bytes).now_or_never()?;
+            Some(account.charge(Arc::clone(&budget).try_acquire_owned().ok()?, 1))
+        };
         let [stuck, other] = [(); 2].map(|()| Arc::new(ProducerAccount::default()));
-        let unlimited = || usize::MAX;
-        let take = || stuck.take(&budget, 1 << 10, unlimited).now_or_never();
-        let mut held: Vec<_> = std::iter::from_fn(take).collect();
+        let mut held: Vec<_> = std::iter::from_fn(|| take(&stuck)).collect();
         assert_eq!(held.len(), 33);
-        assert!(
-            other
-                .take(&budget, 8 << 10, unlimited)
-                .now_or_never()
-                .is_some()
-        );
+        assert!(take(&other).is_some());
 
-        let mut next = std::pin::pin!(stuck.take(&budget, 1 << 10, unlimited));
+        let mut next = std::pin::pin!(stuck.wait_for_own_requests(free_bytes));
         assert!(futures::poll!(&mut next).is_pending());
         held.pop();
         assert!(futures::poll!(&mut next).is_ready());
