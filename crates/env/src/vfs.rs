@@ -164,6 +164,8 @@ pub trait VfsFile: Send + Sync {
     /// # Errors
     /// As the operating system says.
     fn len_bytes(&self) -> io::Result<u64>;
+    /// Advises the operating system that the synced content need not stay in the page cache.
+    fn evict_from_cache(&self) {}
 }
 
 /// The operating system's files.
@@ -305,6 +307,13 @@ impl VfsFile for RealFile {
 
     fn len_bytes(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
+    }
+
+    #[cfg(target_os = "linux")]
+    fn evict_from_cache(&self) {
+        if let Err(error) = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed) {
+            tracing::debug!(%error, "the file stays in the page cache");
+        }
     }
 }
 

@@ -22,6 +22,9 @@ use crate::metrics::Counters;
 use crate::node::{Node, groups_dir};
 use crate::segment_write::Piece;
 
+/// Entries that reach their segment this long after their leader appended them are part of a replica recovery.
+const RECOVERED_AGE_MS: i64 = 10_000;
+
 /// Files of one group that were written since their last sync.
 struct UnsyncedFiles {
     group: Arc<RaftGroupCore>,
@@ -283,6 +286,10 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
         }
         (state.written, growing_image(&state), state.resets)
     };
+    // A recovering replica writes gigabytes of old records that nobody is about to read. Caching them would
+    // evict what consumers do read, and fresh pages cost more CPU time than the writes themselves.
+    let is_recovering = dirty.unsynced_bytes >= node.budget.piece_bytes()
+        && written.appended_at_ms.saturating_add(RECOVERED_AGE_MS) < node.clock.wall_ms();
     let dir = node.group_dir(group.id);
     for name in &dirty.files {
         let path = dir.join(name);
@@ -295,6 +302,9 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
         file.sync_data()
             .map_err(|error| IoFailure::sync(&path, error))?;
         Counters::add(&node.counters.checkpoint_syncs, 1);
+        if is_recovering {
+            file.evict_from_cache();
+        }
     }
     if dirty.new_names {
         match node.vfs.sync_dir(&dir) {

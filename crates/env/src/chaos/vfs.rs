@@ -144,4 +144,8 @@ impl VfsFile for BreakableFile {
     fn len_bytes(&self) -> io::Result<u64> {
         self.inner.len_bytes()
     }
+
+    fn evict_from_cache(&self) {
+        self.inner.evict_from_cache();
+    }
 }

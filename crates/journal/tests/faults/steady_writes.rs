@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use floe_env::{DirEntry, DirLock, Env, OpenMode, Vfs, VfsFile};
+use floe_env::{DirEntry, DirLock, Env, OpenMode, SimClock, Vfs, VfsFile};
 use floe_journal::{Journal, JournalConfig};
 use floe_model::NodeId;
 use parking_lot::Mutex;
@@ -22,6 +22,7 @@ struct Cache {
     /// The most that this was for one file.
     most_bytes: AtomicU64,
     segment_writes: AtomicU64,
+    evictions: AtomicU64,
 }
 
 struct WatchedDisk {
@@ -135,6 +136,10 @@ impl VfsFile for WatchedFile {
     fn len_bytes(&self) -> io::Result<u64> {
         self.file.len_bytes()
     }
+
+    fn evict_from_cache(&self) {
+        self.cache.evictions.fetch_add(1, Ordering::Relaxed);
+    }
 }
 
 #[test]
@@ -183,4 +188,30 @@ fn small_entries_become_one_write_to_their_segment() {
         until(|| journal.metrics().unwritten_bytes == 0).await;
         assert_eq!(cache.segment_writes.load(Ordering::Relaxed), 1);
     });
+}
+
+#[test]
+fn old_records_leave_the_page_cache_and_new_ones_stay() {
+    // The entries of these tests were appended at the start of 1970.
+    for (wall_ms, is_evicted) in [(0, false), (3_600_000, true)] {
+        life(&disk(), async |env| {
+            let (mut env, cache) = watched(env);
+            env.clock = Arc::new(SimClock::new(wall_ms));
+            let config = JournalConfig {
+                journal_bytes: 16 << 20,
+                journal_segment_bytes: 4 << 20,
+                partition_segment_bytes: 64 << 20,
+                tail_bytes: 4 << 20,
+                ..config()
+            };
+            let journal = Journal::open(config, NodeId(1), &env).await.unwrap();
+            let log = create(&journal, GROUP).await;
+            for index in 0..40 {
+                append(&log, index, 100_000).await.unwrap();
+                applied(&log, index);
+            }
+            until(|| journal.metrics().segment_bytes_written > 3 << 20).await;
+            assert_eq!(cache.evictions.load(Ordering::Relaxed) > 0, is_evicted);
+        });
+    }
 }
