@@ -5,13 +5,19 @@
 
 use std::fmt::{Debug, Display};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use floe_access::{Asker, Protocol};
 use floe_model::ErrorCode;
 use floe_rpc::Failure;
 
 use crate::Broker;
-use crate::core::{AuditLine, Origin, Rejection};
+use crate::core::{AuditLine, Core, Origin, Rejection};
+
+/// Reports how many lines the rate limits suppressed. Runs until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    core.audit_log.run().await;
+}
 
 /// An authorized administrative change that is in progress. It is logged when the value is dropped.
 #[must_use = "create it before the change, and record the outcome afterwards"]

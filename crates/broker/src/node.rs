@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 use crate::cluster_handler::ClusterDesk;
 use crate::core::{ClusterClock, Core};
 use crate::{
-    Broker, NodeConfig, NodeFailure, ShutdownError, StartError, belonging, bootstrap,
+    Broker, NodeConfig, NodeFailure, ShutdownError, StartError, audit, belonging, bootstrap,
     client_listener, closing, level, metadata, node_facts, retention,
 };
 
@@ -98,8 +98,7 @@ pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Nod
         core.spawn_until_stop(node_facts::run(Arc::clone(&core)));
         core.spawn_until_stop(level::follow(Arc::clone(&core)));
         core.spawn_until_stop(closing::run(Arc::clone(&core)));
-        let audited = Arc::clone(&core);
-        core.spawn_until_stop(async move { audited.audit_log.run().await });
+        core.spawn_until_stop(audit::run(Arc::clone(&core)));
         core.spawn_until_stop(bootstrap::run(Arc::clone(&core), publisher));
         Ok(Node {
             core,
