@@ -57,7 +57,12 @@ impl Broker {
             0 => {}
             remaining => reasons.push(NotReadyReason::DamagedReplicas { remaining }),
         }
-        match membership::not_voting_yet(&core.metadata.state(), core.config.node_id) {
+        let recovering = match *core.health.recovering_replicas.lock() {
+            Some(replicas) => replicas,
+            None if reasons.is_empty() => state.hosted_by(core.config.node_id).count(),
+            None => 0,
+        };
+        match recovering.max(membership::not_voting_yet(&state, core.config.node_id)) {
             0 => {}
             remaining => reasons.push(NotReadyReason::CatchingUp { remaining }),
         }

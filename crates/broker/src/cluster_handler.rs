@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 
 use crate::core::Core;
 use crate::core::METADATA_TIMEOUT;
-use crate::{inventory, level, node_facts};
+use crate::{health, inventory, level, node_facts};
 
 /// The handler that Raft calls. It refuses until the node is put together and when it is gone:
 /// the node owns Raft, so Raft must not own the node.
@@ -66,7 +66,7 @@ impl ClusterHandler for ClusterDesk {
                 }
                 ClusterRequest::ExchangeFacts { facts } => {
                     node_facts::note(&core, from.node_id, &facts);
-                    let facts = node_facts::own(&core).encode();
+                    let facts = node_facts::encoded(&core);
                     Ok(ClusterReply::Facts { facts })
                 }
                 ClusterRequest::KeepLeaders { groups } => {
@@ -82,6 +82,10 @@ impl ClusterHandler for ClusterDesk {
                 },
                 ClusterRequest::ListReplicas { from } => {
                     Ok(ClusterReply::Replicas(inventory::stored_here(&core, from)))
+                }
+                ClusterRequest::LogPositions { groups } => {
+                    let positions = health::log_positions(&core, &groups);
+                    Ok(ClusterReply::LogPositions(positions))
                 }
             }
         })

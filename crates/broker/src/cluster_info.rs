@@ -28,7 +28,7 @@ impl Broker {
         Ok(ClusterInfo {
             cluster_id: formation.cluster_id,
             name: formation.name.clone(),
-            controller: self.core.live_controller(),
+            controller: self.core.running_controller(),
             answered_by: self.core.config.node_id,
             nodes: self.node_infos(&state),
             metadata_version: state.version(),
@@ -81,7 +81,7 @@ impl Broker {
                 kafka_addr: registration.kafka_addr.clone(),
                 http_addr: registration.http_addr.clone(),
                 rack: registration.rack.clone(),
-                alive: self.core.is_alive(node_id),
+                alive: self.core.is_running(node_id),
                 leaders: count(leaders.get(&node_id).copied().unwrap_or(0)),
                 replicas: count(state.load_of(node_id).replicas),
             }
@@ -106,35 +106,41 @@ impl Core {
         led.count()
     }
 
-    /// Whether a replica that is to vote does, on a node that is alive.
+    /// Whether a replica that is to vote does, undamaged and on a node that is running. It may lag.
     pub(crate) fn counts(&self, set: &ReplicaSet, replica: &Replica) -> bool {
         let id = replica.replica_id;
         let votes = match &set.membership {
             Some(reported) => reported.voters.contains(&id),
             None => set.founding.contains(replica),
         };
-        votes && self.is_alive(replica.node_id) && !self.metadata.state().is_damaged(id)
+        votes && self.is_running(replica.node_id) && !self.metadata.state().is_damaged(id)
     }
 
     /// The leader of a group as its replica here or, if newer, metadata knows it. It may be dead.
     pub(crate) fn newest_leader(&self, set: &ReplicaSet) -> (Option<NodeId>, LeaderEpoch) {
         let role = self.raft.group(set.raft_group).map(|group| group.role());
         let role = role.map(|role| unless_cut_off(self.config.node_id, role));
-        let may_lead = |node| node != self.config.node_id && self.is_alive(node);
+        let may_lead = |node| node != self.config.node_id && self.is_running(node);
         newest(role.as_ref(), set.leader, may_lead)
     }
 
-    /// The leader of a group, if it is alive as far as this node can tell.
+    /// The leader of a group, if it is running. This node may be unable to reach it.
     pub(crate) fn live_leader(&self, set: &ReplicaSet) -> Option<NodeId> {
         let (leader, _) = self.newest_leader(set);
-        leader.filter(|&leader| self.is_alive(leader))
+        leader.filter(|&leader| self.is_running(leader))
     }
 
-    /// The leader of the metadata group, if it is alive as far as this node can tell.
+    /// The leader of the metadata group, if this node receives its heartbeats.
     pub(crate) fn live_controller(&self) -> Option<NodeId> {
+        let controller = self.running_controller();
+        controller.filter(|&controller| self.is_alive(controller))
+    }
+
+    /// The leader of the metadata group, if it is running. This node may be unable to reach it.
+    pub(crate) fn running_controller(&self) -> Option<NodeId> {
         let role = self.controller.group()?.role();
         let role = unless_cut_off(self.config.node_id, role);
-        role.leader.filter(|&leader| self.is_alive(leader))
+        role.leader.filter(|&leader| self.is_running(leader))
     }
 
     /// Hands groups led here to other nodes that are alive; tells how many went.

@@ -13,6 +13,7 @@ mod coordinators;
 mod counters;
 mod full_disk;
 mod gateway_metrics;
+mod health;
 mod inventory;
 mod logins;
 mod objections;
@@ -55,6 +56,8 @@ pub(crate) use self::coordinators::OffsetsReplica;
 pub(crate) use self::counters::Counters;
 use self::full_disk::FullDisk;
 pub use self::gateway_metrics::GatewayMetrics;
+use self::health::Health;
+pub(crate) use self::health::MissingSeed;
 pub(crate) use self::inventory::Inventory;
 use self::logins::Logins;
 pub(crate) use self::objections::{Objection, Objections};
@@ -116,6 +119,7 @@ pub(crate) struct Core {
     pub(crate) logins: Logins,
     pub(crate) quota_meters: QuotaMeters,
     pub(crate) peer_facts: PeerFacts,
+    pub(crate) health: Health,
     pub(crate) full_disk: FullDisk,
     /// Groups that this node leads because somebody chose it. Locked only for one read or change.
     pub(crate) chosen_groups: Mutex<BTreeSet<RaftGroupId>>,
@@ -182,6 +186,7 @@ impl Core {
             logins: Logins::default(),
             quota_meters: QuotaMeters::default(),
             peer_facts: PeerFacts::default(),
+            health: Health::default(),
             full_disk: FullDisk::default(),
             chosen_groups: Mutex::default(),
             recovered_in,

@@ -8,6 +8,7 @@ mod cluster;
 mod finding;
 mod groups;
 mod here;
+mod placement;
 mod words;
 
 use floe_metadata::State;
@@ -57,6 +58,7 @@ impl Core {
     pub(crate) fn findings(&self, state: &State, survey: &Survey) -> Vec<Finding> {
         let mut findings = cluster::look(self, state);
         findings.extend(survey.findings());
+        findings.extend(placement::look(self, state));
         findings.extend(here::look(self, state));
         findings.sort_by_key(Finding::severity);
         findings

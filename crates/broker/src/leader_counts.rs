@@ -15,7 +15,7 @@ impl Core {
     pub(crate) fn leader_counts(&self, state: &State) -> BTreeMap<NodeId, u64> {
         let nodes = state.nodes().map(|node| node.registration.node_id);
         let reported = |node| (node, state.load_of(node).reported_leaders);
-        let alive = nodes.filter(|&node| self.is_alive(node));
+        let alive = nodes.filter(|&node| self.is_running(node));
         let mut counts: BTreeMap<NodeId, u64> = alive.map(reported).collect();
         for group in self.unreported_leaders(state) {
             let Some((_, partition)) = state.partition_of(group) else {

@@ -36,6 +36,7 @@ mod group_expiry;
 mod group_members;
 mod group_offsets;
 mod groups;
+mod health;
 mod inspection;
 mod intake;
 mod inventory;

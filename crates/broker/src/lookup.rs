@@ -29,7 +29,7 @@ pub struct KnownNode {
     pub kafka_addr: Option<String>,
     /// Its failure domain.
     pub rack: Option<String>,
-    /// Whether it shows signs of life here.
+    /// Whether this node or one of its peers receives its heartbeats.
     pub is_alive: bool,
 }
 
@@ -54,7 +54,7 @@ impl Broker {
             node_id: node.registration.node_id,
             kafka_addr: node.registration.kafka_addr.clone(),
             rack: node.registration.rack.clone(),
-            is_alive: is_cut_off || self.core.is_alive(node.registration.node_id),
+            is_alive: is_cut_off || self.core.is_running(node.registration.node_id),
         };
         state.nodes().map(known).collect()
     }
@@ -69,7 +69,7 @@ impl Broker {
     /// The leader of the metadata group, if one is known and alive.
     #[must_use]
     pub fn controller(&self) -> Option<NodeId> {
-        self.core.live_controller()
+        self.core.running_controller()
     }
 
     /// All topics, by name.

@@ -17,7 +17,7 @@ use crate::cluster_handler::ClusterDesk;
 use crate::core::{ClusterClock, Core};
 use crate::{
     Broker, NodeConfig, NodeFailure, ShutdownError, StartError, audit, belonging, bootstrap,
-    client_listener, closing, level, metadata, node_facts, retention,
+    client_listener, closing, health, level, metadata, node_facts, retention,
 };
 
 /// Groups get as much time to close however short the deadline is.
@@ -96,6 +96,7 @@ pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Nod
         core.spawn_until_stop(async move { one.clock.follow(&one.peer_facts).await });
         core.spawn_until_stop(retention::run(Arc::clone(&core)));
         core.spawn_until_stop(node_facts::run(Arc::clone(&core)));
+        health::start(&core);
         core.spawn_until_stop(level::follow(Arc::clone(&core)));
         core.spawn_until_stop(closing::run(Arc::clone(&core)));
         core.spawn_until_stop(audit::run(Arc::clone(&core)));

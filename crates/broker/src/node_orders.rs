@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use floe_metadata::plan::{self, Cause, Forecast, Move};
 use floe_metadata::{Command, NodeWish, RaftGroupOwner, Refusal, State, apply};
-use floe_model::{ErrorCode, NodeId, RaftGroupId, RequestId};
+use floe_model::{ErrorCode, Level, NodeId, RaftGroupId, RequestId};
 use floe_rpc::{
     CopyOf, Excerpt, Failure, FailureDetail, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves,
     PlannedMove, StuckCopy,
@@ -85,7 +85,15 @@ impl Broker {
         let mut wanted = State::clone(&state);
         apply(&mut wanted, command.clone()).map_err(|refusal| metadata_refusal(&refusal))?;
         let wanted = Arc::new(wanted);
-        let forecast = inventory::plan(core, &wanted, plan::forecast).await?;
+        let mut forecast = inventory::plan(core, &wanted, plan::forecast).await?;
+        // The controller carries the order out, and an older build does not even out counts.
+        let controller = core
+            .live_controller()
+            .and_then(|it| core.raft.process_at(it));
+        if controller.is_some_and(|process| process.levels.newest < Level::FIFTH) {
+            let moves = &mut forecast.moves;
+            moves.retain(|one| !matches!(one.cause, Cause::Replicas | Cause::Leaders));
+        }
         let mut plan = described(&wanted, request.what, forecast);
         if !request.is_question && plan.stuck.is_empty() {
             self.propose_order(request.request_id, &command).await?;
@@ -118,7 +126,7 @@ impl Broker {
             let reason = FailureDetail::Reason(Excerpt::new(text));
             Failure::new(ErrorCode::InvalidRequest, reason)
         };
-        if core.is_alive(node_id) {
+        if core.is_running(node_id) {
             return Err(instead("runs"));
         }
         if state.is_in_use(node_id) {
@@ -170,7 +178,16 @@ fn described(state: &State, what: MoveOrder, forecast: Forecast) -> MovePlan {
             stuck.retain(|one| one.node_id == node);
         }
         MoveOrder::Balance { is_on: true } => {
-            moves.retain(|one| matches!(one.cause, Cause::Racks | Cause::Disks | Cause::UnderWay));
+            moves.retain(|one| {
+                matches!(
+                    one.cause,
+                    Cause::Racks
+                        | Cause::Disks
+                        | Cause::Replicas
+                        | Cause::Leaders
+                        | Cause::UnderWay
+                )
+            });
             stuck.clear();
         }
     }

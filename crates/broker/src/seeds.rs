@@ -10,13 +10,23 @@ use floe_raft::CallError;
 use floe_rpc::{ClusterReply, ClusterRequest, Refusal, SeedState};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 
-use crate::core::{Core, Objection};
+use crate::core::{Core, MissingSeed, Objection};
 use crate::{NodeFailure, NotReadyReason};
 
 /// How long one seed may take to answer.
 const ANSWER: Duration = Duration::from_secs(1);
 /// A process that just ended is believed to run until its connections are given up.
 const REPLACED_LIMIT: Duration = Duration::from_secs(3);
+/// Nodes that are started together need this long to find each other; the log is quiet until then.
+const MISSING_LOGGED_AFTER: Duration = Duration::from_secs(2);
+
+/// A seed that this node needs in order to found or join a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AwaitedSeed {
+    pub(crate) seed: NodeId,
+    pub(crate) address: String,
+    pub(crate) why: String,
+}
 
 /// Asks a seed what it is and what it knows; nothing when it is silent or refuses.
 pub(crate) async fn ask(core: &Core, seed: NodeId) -> Option<SeedState> {
@@ -35,7 +45,56 @@ pub(crate) async fn ask(core: &Core, seed: NodeId) -> Option<SeedState> {
         }
     };
     core.objections.note(seed, refusal, core.env.clock.now());
+    note_answer(core, seed, state.is_some());
     state
+}
+
+/// Remembers whether a seed answered, and logs each new cause for which the founding waits for it.
+fn note_answer(core: &Core, seed: NodeId, has_answered: bool) {
+    let missing_seeds = &core.health.missing_seeds;
+    if has_answered {
+        missing_seeds.lock().remove(&seed);
+        return;
+    }
+    let now = core.env.clock.now();
+    let awaited = awaited(core).into_iter().find(|one| one.seed == seed);
+    let mut missing_seeds = missing_seeds.lock();
+    let missing = missing_seeds.entry(seed).or_insert(MissingSeed {
+        since: now,
+        logged: None,
+    });
+    if let Some(AwaitedSeed { address, why, .. }) = awaited
+        && now.saturating_sub(missing.since) >= MISSING_LOGGED_AFTER
+        && missing.logged.as_ref() != Some(&why)
+    {
+        tracing::warn!(%seed, %address, %why, "waiting for a seed: founding a cluster needs every seed");
+        missing.logged = Some(why);
+    }
+}
+
+/// The seeds that keep this node from founding or joining a cluster.
+pub(crate) fn awaited(core: &Core) -> Vec<AwaitedSeed> {
+    // The first controller needs every seed once more, to record the founding.
+    let is_founding = core.controller.is_here() && core.metadata.state().formation().is_none();
+    if core.journal.identity().cluster_id.is_some() && !is_founding {
+        return Vec::new();
+    }
+    let missing: Vec<NodeId> = core.health.missing_seeds.lock().keys().copied().collect();
+    let describe = |(seed, address): &(NodeId, String), why| AwaitedSeed {
+        seed: *seed,
+        address: address.clone(),
+        why,
+    };
+    let has_waited = core.env.clock.now().saturating_sub(core.started_at) >= MISSING_LOGGED_AFTER;
+    if missing.is_empty() && has_waited && !core.is_lowest_seed() {
+        let why = "it founds the cluster once it reaches every other seed; see its log";
+        let founder = core.seeds.first();
+        return Vec::from_iter(founder.map(|founder| describe(founder, why.to_owned())));
+    }
+    let seeds = core.seeds.iter().filter(|(seed, _)| missing.contains(seed));
+    seeds
+        .map(|seed| describe(seed, core.link_fault(seed.0)))
+        .collect()
 }
 
 /// Asks the other seeds until it is clear whether this node must stop.
@@ -70,7 +129,7 @@ pub(crate) fn verdict(core: &Core) -> Option<NodeFailure> {
     failures.pop().filter(|_| is_most)
 }
 
-/// The same as reasons not to be ready.
+/// Refusals and missing seeds, as reasons not to be ready.
 pub(crate) fn reasons(core: &Core) -> Vec<NotReadyReason> {
     let by_seed = core.objections.all();
     let reason = |(seed, Objection { refusal, .. }): (NodeId, Objection)| {
@@ -78,7 +137,12 @@ pub(crate) fn reasons(core: &Core) -> Vec<NotReadyReason> {
             .map_or_else(|| refusal.to_string(), |failure| failure.to_string());
         NotReadyReason::Refused { seed, why }
     };
-    by_seed.into_iter().map(reason).collect()
+    let waiting =
+        |AwaitedSeed { seed, address, why }| NotReadyReason::WaitingForSeed { seed, address, why };
+    let mut awaited = awaited(core);
+    awaited.retain(|one| !by_seed.contains_key(&one.seed));
+    let refusals = by_seed.into_iter().map(reason);
+    refusals.chain(awaited.into_iter().map(waiting)).collect()
 }
 
 /// What a refusal says of this node, if it is at fault. Either side may have been the one that

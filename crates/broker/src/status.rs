@@ -9,6 +9,15 @@ use serde::Serialize;
 pub enum NotReadyReason {
     /// The node has not joined a cluster.
     NotJoined,
+    /// The cluster is not founded yet, which needs every seed.
+    WaitingForSeed {
+        /// The seed.
+        seed: NodeId,
+        /// Its peer address.
+        address: String,
+        /// Why this node is still waiting for it.
+        why: String,
+    },
     /// A seed refuses this node, or the other way round.
     Refused {
         /// The seed.
@@ -39,7 +48,7 @@ pub enum NotReadyReason {
         /// How many.
         remaining: usize,
     },
-    /// Replicas here that succeed lost ones do not count yet.
+    /// Replicas here have not caught up since the restart, or replace lost ones and do not vote yet.
     CatchingUp {
         /// How many.
         remaining: usize,

@@ -172,9 +172,13 @@ impl Core {
             let place = |one: &Replica| (one.replica_id, one.node_id);
             kept.map(place).collect()
         };
+        // A hundred large entries can take many seconds to copy.
+        let lagging = self.health.report_of(self.config.node_id).lagging;
         let is_whole = |replica: ReplicaId, node: NodeId| {
             let member = members.iter().find(|one| one.replica.replica_id == replica);
             let matching = member.filter(|one| one.votes).and_then(|one| one.matching);
+            let matching =
+                matching.filter(|at| at.index.0 >= end || !lagging.contains(&(group.id(), node)));
             node == self.config.node_id
                 || (self.is_alive(node) && matching.is_some_and(|at| at.index.0 + LAG_MAX >= end))
         };

@@ -332,6 +332,7 @@ impl Broker {
             .kept()
             .filter(|&replica| core.counts(set, replica))
             .map(|replica| replica.node_id)
+            .filter(|&node| !core.is_out_of_sync(set, node, leader))
             .collect();
         PartitionInfo {
             partition: partition.index,

@@ -12,6 +12,7 @@ use crate::arguments::{ConnectArgs, OutputArgs};
 use crate::connection::{Connection, topic_name};
 use crate::failure::CommandError;
 use crate::output::Stdout;
+use crate::stderr::say;
 use crate::topic::{PARTITION_HEADER, add_offsets, partition_cells};
 
 /// Subcommands of `floe cluster`.
@@ -27,7 +28,7 @@ pub(crate) enum ClusterCommand {
     Elect(elect::ElectArgs),
     /// Let new features begin once all nodes are updated
     Upgrade(upgrade::UpgradeArgs),
-    /// Spread copies evenly over racks and disks, once
+    /// Even out replicas and leaders over racks, disks and nodes, once
     ///
     /// For a new node to get its share, or after nodes left. The command waits; the work goes on
     /// without it.
@@ -49,7 +50,7 @@ pub(crate) struct PartitionsArgs {
     /// Only of this topic
     #[arg(long)]
     topic: Option<String>,
-    /// Only those without a leader or with a replica on a dead node
+    /// Only those without a leader or with a replica that is not in sync
     #[arg(long)]
     unhealthy: bool,
     #[command(flatten)]
@@ -96,10 +97,10 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
 }
 
 fn status_cells(document: &StatusDocument, here: &str) -> Vec<(&'static str, String)> {
-    let healthy = if document.healthy {
-        "healthy"
-    } else {
-        "degraded"
+    let healthy = match (document.healthy, document.is_degraded) {
+        (true, _) => "healthy",
+        (false, true) => "degraded",
+        (false, false) => "unknown",
     };
     let controller = document
         .controller
@@ -135,6 +136,7 @@ fn status_cells(document: &StatusDocument, here: &str) -> Vec<(&'static str, Str
         "disk failed",
         "see its log, mend the disk, restart the node",
     );
+    cells.extend(document.unknown.iter().map(|node| ("unknown", node.what())));
     match document.access {
         Some("open") => {
             let open = format!("open to whoever reaches it:  floe access status{here}");
@@ -159,8 +161,15 @@ async fn nodes(args: StatusArgs) -> Result<(), CommandError> {
     let rows = NodeRow::ask(&admin, &cluster.nodes).await;
     let header = [
         "NODE", "ALIVE", "STORE", "CLIENTS", "HTTP", "RACK", "LEADERS", "REPLICAS", "SYNCS",
-        "MEMORY",
+        "MEMORY", "KAFKA",
     ];
+    for row in rows.iter().filter(|row| row.alive && row.store.is_none()) {
+        say(format_args!(
+            "node {} did not report its store and counters; see why:  floe doctor{}",
+            row.id,
+            connection.here()
+        ));
+    }
     Stdout::new().rows(args.output.output, &rows, &header, node_cells)
 }
 
@@ -186,6 +195,7 @@ fn node_cells(row: &NodeRow) -> Vec<String> {
         row.replicas.to_string(),
         text(&row.journal_syncs.map(|syncs| syncs.to_string())),
         text(&row.rss_bytes.map(mib)),
+        text(&row.kafka_addr),
     ]
 }
 

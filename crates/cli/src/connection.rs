@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use floe_client::{
-    AccessFault, Admin, CertificateFault, Client, Error, ErrorCode, ErrorKind, TlsError, TopicName,
+    AccessFault, Admin, CertificateFault, Client, ClientBuilder, Error, ErrorCode, ErrorKind,
+    TlsError, TopicName,
 };
 use floe_env::Env;
 use futures::future::select_ok;
@@ -34,6 +35,16 @@ pub(crate) struct Connection {
     timeout: Option<Duration>,
 }
 
+/// The client that the command line describes, before it connects.
+#[derive(Clone)]
+pub(crate) struct Unconnected {
+    pub(crate) client: ClientBuilder,
+    /// The nodes that were named.
+    pub(crate) server: String,
+    /// Holds the client's DNS lookups.
+    env: Env,
+}
+
 impl Connection {
     /// Finds the cluster, within the time that the command line allows.
     pub(crate) async fn open(args: &ConnectArgs) -> Result<Self, CommandError> {
@@ -45,7 +56,11 @@ impl Connection {
         args: &ConnectArgs,
         limit: Duration,
     ) -> Result<Self, CommandError> {
-        let limit = limit.min(args.timeout.unwrap_or(ANSWER_TIMEOUT));
+        Self::connect(args, Self::prepare(args)?, limit).await
+    }
+
+    /// Reads the credentials that the command line names.
+    pub(crate) fn prepare(args: &ConnectArgs) -> Result<Unconnected, CommandError> {
         let Target {
             server,
             trust,
@@ -75,6 +90,25 @@ impl Connection {
             Some(Login::Local(password)) => client.local_login(password.expose()),
             None => client,
         };
+        Ok(Unconnected {
+            client,
+            server,
+            env,
+        })
+    }
+
+    /// Finds the cluster with what [`Self::prepare`] returned.
+    pub(crate) async fn connect(
+        args: &ConnectArgs,
+        unconnected: Unconnected,
+        limit: Duration,
+    ) -> Result<Self, CommandError> {
+        let Unconnected {
+            client,
+            server,
+            env,
+        } = unconnected;
+        let limit = limit.min(args.timeout.unwrap_or(ANSWER_TIMEOUT));
         let client = match tokio::time::timeout(limit, client.connect(&server)).await {
             Ok(connected) => connected.map_err(|error| not_connected(&error, &server))?,
             Err(_) => {

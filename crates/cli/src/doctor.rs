@@ -1,13 +1,18 @@
 //! `floe doctor`: what is wrong with the cluster, worst first, and what to type next.
 
+use std::time::Duration;
+
 use clap::Args;
 use floe_console::documents::Diagnosis;
 
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
-use crate::connection::Connection;
-use crate::failure::CommandError;
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm, here};
+use crate::connection::{Connection, Unconnected};
+use crate::failure::{CommandError, ExitStatus};
 use crate::output::Stdout;
 use crate::program::typeable;
+
+/// How long to look for a cluster before asking the nodes whether they are still waiting to found one.
+const UNFORMED_AFTER: Duration = Duration::from_secs(1);
 
 /// Arguments of `floe doctor`.
 #[derive(Args, Debug)]
@@ -20,10 +25,11 @@ pub(crate) struct DoctorArgs {
 
 /// Runs `floe doctor`.
 pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
-    let connection = Connection::open(&args.connect).await?;
-    let cluster = connection.admin().cluster().await;
-    let cluster = cluster.map_err(|error| connection.explain(&error))?;
-    let diagnosis = Diagnosis::ask(&connection.admin(), &cluster.nodes, &connection.here()).await;
+    let unconnected = Connection::prepare(&args.connect)?;
+    let diagnosis = tokio::select! {
+        diagnosis = Box::pin(diagnose(&args.connect, unconnected.clone())) => diagnosis?,
+        Some(diagnosis) = Box::pin(diagnose_unformed(unconnected)) => diagnosis,
+    };
     let mut out = Stdout::new();
     match args.output.output {
         OutputForm::Json => out.json(&diagnosis)?,
@@ -34,9 +40,26 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
         }
     }
     out.flush()?;
-    match diagnosis.errors {
-        0 => Ok(()),
-        // What was printed says it all.
-        _ => Err(CommandError::silent(1)),
+    // What was printed says it all.
+    match (diagnosis.errors, diagnosis.unknown.len()) {
+        (0, 0) => Ok(()),
+        (0, _) => Err(CommandError::silent(ExitStatus::Partial as i32)),
+        _ => Err(CommandError::silent(ExitStatus::Failed as i32)),
     }
+}
+
+async fn diagnose(args: &ConnectArgs, unconnected: Unconnected) -> Result<Diagnosis, CommandError> {
+    let connection = Connection::connect(args, unconnected, Duration::MAX).await?;
+    let cluster = connection.admin().cluster().await;
+    let cluster = cluster.map_err(|error| connection.explain(&error))?;
+    Ok(Diagnosis::ask(&connection.admin(), &cluster.nodes, &connection.here()).await)
+}
+
+/// The findings of the named nodes, if they are waiting for a seed.
+async fn diagnose_unformed(unconnected: Unconnected) -> Option<Diagnosis> {
+    let Unconnected { client, server, .. } = unconnected;
+    tokio::time::sleep(UNFORMED_AFTER).await;
+    let admin = client.connect_lazily(&server).ok()?.admin();
+    let addrs: Vec<&str> = server.split(',').map(str::trim).collect();
+    Diagnosis::ask_unformed(&admin, &addrs, &here(&server)).await
 }

@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use floe_client::{CopyOf, MoveOrder, MovePlan, NodeId, NodeOrder, NodeState, PlannedMove};
+use floe_client::{
+    CopyOf, MoveOrder, MovePlan, NodeId, NodeOrder, NodeState, PartitionInfo, PlannedMove,
+};
 use indicatif::{HumanBytes, HumanDuration};
 use serde::Serialize;
 
@@ -19,9 +21,13 @@ use crate::stderr::say;
 /// Between two looks at an order under way.
 const LOOK: Duration = Duration::from_secs(1);
 /// Without a terminal a line tells the progress.
-const LOOKS_PER_LINE: u64 = 15;
+const LOOKS_PER_LINE: u64 = 5;
+/// Looks for which a balance waits until the new preferred leaders have taken over.
+const LEADER_LOOKS_MAX: u32 = 10;
 /// What a node is taken to send or receive while it serves clients, bytes a second.
-const COPY_RATE: u64 = 32 << 20;
+const COPY_RATE: u64 = 64 << 20;
+/// Moves that finish in a second, however small they are: each takes several commits, and few run at once.
+const MOVES_PER_S: u64 = 4;
 
 /// An order, in the words of its command.
 pub(crate) struct Order {
@@ -154,14 +160,14 @@ async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), 
         match plan {
             Ok(plan) => {
                 if matches!(order.what, MoveOrder::Balance { .. }) && plan.moves_total == 0 {
+                    wait_for_leaders(connection).await;
                     break;
                 }
                 bar.set_length(bytes.max(plan.bytes));
                 bar.set_position(bytes.saturating_sub(plan.bytes));
-                // A controller that has just begun plans nothing yet.
-                if bar.is_hidden() && plan.moves_total > 0 && look.is_multiple_of(LOOKS_PER_LINE) {
-                    let (copies, bytes) = (plan.moves_total, HumanBytes(plan.bytes));
-                    say(format_args!("left: {copies} copies, {bytes}"));
+                // The bar shows bytes only, and stands still once they are copied.
+                if (bar.is_hidden() || plan.bytes == 0) && look.is_multiple_of(LOOKS_PER_LINE) {
+                    bar.suspend(|| say(remaining(order.what, &plan, &nodes)));
                 }
                 let waits = plan.stuck.first().map(|stuck| {
                     format!(
@@ -185,6 +191,44 @@ async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), 
     }
     bar.finish_and_clear();
     Ok(())
+}
+
+/// What an order is still waiting for.
+fn remaining(what: MoveOrder, plan: &MovePlan, nodes: &[NodeState]) -> String {
+    if plan.moves_total > 0 {
+        return format!("left: {}", summary(plan));
+    }
+    let is_meant =
+        |one: &&NodeState| matches!(what, MoveOrder::Node { node, .. } if node == one.node);
+    match nodes.iter().find(is_meant) {
+        Some(state) if state.votes => format!(
+            "waiting for another node to take over the metadata vote of node {}",
+            state.node
+        ),
+        _ => "waiting for the controller to finish".to_owned(),
+    }
+}
+
+/// Waits a limited time for preferred leader election. A leader that was chosen by hand stays where it is.
+async fn wait_for_leaders(connection: &Connection) {
+    let is_elsewhere = |info: &&PartitionInfo| info.leader.as_ref() != info.replicas.first();
+    let mut elsewhere = 0;
+    for _ in 0..LEADER_LOOKS_MAX {
+        if let Ok(topics) = connection.admin().topics().await {
+            let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+            elsewhere = partitions.filter(is_elsewhere).count();
+            if elsewhere == 0 {
+                return;
+            }
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+    if elsewhere > 0 {
+        say(format_args!(
+            "{elsewhere} partitions are not led by their preferred replica yet:  floe cluster elect{}",
+            connection.here()
+        ));
+    }
 }
 
 /// Whether the order about a node is carried out. An order about no node is over when it has no moves left,
@@ -234,16 +278,16 @@ fn summary(plan: &MovePlan) -> String {
     match plan.moves_total {
         0 => "nothing has to move".to_owned(),
         moves => format!(
-            "{moves} copies, {}, about {}",
+            "{moves} moves, {}, about {}",
             HumanBytes(plan.bytes),
             HumanDuration(Duration::from_secs(seconds(plan)))
         ),
     }
 }
 
-/// Estimates the duration from the node that has the most to copy.
+/// Estimates the duration from the node that has the most to copy, and from the number of moves.
 fn seconds(plan: &MovePlan) -> u64 {
-    plan.bytes_of_busiest.div_ceil(COPY_RATE)
+    plan.bytes_of_busiest.div_ceil(COPY_RATE) + u64::from(plan.moves_total).div_ceil(MOVES_PER_S)
 }
 
 fn name(copy: &CopyOf) -> String {

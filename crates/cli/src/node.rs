@@ -89,6 +89,7 @@ struct NodeRow {
     copies: u32,
     votes: bool,
     rack: Option<String>,
+    kafka_addr: Option<String>,
 }
 
 /// Runs `floe node`.
@@ -102,11 +103,18 @@ pub(crate) async fn run(command: NodeCommand) -> Result<(), CommandError> {
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
-    let nodes = connection.admin().node_states().await;
+    let admin = connection.admin();
+    let nodes = admin.node_states().await;
     let nodes = nodes.map_err(|error| connection.explain(&error))?;
-    let rows: Vec<_> = nodes.into_iter().map(NodeRow::new).collect();
+    let cluster = admin.cluster().await;
+    let cluster = cluster.map_err(|error| connection.explain(&error))?;
+    let row = |node: NodeState| {
+        let info = cluster.nodes.iter().find(|info| info.node == node.node);
+        NodeRow::new(node, info.and_then(|info| info.kafka_addr.clone()))
+    };
+    let rows: Vec<_> = nodes.into_iter().map(row).collect();
     let header = [
-        "NODE", "STATE", "BUILD", "DISK", "CLOCK", "LEADERS", "COPIES", "VOTE", "RACK",
+        "NODE", "STATE", "BUILD", "DISK", "CLOCK", "LEADERS", "COPIES", "VOTE", "RACK", "KAFKA",
     ];
     Stdout::new().rows(args.output.output, &rows, &header, NodeRow::cells)
 }
@@ -167,7 +175,7 @@ async fn check_node(connection: &Connection, node: u32) -> Result<(), CommandErr
 }
 
 impl NodeRow {
-    fn new(node: NodeState) -> Self {
+    fn new(node: NodeState, kafka_addr: Option<String>) -> Self {
         Self {
             id: node.node.0,
             state: state_of(&node),
@@ -182,6 +190,7 @@ impl NodeRow {
             copies: node.copies,
             votes: node.votes,
             rack: node.rack,
+            kafka_addr,
         }
     }
 
@@ -205,6 +214,7 @@ impl NodeRow {
             self.copies.to_string(),
             if self.votes { "yes" } else { "no" }.to_owned(),
             text(&self.rack),
+            text(&self.kafka_addr),
         ]
     }
 }
@@ -259,7 +269,7 @@ mod tests {
             state(NodeOrder::Remove, 3, 120_000),
             "leaving, silent for 2 minutes"
         );
-        let cells = NodeRow::new(node(NodeOrder::Stay, 3, 0)).cells();
+        let cells = NodeRow::new(node(NodeOrder::Stay, 3, 0), None).cells();
         assert_eq!(cells[3..5], ["75% of 1.00 TiB", "-1.2s"]);
     }
 }

@@ -209,3 +209,42 @@ fn the_doctor_names_a_console_where_everybody_can_change_things() {
     shown_only.ready();
     assert!(!names(&shown_only));
 }
+
+#[test]
+fn readiness_and_the_doctor_name_the_seed_that_a_new_cluster_waits_for() {
+    let ports = [ReservedPort::any().unwrap(), ReservedPort::any().unwrap()];
+    let [own, missing] = ports.each_ref().map(|port| port.addr().to_string());
+    let seeds = format!("cluster.seeds=1@{own},2@{missing}");
+    let node = Node::start(
+        4096,
+        &["node.id=1", &format!("listeners.peer={own}"), &seeds],
+    );
+    eventually("readiness names the seed", || {
+        let answer = node.get("/readyz").unwrap_or_default();
+        answer.contains("waiting_for_seed") && answer.contains(&missing)
+    });
+    let doctor = node.floe(&["doctor"]);
+    let said = String::from_utf8_lossy(&doctor.stdout);
+    assert!(
+        said.contains(&format!("waiting for seed 2 at {missing}")),
+        "{doctor:?}"
+    );
+    assert_eq!(doctor.status.code(), Some(1));
+}
+
+#[test]
+fn a_node_that_cannot_be_checked_makes_neither_the_doctor_nor_the_status_report_health() {
+    // The node works, but nobody listens at the address that it advertises.
+    let nowhere = ReservedPort::any().unwrap();
+    let node = Node::start(
+        4096,
+        &[&format!("listeners.client_advertised={}", nowhere.addr())],
+    );
+    node.ready();
+    eventually("the doctor reports an unknown state", || {
+        node.floe(&["doctor"]).status.code() == Some(5)
+    });
+    let status = node.json(&["cluster", "status"]);
+    assert_eq!(status["healthy"], false, "{status}");
+    assert_eq!(status["unknown"][0]["reason"], "no_answer", "{status}");
+}

@@ -138,6 +138,15 @@ impl ClientBuilder {
         Client::connect_as(self.machine()?, seeds, self.login).await
     }
 
+    /// Creates a client that connects on its first request. It can ask a node that belongs to no cluster yet for
+    /// its [findings](crate::Admin::findings).
+    ///
+    /// # Errors
+    /// `InvalidInput` for a malformed list of addresses.
+    pub fn connect_lazily(self, seeds: &str) -> Result<Client, Error> {
+        Client::unconnected(self.machine()?, seeds, self.login)
+    }
+
     fn claiming(self, claim: LoginClaim, password: impl Into<Vec<u8>>) -> Self {
         let password = Secret::new(password);
         let login = Some(ClientLogin { claim, password });

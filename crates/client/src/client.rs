@@ -98,8 +98,18 @@ impl Client {
         seeds: &str,
         login: Option<ClientLogin>,
     ) -> Result<Self, Error> {
+        let client = Self::unconnected(env, seeds, login)?;
+        seeds::resolve_any(&client.core.env, &client.core.seeds).await?;
+        client.find_cluster(CONNECT_TIMEOUT).await?;
+        Ok(client)
+    }
+
+    pub(crate) fn unconnected(
+        env: Env,
+        seeds: &str,
+        login: Option<ClientLogin>,
+    ) -> Result<Self, Error> {
         let seeds = seeds::parse(seeds)?;
-        seeds::resolve_any(&env, &seeds).await?;
         let dialler = Arc::new(Dialler::new(env.clone(), login));
         let core = Core {
             control: Connections::new(Arc::clone(&dialler)),
@@ -112,11 +122,9 @@ impl Client {
             second_opinion: Mutex::new(None),
             env,
         };
-        let client = Self {
+        Ok(Self {
             core: Arc::new(core),
-        };
-        client.find_cluster(CONNECT_TIMEOUT).await?;
-        Ok(client)
+        })
     }
 
     /// Builds a producer for one topic.

@@ -25,11 +25,11 @@ use crate::error::{Attempt, Cause};
 use crate::{Client, Error};
 
 /// One node may take this long to answer a question that others can answer too.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// The same, where its answer is only to confirm another one.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The same, for work that takes a node long.
-const PATIENT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const PATIENT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// One attempt at a request.
 pub(crate) struct Call {

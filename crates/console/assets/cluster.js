@@ -16,6 +16,7 @@ const state_of = (node) => {
   if (!node.alive) return html`<span class="bad"><i aria-hidden="true">■</i> ${node.silent_ms ? `silent for ${span(node.silent_ms)}` : "does not answer"}</span>`;
   if (node.store === "full") return html`<span class="bad"><i aria-hidden="true">■</i> disk full</span>`;
   if (node.store === "failed") return html`<span class="bad"><i aria-hidden="true">■</i> disk failed</span>`;
+  if (node.store === null) return html`<span class="warning"><i aria-hidden="true">▲</i> running, not checked</span>`;
   return html`<span class="good"><i aria-hidden="true">●</i> running</span>`;
 };
 

@@ -84,7 +84,7 @@ const PARTITION_COLUMNS = [
     title: "Copies on", wide: 1,
     cell: (row) => row.replicas.map((id, place) => {
       const isAlive = row.alive_replicas.includes(id);
-      return html`${place > 0 && ", "}<span class=${isAlive ? "" : "bad"}>${id}${isAlive ? "" : " (silent)"}</span>`;
+      return html`${place > 0 && ", "}<span class=${isAlive ? "" : "bad"}>${id}${isAlive ? "" : " (out of sync)"}</span>`;
     }),
   },
   { title: "First offset", number: true, wide: 1, cell: (row) => known(row.log_start_offset) },

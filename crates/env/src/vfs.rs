@@ -129,6 +129,10 @@ pub trait Vfs: Send + Sync {
     /// # Errors
     /// As the operating system says.
     fn size_bytes(&self, path: &Path) -> io::Result<u64>;
+    /// Whether the file system of `path` is known to keep its files in memory only, as tmpfs does.
+    fn is_in_memory(&self, _path: &Path) -> bool {
+        false
+    }
 }
 
 /// An open file; positions are explicit, so threads can share it.
@@ -234,6 +238,15 @@ impl Vfs for RealVfs {
         let stat = rustix::fs::statvfs(path)?;
         let used = stat.f_blocks.saturating_sub(stat.f_bfree);
         Ok((used + stat.f_bavail).saturating_mul(stat.f_frsize))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn is_in_memory(&self, path: &Path) -> bool {
+        const TMPFS_MAGIC: u32 = 0x0102_1994;
+        const RAMFS_MAGIC: u32 = 0x8584_58f6;
+        // The width and sign of `f_type` depend on the architecture.
+        let kind = rustix::fs::statfs(path).map(|stat| stat.f_type as u32);
+        matches!(kind, Ok(TMPFS_MAGIC | RAMFS_MAGIC))
     }
 }
 

@@ -8,12 +8,13 @@
 //!    network and waits for an order. Coordinators of groups also get replicas that they lack;
 //! 2. replicas on nodes that are to leave;
 //! 3. replicas on disks that are nearly full;
-//! 4. if ordered: what evens out racks, then disks.
+//! 4. if ordered: what evens out racks, then disks, then replica counts, then preferred leaders.
 //!
 //! Invariants: replicas of a group are on distinct nodes, and a move uses as many racks as it can. Who
 //! lacks a replica, or is on the move, is left alone. It ends: no rule undoes what another one did.
 
 mod balance;
+mod counts;
 mod picture;
 mod rules;
 
@@ -87,6 +88,10 @@ pub enum Cause {
     Racks,
     /// Other disks are emptier.
     Disks,
+    /// Other nodes have fewer replicas.
+    Replicas,
+    /// Other nodes are the preferred leader of fewer groups.
+    Leaders,
     /// Somebody ordered it before this plan was made.
     UnderWay,
 }

@@ -32,7 +32,7 @@ use crate::{
 /// Time for a majority to confirm a leader.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first proposer in the queue for room checks the store this often.
-const ROOM_POLL: Duration = Duration::from_millis(2);
+pub(crate) const ROOM_POLL: Duration = Duration::from_millis(2);
 /// After this many checks it goes to the end of the queue, because the cause may lie in its own group.
 const ROOM_POLLS_MAX: u32 = 25;
 
@@ -258,6 +258,7 @@ impl RaftGroup {
                     return;
                 }
                 tokio::time::sleep(ROOM_POLL).await;
+                self.core.room_polls.fetch_add(1, Ordering::Relaxed);
             }
         })
     }

@@ -11,17 +11,21 @@ pub(crate) mod snapshot_inbox;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use floe_env::{Env, Listener};
 use floe_journal::{Journal, StoreError};
 use floe_model::{ClusterId, Level, NodeId, RaftGroupId};
-use floe_rpc::{ClusterReply, ClusterRequest, Failure, LinkError, PeerIdentity, PeerTarget};
+use floe_rpc::{
+    ClusterReply, ClusterRequest, Failure, LinkError, LinkState, PeerIdentity, PeerTarget,
+};
 use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch;
 
 use self::core::NodeCore;
 use crate::binding::layout;
+use crate::group::ROOM_POLL;
 use crate::links::Links;
 use crate::{
     CallError, NodeHealth, OpenRaftGroupError, PeerAddr, RaftConfig, RaftGroup, RaftGroupSpec,
@@ -156,6 +160,19 @@ impl RaftNode {
     #[must_use]
     pub fn process_at(&self, node: NodeId) -> Option<PeerIdentity> {
         self.core.links.process_at(node)
+    }
+
+    /// For how many seconds since the start some proposal has been waiting for room, at least.
+    #[must_use]
+    pub fn waited_for_room_s(&self) -> f64 {
+        self.core.room_polls.load(Ordering::Relaxed) as f64 * ROOM_POLL.as_secs_f64()
+    }
+
+    /// The state of the link to `node`; `None` if it is not a peer.
+    #[must_use]
+    pub fn link_state(&self, node: NodeId) -> Option<LinkState> {
+        let state = self.core.links.get(node)?.state();
+        Some(state.borrow().clone())
     }
 
     /// Opens a replica, or returns the open one. Its state is restored to the applied position;

@@ -4,7 +4,8 @@
 //! Metadata commands and outcomes are opaque here; their codec is in crate `metadata`.
 
 use floe_model::{
-    ClusterId, LeaderEpoch, Level, LogIndex, NodeId, NodeUuid, RaftGroupId, ReplicaId,
+    ClusterId, LeaderEpoch, Level, LogId, LogIndex, NodeId, NodeUuid, Offset, RaftGroupId,
+    ReplicaId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +63,11 @@ pub enum ClusterRequest {
         /// Only groups from this one on.
         from: RaftGroupId,
     },
+    /// Asks how far the logs are that the receiver leads. Only for nodes whose build reads level 5.
+    LogPositions {
+        /// The Raft groups. Those that the receiver does not lead are left out of the reply.
+        groups: Vec<RaftGroupId>,
+    },
 }
 
 /// The answer to a [`ClusterRequest`].
@@ -104,6 +110,19 @@ pub enum ClusterReply {
     },
     /// To `ListReplicas`.
     Replicas(StoredReplicas),
+    /// To `LogPositions`.
+    LogPositions(Vec<LogPosition>),
+}
+
+/// How far a Raft group's log is, according to its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogPosition {
+    /// The Raft group.
+    pub group: RaftGroupId,
+    /// The last committed entry or, from a leader that has not committed in its term yet, its last entry.
+    pub commit: Option<LogId>,
+    /// The first uncommitted offset; `None` from a leader that has not committed in its term yet.
+    pub high_watermark: Option<Offset>,
 }
 
 /// What is on a node's disk.

@@ -16,6 +16,7 @@ mod dial;
 mod entry_form;
 mod frame;
 mod handshake;
+mod health_report;
 mod in_flight;
 mod limits;
 mod line;
@@ -39,13 +40,14 @@ pub use client_connection::{
     ClientCalls, ClientConnection, connect_client, connect_client_as, connect_client_at,
 };
 pub use cluster_api::{
-    ClusterReply, ClusterRequest, Founder, FoundingRecord, MetadataGroup, MetadataReplica,
-    SeedState, StopVerdict, StoredReplicas,
+    ClusterReply, ClusterRequest, Founder, FoundingRecord, LogPosition, MetadataGroup,
+    MetadataReplica, SeedState, StopVerdict, StoredReplicas,
 };
 pub use dial::ConnectError;
 pub use entry_form::WireEntry;
 pub use frame::FrameError;
 pub use handshake::{Channel, HandshakeError, Levels, PROTOCOL_VERSION, PeerIdentity};
+pub use health_report::HealthReport;
 pub use limits::{LinkLimits, ServerLimits};
 pub use link::{LinkError, LinkState, PeerCalls, PeerLink, PeerTarget};
 pub use login::{Caller, ClientGate, ClientLogin, LoginClaim, LoginFault};

@@ -17,7 +17,7 @@ impl MetadataVotes {
     pub(crate) fn of(core: &Core) -> Option<Self> {
         let voters = core.controller.group().map(RaftGroup::voters)?;
         let voters: Vec<_> = voters.iter().map(|voter| voter.node_id).collect();
-        let silent = voters.iter().filter(|&&node| !core.is_alive(node));
+        let silent = voters.iter().filter(|&&node| !core.is_running(node));
         Some(Self {
             silent: silent.copied().collect(),
             voters,
@@ -35,10 +35,12 @@ pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
     let mut findings = Vec::new();
     findings.extend(look_at_metadata(core, state));
     let nodes = state.nodes().map(|node| node.registration.node_id);
-    let silent: Vec<_> = nodes.filter(|&node| !core.is_alive(node)).collect();
+    let silent: Vec<_> = nodes.filter(|&node| !core.is_running(node)).collect();
     if !silent.is_empty() {
         findings.push(Finding::NodesSilent(silent));
     }
+    let links = core.broken_links().into_iter();
+    findings.extend(links.map(|(one, other)| Finding::LinkDown(one, other)));
     findings.extend(look_at_topics(state));
     findings.extend(look_at_builds(core, state));
     findings
@@ -46,8 +48,13 @@ pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
 
 fn look_at_metadata(core: &Core, state: &State) -> Option<Finding> {
     let votes = MetadataVotes::of(core)?;
-    if core.live_controller().is_none() || core.is_cut_off() {
+    let has_majority = 2 * votes.silent.len() < votes.voters.len();
+    let Some(controller) = core.running_controller().filter(|_| has_majority) else {
         return Some(Finding::WithoutController(votes));
+    };
+    if !core.is_alive(controller) {
+        let node = core.config.node_id;
+        return Some(Finding::ControllerUnreachable { node, controller });
     }
     // A node that is alone has chosen to be.
     let bears_nothing = votes.voters.len() < 3 && state.nodes().count() > 1;

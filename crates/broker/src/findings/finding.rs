@@ -6,6 +6,7 @@ use floe_model::{Level, NodeId};
 use floe_rpc::Severity;
 
 use crate::core::ClockDifference;
+use crate::seeds::AwaitedSeed;
 
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +15,53 @@ pub(crate) enum Finding {
     WithoutController(MetadataVotes),
     /// Nobody leads these groups: they can be neither written nor read.
     WithoutLeader(Shortage),
+    /// These groups have a leader, but it cannot commit until a lagging replica has caught up.
+    CannotCommit(Shortage),
+    /// This node cannot found or join a cluster until a seed answers.
+    WaitingForSeed {
+        /// The waiting node.
+        node: NodeId,
+        /// The seed.
+        awaited: AwaitedSeed,
+    },
+    /// Two running nodes, of which at least one cannot reach the other.
+    LinkDown(NodeId, NodeId),
+    /// The controller is running, but this node cannot reach it.
+    ControllerUnreachable {
+        /// This node.
+        node: NodeId,
+        /// The controller.
+        controller: NodeId,
+    },
+    /// Consumer groups with a committed offset beyond the end of a log.
+    OffsetsBeyondEnd {
+        /// Their coordinator.
+        node: NodeId,
+        /// The consumer groups.
+        groups: Names,
+    },
+    /// Producers have been waiting for this node's disk or replication for many seconds.
+    BackPressure(NodeId),
+    /// Groups that lose their majority if one rack fails.
+    QuorumInOneRack {
+        /// The rack.
+        rack: String,
+        /// The groups.
+        groups: Names,
+        /// How many racks the cluster has.
+        rack_count: usize,
+    },
+    /// Several running nodes advertise the same address.
+    DuplicateAddress {
+        /// The listener, as it is named in the configuration.
+        listener: &'static str,
+        /// The address.
+        address: String,
+        /// The nodes.
+        nodes: Vec<NodeId>,
+    },
+    /// This node's data directory is on a file system that exists in memory only.
+    DataInMemory(NodeId),
     /// One more failure stops these groups.
     AtRisk(Shortage),
     /// These groups lack replicas, and bear another failure all the same.
@@ -112,12 +160,21 @@ impl Finding {
         match self {
             Self::WithoutController(_)
             | Self::WithoutLeader(_)
+            | Self::CannotCommit(_)
+            | Self::WaitingForSeed { .. }
+            | Self::ControllerUnreachable { .. }
+            | Self::OffsetsBeyondEnd { .. }
             | Self::StoreFailed(_)
             | Self::RecordsLost { .. }
             | Self::DiskFull { leads: true, .. }
             | Self::JournalFull { leads: true, .. }
             | Self::CertificateEnds { days_left: ..0, .. } => Severity::Error,
             Self::AtRisk(_)
+            | Self::LinkDown(..)
+            | Self::BackPressure(_)
+            | Self::QuorumInOneRack { .. }
+            | Self::DuplicateAddress { .. }
+            | Self::DataInMemory(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)
             | Self::NodesSilent(_)
@@ -140,6 +197,15 @@ impl Finding {
         match self {
             Self::WithoutController(_) => "without_controller",
             Self::WithoutLeader(_) => "without_leader",
+            Self::CannotCommit(_) => "cannot_commit",
+            Self::WaitingForSeed { .. } => "waiting_for_seed",
+            Self::LinkDown(..) => "link_down",
+            Self::ControllerUnreachable { .. } => "controller_unreachable",
+            Self::OffsetsBeyondEnd { .. } => "offsets_beyond_end",
+            Self::BackPressure(_) => "back_pressure",
+            Self::QuorumInOneRack { .. } => "quorum_in_one_rack",
+            Self::DuplicateAddress { .. } => "duplicate_address",
+            Self::DataInMemory(_) => "data_in_memory",
             Self::AtRisk(_) => "at_risk",
             Self::ReplicasMissing(_) => "replicas_missing",
             Self::MetadataAtRisk(_) => "metadata_at_risk",
@@ -164,6 +230,11 @@ impl Finding {
     pub(super) fn node(&self) -> Option<NodeId> {
         match self {
             Self::StoreFailed(node)
+            | Self::WaitingForSeed { node, .. }
+            | Self::ControllerUnreachable { node, .. }
+            | Self::OffsetsBeyondEnd { node, .. }
+            | Self::BackPressure(node)
+            | Self::DataInMemory(node)
             | Self::ConsoleExposed(node)
             | Self::DiskFull { node, .. }
             | Self::DiskFilling { node, .. }
@@ -175,6 +246,10 @@ impl Finding {
             | Self::RecordsLost { node, .. } => Some(*node),
             Self::WithoutController(_)
             | Self::WithoutLeader(_)
+            | Self::CannotCommit(_)
+            | Self::LinkDown(..)
+            | Self::QuorumInOneRack { .. }
+            | Self::DuplicateAddress { .. }
             | Self::AtRisk(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)
@@ -211,14 +286,16 @@ pub(crate) struct Reason {
     pub(crate) replicas: usize,
     /// On these silent nodes.
     pub(crate) silent: Vec<NodeId>,
-    /// On these, which are alive: the replica is damaged or has not caught up.
+    /// On these, which are alive: the replica is damaged or does not vote yet.
     pub(crate) incomplete: Vec<NodeId>,
+    /// On these, which are alive: the replica lags, or the leader cannot reach it.
+    pub(crate) lagging: Vec<NodeId>,
 }
 
 impl Reason {
     /// How many replicas do not count.
     pub(crate) fn missing(&self) -> usize {
-        self.silent.len() + self.incomplete.len()
+        self.silent.len() + self.incomplete.len() + self.lagging.len()
     }
 
     /// How many more must come back for a majority.

@@ -6,24 +6,31 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_metadata::{RaftGroupOwner, Replica, ReplicaSet, State};
-use floe_model::RaftGroupId;
+use floe_model::{NodeId, RaftGroupId};
 
 use super::finding::{Finding, Names, Reason, Shortage};
 use crate::core::Core;
 
 impl Reason {
-    fn of(core: &Core, set: &ReplicaSet) -> Self {
+    fn of(core: &Core, set: &ReplicaSet, leader: Option<NodeId>) -> Self {
         // One that a move brings is no lack yet.
         let is_wanted = |one: &&Replica| !set.is_adding(one.node_id);
         let wanted = || set.replicas.iter().filter(is_wanted);
-        let missing = wanted().filter(|one| !core.counts(set, one));
         // In order: groups that prefer other leaders lack the same.
-        let missing: BTreeSet<_> = missing.map(|one| one.node_id).collect();
-        let (incomplete, silent) = missing.into_iter().partition(|&node| core.is_alive(node));
+        let (mut missing, mut lagging) = (BTreeSet::new(), BTreeSet::new());
+        for replica in wanted() {
+            if !core.counts(set, replica) {
+                missing.insert(replica.node_id);
+            } else if core.is_out_of_sync(set, replica.node_id, leader) {
+                lagging.insert(replica.node_id);
+            }
+        }
+        let (incomplete, silent) = missing.into_iter().partition(|&node| core.is_running(node));
         Self {
             replicas: wanted().count(),
             silent,
             incomplete,
+            lagging: lagging.into_iter().collect(),
         }
     }
 
@@ -38,6 +45,7 @@ impl Reason {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Lack {
     Leader,
+    Quorum,
     Spare,
     Replicas,
 }
@@ -64,7 +72,7 @@ impl Survey {
                 let set = &partition.replica_set;
                 let (lack, missing) = survey.take(core, set, name);
                 survey.without_leader += usize::from(lack == Some(Lack::Leader));
-                survey.at_risk += usize::from(lack == Some(Lack::Spare));
+                survey.at_risk += usize::from(matches!(lack, Some(Lack::Quorum | Lack::Spare)));
                 survey.under_replicated += usize::from(missing > 0);
             }
         }
@@ -81,11 +89,13 @@ impl Survey {
         set: &ReplicaSet,
         name: impl FnOnce() -> String,
     ) -> (Option<Lack>, usize) {
-        let reason = Reason::of(core, set);
+        let (leader, _) = core.newest_leader(set);
+        let reason = Reason::of(core, set, leader);
         let missing = reason.missing();
-        let lack = match core.live_leader(set) {
+        let lack = match leader.filter(|&leader| core.is_running(leader)) {
             None => Lack::Leader,
             Some(_) if missing == 0 => return (None, 0),
+            Some(_) if reason.needed() > 0 && !reason.lagging.is_empty() => Lack::Quorum,
             Some(_) if reason.spare() == 0 => Lack::Spare,
             Some(_) => Lack::Replicas,
         };
@@ -101,6 +111,7 @@ impl Survey {
             };
             match lack {
                 Lack::Leader => Finding::WithoutLeader(shortage),
+                Lack::Quorum => Finding::CannotCommit(shortage),
                 Lack::Spare => Finding::AtRisk(shortage),
                 Lack::Replicas => Finding::ReplicasMissing(shortage),
             }

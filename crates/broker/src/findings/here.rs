@@ -1,5 +1,7 @@
 //! What is wrong with this node: its disk, its replicas, and what it was sent.
 
+use std::sync::atomic::Ordering;
+
 use floe_access::Phase;
 use floe_env::CertificateState;
 use floe_journal::StoreStatus;
@@ -9,6 +11,7 @@ use floe_model::{NodeId, RaftGroupId};
 use super::finding::{Finding, Names};
 use super::groups::name_of;
 use crate::core::Core;
+use crate::seeds;
 
 /// A disk should have a fifth of its room left.
 const USED_PERCENT_MAX: u64 = 80;
@@ -29,6 +32,13 @@ pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
     }));
     findings.extend(look_at_damage(core, state));
     findings.extend(look_at_dates(core));
+    findings.extend(look_at_offsets(core));
+    let awaited = seeds::awaited(core).into_iter();
+    findings.extend(awaited.map(|awaited| Finding::WaitingForSeed { node, awaited }));
+    let has_back_pressure = core.health.has_back_pressure.load(Ordering::Relaxed);
+    findings.extend(has_back_pressure.then_some(Finding::BackPressure(node)));
+    let is_in_memory = core.env.vfs.is_in_memory(&core.config.data_dir);
+    findings.extend(is_in_memory.then_some(Finding::DataInMemory(node)));
     let difference = core.clock.difference();
     findings.extend(difference.map(|difference| Finding::ClockOff { node, difference }));
     // The console of a closed cluster asks for a login.
@@ -96,6 +106,16 @@ fn look_at_damage(core: &Core, state: &State) -> Vec<Finding> {
     let replaced = (replicas > 0).then_some(Finding::ReplicasDamaged { node, replicas });
     let lost = (!groups.is_empty()).then_some(Finding::RecordsLost { node, groups });
     lost.into_iter().chain(replaced).collect()
+}
+
+fn look_at_offsets(core: &Core) -> Option<Finding> {
+    let mut groups = Names::default();
+    for group in core.health.groups_beyond_end.lock().iter() {
+        // Group names may contain any character, including control characters.
+        groups.add(|| format!("'{}'", group.as_str().escape_debug()));
+    }
+    let node = core.config.node_id;
+    (!groups.is_empty()).then_some(Finding::OffsetsBeyondEnd { node, groups })
 }
 
 /// Topics led here with records that are dated later than the clock can explain.

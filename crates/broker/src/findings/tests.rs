@@ -17,6 +17,7 @@ fn shortage(groups: &[&str], replicas: usize, silent: &[u32], incomplete: &[u32]
             replicas,
             silent: ids(silent),
             incomplete: ids(incomplete),
+            lagging: Vec::new(),
         },
     }
 }

@@ -4,6 +4,7 @@ use floe_model::{Level, NodeId};
 
 use super::finding::{Finding, MetadataVotes, Names, Reason, Shortage, choose, listed};
 use crate::core::ClockDifference;
+use crate::seeds::AwaitedSeed;
 
 /// A finding in words.
 pub(super) struct Words {
@@ -37,6 +38,25 @@ pub(super) fn of(finding: &Finding) -> Words {
     match finding {
         Finding::WithoutController(votes) => without_controller(votes),
         Finding::WithoutLeader(shortage) => without_leader(shortage),
+        Finding::CannotCommit(shortage) => cannot_commit(shortage),
+        Finding::WaitingForSeed { node, awaited } => waiting_for_seed(*node, awaited),
+        Finding::LinkDown(one, other) => link_down(*one, *other),
+        Finding::ControllerUnreachable { node, controller } => {
+            controller_unreachable(*node, *controller)
+        }
+        Finding::OffsetsBeyondEnd { groups, .. } => offsets_beyond_end(groups),
+        Finding::BackPressure(node) => back_pressure(*node),
+        Finding::QuorumInOneRack {
+            rack,
+            groups,
+            rack_count,
+        } => quorum_in_one_rack(rack, groups, *rack_count),
+        Finding::DuplicateAddress {
+            listener,
+            address,
+            nodes,
+        } => duplicate_address(listener, address, nodes),
+        Finding::DataInMemory(node) => data_in_memory(*node),
         Finding::AtRisk(Shortage { groups, reason }) => {
             let stops = format!("one more failure stops {groups}");
             lacking(&stops, groups, reason)
@@ -75,15 +95,107 @@ pub(super) fn of(finding: &Finding) -> Words {
             ),
             "put a pair there that fits; the node uses it at once",
         ),
-        Finding::ConsoleExposed(node) => Words::new(
-            format!(
-                "whoever reaches the console of node {node} can change topics, groups and records"
-            ),
-            "close the cluster, turn http.changes off there, or let listeners.http listen on 127.0.0.1",
-        )
-        .command("floe access status"),
+        Finding::ConsoleExposed(node) => console_exposed(*node),
         Finding::OldBuilds { nodes, level } => old_builds(nodes, *level),
     }
+}
+
+fn console_exposed(node: NodeId) -> Words {
+    Words::new(
+        format!("whoever reaches the console of node {node} can change topics, groups and records"),
+        "close the cluster, turn http.changes off there, or let listeners.http listen on 127.0.0.1",
+    )
+    .command("floe access status")
+}
+
+fn cannot_commit(Shortage { groups, reason }: &Shortage) -> Words {
+    let what = format!("{groups} cannot commit writes until a majority of replicas is in sync");
+    Words {
+        advice: "writes resume when a lagging replica has caught up or an unreachable node returns"
+            .to_owned(),
+        ..lacking(&what, groups, reason).command("floe cluster partitions --unhealthy")
+    }
+}
+
+fn waiting_for_seed(node: NodeId, AwaitedSeed { seed, address, why }: &AwaitedSeed) -> Words {
+    Words::new(
+        format!("node {node} is waiting for seed {seed} at {address}: {why}"),
+        "founding a cluster needs every node in cluster.seeds; start that node, or correct its address",
+    )
+}
+
+fn link_down(one: NodeId, other: NodeId) -> Words {
+    Words::new(
+        format!("the link between nodes {one} and {other} is down, although both are running"),
+        "check routes, firewalls and name resolution between their peer addresses; their logs name the cause",
+    )
+}
+
+fn controller_unreachable(node: NodeId, controller: NodeId) -> Words {
+    Words::new(
+        format!(
+            "node {node} cannot reach the controller, node {controller}, so its metadata is stale"
+        ),
+        "repair the link between the two nodes",
+    )
+}
+
+fn offsets_beyond_end(groups: &Names) -> Words {
+    let (group, has) = (
+        groups.choose("group", "groups"),
+        groups.choose("has", "have"),
+    );
+    Words::new(
+        format!("consumer {group} {groups} {has} committed an offset beyond the end of the log and may skip new records"),
+        "stop the consumers and reset the offset with floe group seek; see which partitions are affected",
+    )
+    .command("floe group describe GROUP")
+}
+
+fn back_pressure(node: NodeId) -> Words {
+    Words::new(
+        format!(
+            "node {node} is slowing producers down: they send more than it can write and replicate"
+        ),
+        "reduce the load, use faster disks, or add nodes and move partitions to them",
+    )
+    .command("floe cluster balance --dry-run")
+}
+
+fn quorum_in_one_rack(rack: &str, groups: &Names, rack_count: usize) -> Words {
+    let what =
+        format!("the failure of rack '{rack}' would leave {groups} without a majority of replicas");
+    match rack_count {
+        ..3 => Words::new(
+            what,
+            "tolerating the loss of a rack needs nodes in at least three racks; add them, then move replicas",
+        ),
+        _ => Words::new(
+            what,
+            "spread the replicas over the racks; a metadata vote moves when its node is drained",
+        ),
+    }
+    .command("floe cluster balance")
+}
+
+fn duplicate_address(listener: &str, address: &str, sharing: &[NodeId]) -> Words {
+    Words::new(
+        format!(
+            "{} advertise the same address, {address}, so clients reach only one of them",
+            nodes(sharing)
+        ),
+        format!("give each node its own listeners.{listener}_advertised and restart it"),
+    )
+    .command("floe cluster nodes")
+}
+
+fn data_in_memory(node: NodeId) -> Words {
+    Words::new(
+        format!(
+            "node {node}'s data directory is on tmpfs or ramfs, so a reboot erases its replicas"
+        ),
+        "set storage.data_dir to a directory on a disk",
+    )
 }
 
 fn without_controller(votes: &MetadataVotes) -> Words {
@@ -138,10 +250,20 @@ fn lacking(what: &str, groups: &Names, reason: &Reason) -> Words {
             choose(reason.incomplete.len(), "has", "have"),
         ));
     }
+    if !reason.lagging.is_empty() {
+        why.push(format!(
+            "{} {} lagging behind the leader",
+            nodes(&reason.lagging),
+            choose(reason.lagging.len(), "is", "are"),
+        ));
+    }
     let what = format!("{what}: {}", why.join("; "));
     match silent {
-        0 => Words::new(what, "wait until it is; see how far")
-            .command("floe cluster partitions --unhealthy"),
+        0 => Words::new(
+            what,
+            "wait until replica recovery has finished; see which partitions are affected",
+        )
+        .command("floe cluster partitions --unhealthy"),
         _ => to_start(what, reason.needed(), silent),
     }
 }

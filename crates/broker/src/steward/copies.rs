@@ -41,7 +41,7 @@ async fn move_replicas(core: &Core, state: &Arc<State>) {
         tokio::time::sleep(pause).await;
     }
     if is_over && state.operations().is_balancing {
-        tracing::info!("racks and disks are as even as they get");
+        tracing::info!("the cluster is balanced");
         let command = Command::SetBalancing { is_on: false };
         if let Err(error) = core.controller.propose(&command, METADATA_TIMEOUT).await {
             tracing::info!(%error, "the order to balance stands still");

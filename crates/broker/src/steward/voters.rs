@@ -10,7 +10,15 @@ pub(super) async fn step(core: &Core, state: &State) {
     if state.level() < Level::OPERATIONS || !is_metadata_settled(core, state) {
         return;
     }
-    let Some(nodes) = voters::next(state, &candidates(core, state)) else {
+    // With fewer than three voters one failure stops the metadata, so new nodes may vote at once. Otherwise
+    // they must prove stable first, unless an operator is waiting for a voter to leave and no stable node can
+    // replace it.
+    let next = |skips_probation| voters::next(state, &candidates(core, state, skips_probation));
+    let mut nodes = state.nodes().map(|node| node.registration.node_id);
+    let is_voter_leaving =
+        nodes.any(|node| state.wish(node) != NodeWish::Stay && state.votes_on_metadata(node));
+    let nodes = next(state.metadata_votes() < 3);
+    let Some(nodes) = nodes.or_else(|| is_voter_leaving.then(|| next(true))?) else {
         return;
     };
     tracing::info!(?nodes, "other nodes are to vote on metadata");
@@ -20,14 +28,11 @@ pub(super) async fn step(core: &Core, state: &State) {
     }
 }
 
-fn candidates(core: &Core, state: &State) -> Vec<voters::Candidate> {
+fn candidates(core: &Core, state: &State, skips_probation: bool) -> Vec<voters::Candidate> {
     let (now, patience) = (core.env.clock.now(), core.config.steward.succeeded_after);
-    // With fewer than three voters one failure stops the metadata, so new nodes may vote at once. Otherwise
-    // they must prove stable first.
-    let is_alone = state.metadata_votes() < 3;
     let candidate = |node: &floe_metadata::NodeRecord| {
         let node_id = node.registration.node_id;
-        let has_settled = is_alone
+        let has_settled = skips_probation
             || node_id == core.config.node_id
             || core
                 .peer_facts

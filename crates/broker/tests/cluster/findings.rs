@@ -15,7 +15,7 @@ pub(crate) fn finding(broker: &Broker, name: &str) -> Option<FindingReport> {
 }
 
 /// Waits until the node tells of it with all these words.
-async fn found(broker: &Broker, name: &str, severity: Severity, words: &[&str]) {
+pub(crate) async fn found(broker: &Broker, name: &str, severity: Severity, words: &[&str]) {
     eventually(name, || async {
         finding(broker, name).is_some_and(|one| {
             one.severity == severity && words.iter().all(|word| one.what.contains(word))

@@ -134,7 +134,7 @@ where
     tokio::time::timeout(PATIENCE, patience).await.unwrap()
 }
 
-async fn commit(cluster: &Cluster, request: CommitOffsets) -> Result<(), Failure> {
+pub(crate) async fn commit(cluster: &Cluster, request: CommitOffsets) -> Result<(), Failure> {
     let ask = |broker: Broker| {
         let request = request.clone();
         async move { broker.commit_offsets(request).await }

@@ -145,6 +145,19 @@ impl Cluster {
         self.deafen(id);
     }
 
+    /// Nothing passes between these two nodes.
+    pub(crate) fn cut_link(&self, one: NodeId, other: NodeId) {
+        for (from, to) in [(one, other), (other, one)] {
+            let to = self.seeds.iter().find(|seed| seed.node_id == to).unwrap();
+            self.faults[&from].cut([to.peer_addr.clone()].into(), FOR_GOOD);
+        }
+    }
+
+    /// Every write and sync of one node takes this much longer.
+    pub(crate) fn slow_disk(&self, id: NodeId, by: Duration) {
+        self.faults[&id].break_disk(DiskFault::Slow(by), PATIENCE);
+    }
+
     /// Sets how far the node's wall clock is off from now on.
     pub(crate) fn shift_wall_clock(&self, id: NodeId, offset_ms: i64) {
         self.faults[&id].shift_wall_clock(offset_ms, FOR_GOOD);

@@ -12,6 +12,7 @@ mod findings;
 mod groups;
 mod growth;
 mod harness;
+mod health;
 mod leaders;
 mod levels;
 mod limits;

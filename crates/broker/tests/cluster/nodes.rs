@@ -160,6 +160,17 @@ async fn a_drain_that_is_taken_back_at_once_leaves_three_copies_and_every_record
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drained_voter_does_not_wait_for_the_probation_of_a_new_node() {
+    let never = |config: &mut NodeConfig| config.steward.succeeded_after = 100 * PATIENCE;
+    let mut cluster = Cluster::start_with(3, never).await;
+    cluster.join_node().await;
+    cluster.ready().await;
+    ordered(&cluster.broker(1), NodeId(3), NodeOrder::Drain).await;
+    drained(&cluster.broker(1), NodeId(3)).await;
+    cluster.stop().await;
+}
+
 /// Nodes 1 and 2 are in one rack, the others in another.
 fn in_two_racks(config: &mut NodeConfig) {
     config.rack = Some(format!("rack-{}", (config.node_id.0 - 1) / 2));

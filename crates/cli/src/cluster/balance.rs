@@ -1,4 +1,4 @@
-//! `floe cluster balance`: spreads copies evenly over racks and disks.
+//! `floe cluster balance`: evens out replicas and leaders over racks, disks and nodes.
 
 use clap::Args;
 use floe_client::MoveOrder;
@@ -34,7 +34,7 @@ pub(super) async fn balance(args: BalanceArgs) -> Result<(), CommandError> {
     let order = Order {
         what: what(true),
         aim: "balance the cluster".to_owned(),
-        done: "racks and disks are as even as they get".to_owned(),
+        done: "replicas and leaders are balanced".to_owned(),
         cancel: format!("floe cluster balance --cancel{}", connection.here()),
     };
     match args.dry_run {

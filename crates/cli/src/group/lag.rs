@@ -12,6 +12,7 @@ use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connection::Connection;
 use crate::failure::{CommandError, ExitStatus};
 use crate::output::{Stdout, reader_gone};
+use crate::program::quoted;
 use crate::serve::{Signals, real_env};
 use crate::stderr::say;
 
@@ -104,6 +105,7 @@ async fn ask(connection: &Connection, group: &str) -> Result<GroupDocument, Comm
     let (topics, cluster) = asked.map_err(|error| connection.explain(&error))?;
     let ends = ends(connection, &group, &topics).await?;
     let mut document = GroupDocument::new(&group, &topics, &ends);
+    document.mark_offsets_beyond_end();
     let now_ms = real_env()?.clock.wall_ms();
     oldest_unread(&admin, &cluster.nodes, &topics, &mut document, now_ms).await;
     Ok(document)
@@ -168,7 +170,16 @@ fn print(document: &GroupDocument, out: &mut Stdout) -> Result<(), CommandError>
         "MEMBER",
         "BEHIND",
     ];
-    out.table(&header, rows)
+    out.table(&header, rows)?;
+    for row in document.partitions.iter().filter(|row| row.beyond_end) {
+        let (topic, partition) = (&row.topic, row.partition);
+        let group = quoted(&document.group);
+        out.line(&format!(
+            "warning: the committed offset of {topic}-{partition} is beyond the end of the log, so the group may \
+             skip new records; reset it:  floe group seek {group} --topic {topic} --partition {partition} --to end"
+        ))?;
+    }
+    Ok(())
 }
 
 /// How long the oldest unread record has been waiting.

@@ -5,16 +5,19 @@ use floe_rpc::{MoveOrder, MovePlan, NodeState, OrderMoves};
 
 use super::Admin;
 use crate::Error;
-use crate::routing::Call;
+use crate::routing::{ATTEMPT_TIMEOUT, Call, PATIENT_ATTEMPT_TIMEOUT};
 
 impl Admin {
     /// All nodes as their operator looks at them.
     ///
     /// # Errors
-    /// `Unavailable` when no node answers in time, or none finds the controller.
+    /// `Unavailable` when no node answers in time, or none finds the controller; `Incompatible` when all
+    /// nodes run a build that does not know the request.
     pub async fn node_states(&self) -> Result<Vec<NodeState>, Error> {
         let ask = |call: Call| async move { call.api.node_states(call.context).await };
-        self.client.ask_any(self.timeout, ask).await
+        self.client
+            .ask_any_newer(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .await
     }
 
     /// Orders copies to move, unless some of them could not. Returns what moves, before it does.
@@ -43,6 +46,8 @@ impl Admin {
             let request = request.clone();
             async move { call.api.order_moves(call.context, request).await }
         };
-        self.client.ask_any_patiently(self.timeout, ask).await
+        self.client
+            .ask_any_newer(self.timeout, PATIENT_ATTEMPT_TIMEOUT, ask)
+            .await
     }
 }

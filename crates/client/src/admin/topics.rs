@@ -11,7 +11,7 @@ use floe_rpc::{
 
 use super::Admin;
 use crate::error::Cause;
-use crate::routing::{Call, topic_name};
+use crate::routing::{ATTEMPT_TIMEOUT, Call, topic_name};
 use crate::{Error, ErrorCode, Start};
 
 impl Admin {
@@ -165,7 +165,9 @@ impl Admin {
             let request = request.clone();
             async move { call.api.upgrade_cluster(call.context, request).await }
         };
-        self.client.ask_any(self.timeout, ask).await
+        self.client
+            .ask_any_newer(self.timeout, ATTEMPT_TIMEOUT, ask)
+            .await
     }
 
     /// The offset of each partition of a topic at `at`; none where no record is that late.

@@ -12,11 +12,10 @@ use floe_rpc::Failure;
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 
-use super::Call;
-use crate::AccessFault;
+use super::{ATTEMPT_TIMEOUT, Call, Tries, is_final, is_unreachable};
 use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
-use crate::{Client, Error};
+use crate::{AccessFault, Client, Error};
 
 /// How long a node counts as one of an older build: it may be updated meanwhile.
 const OLDER_FOR: Duration = Duration::from_secs(30);
@@ -38,6 +37,49 @@ impl NewerQuestions {
 }
 
 impl Client {
+    /// Like `ask_any`, for a request that the first release does not know. Fails with `Incompatible`, without
+    /// waiting for the timeout, if every reachable node runs such a build.
+    pub(crate) async fn ask_any_newer<T, F>(
+        &self,
+        timeout: Duration,
+        attempt_timeout: Duration,
+        mut ask: impl FnMut(Call) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
+    {
+        let mut tries = Tries::new(self, timeout);
+        loop {
+            let error = match self.round(&mut tries, attempt_timeout, &mut ask).await {
+                Err(error) if !is_final(&error) => error,
+                outcome => return outcome,
+            };
+            if matches!(error.cause(), Cause::ConnectionLost { .. })
+                && let Some(older) = Box::pin(self.only_older_builds(tries.left())).await
+            {
+                return Err(older);
+            }
+            tries.pause(error).await?;
+        }
+    }
+
+    /// The error of one node, if all reachable nodes run a build without the node commands.
+    async fn only_older_builds(&self, timeout: Duration) -> Option<Error> {
+        let probe = |call: Call| async move { call.api.node_states(call.context).await };
+        let timeout = timeout.min(ATTEMPT_TIMEOUT);
+        let mut older = None;
+        for addr in self.addrs_to_ask(None) {
+            match self.ask_newer(&addr, "node_states", timeout, probe).await {
+                Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {
+                    older = Some(error);
+                }
+                Err(error) if is_unreachable(&error) => {}
+                Ok(_) | Err(_) => return None,
+            }
+        }
+        older
+    }
+
     /// Asks the node at `addr` something that an older build does not know, once; `question` is its name.
     /// Fails with `Incompatible` for such a node.
     pub(crate) async fn ask_newer<T, F>(

@@ -141,6 +141,31 @@ async fn a_node_that_does_not_know_a_question_is_told_from_one_that_is_away() {
 }
 
 #[tokio::test]
+async fn node_commands_report_a_cluster_of_an_older_build_instead_of_timing_out() {
+    let cluster = Cluster::start(3).await;
+    let older = [1, 2, 3].map(NodeId);
+    cluster.shared.state.lock().older.extend(older);
+    let admin = cluster.client().await.admin();
+    let balance = floe_client::MoveOrder::Balance { is_on: true };
+    let upgrade = floe_client::UpgradeCluster {
+        without: Vec::new(),
+        is_question: false,
+    };
+    for error in [
+        admin.node_states().await.unwrap_err(),
+        admin.order_moves(balance).await.unwrap_err(),
+        admin.upgrade_cluster(upgrade).await.unwrap_err(),
+    ] {
+        assert_eq!(error.kind(), ErrorKind::Incompatible, "{error}");
+        assert!(!error.is_outcome_unknown(), "{error}");
+    }
+    // One updated node is enough; the fake one refuses the request as invalid.
+    cluster.shared.state.lock().older.remove(&NodeId(3));
+    let error = admin.node_states().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
+}
+
+#[tokio::test]
 async fn groups_of_a_coordinator_that_cannot_be_asked_are_said_to_be_missing() {
     let cluster = Cluster::start(3).await;
     let client = cluster.client().await;

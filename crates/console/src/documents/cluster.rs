@@ -5,6 +5,7 @@ use std::time::Duration;
 use floe_client::{Admin, ClusterInfo, NodeInfo, NodeStats, Phase, StoreHealth, TopicInfo};
 use serde::Serialize;
 
+use super::diagnosis::SilentNode;
 use super::{Diagnosis, PartitionRow, Summary};
 
 /// For the counters of one node, which may be away.
@@ -19,7 +20,7 @@ pub struct StatusDocument {
     pub name: String,
     /// How it is, in a sentence or two.
     pub summary: String,
-    /// Whether nothing is missing.
+    /// Whether every running node was checked and nothing is missing.
     pub healthy: bool,
     /// The node that leads the metadata, if one is alive.
     pub controller: Option<u32>,
@@ -33,7 +34,7 @@ pub struct StatusDocument {
     pub partitions: usize,
     /// Partitions that cannot be written now.
     pub without_leader: usize,
-    /// Partitions with a replica on a dead node.
+    /// Partitions with a replica that is unreachable, damaged or lagging.
     pub under_replicated: usize,
     /// Nodes whose disk is full.
     pub stores_full: Vec<u32>,
@@ -45,6 +46,11 @@ pub struct StatusDocument {
     pub errors: usize,
     /// Findings that the next failure would stop something or lose data.
     pub warnings: usize,
+    /// Running nodes that could not be checked.
+    pub unknown: Vec<SilentNode>,
+    /// Whether something is known to be missing.
+    #[serde(skip)]
+    pub is_degraded: bool,
     /// `open`, `prepared` or `closed`, where somebody asked: see `docs/security.md`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access: Option<&'static str>,
@@ -93,9 +99,12 @@ impl StatusDocument {
             metadata_version: cluster.metadata_version,
             errors: diagnosis.errors,
             warnings: diagnosis.warnings,
+            unknown: diagnosis.unknown.clone(),
+            is_degraded: false,
             access: None,
         };
-        document.healthy = document.is_healthy() && !diagnosis.lacks_replicas();
+        document.is_degraded = !document.is_healthy() || diagnosis.lacks_replicas();
+        document.healthy = !document.is_degraded && document.unknown.is_empty();
         document
     }
 
@@ -115,7 +124,7 @@ impl StatusDocument {
 pub struct NodeRow {
     /// Its id.
     pub id: u32,
-    /// Whether the node that was asked hears it.
+    /// Whether the node that was asked, or one of its peers, receives its heartbeats.
     pub alive: bool,
     /// Where native clients connect.
     pub client_addr: String,
@@ -169,7 +178,11 @@ impl NodeRow {
             let admin = admin.clone();
             async move {
                 let stats = match node.alive {
-                    true => admin.node_stats(node.node).await.ok(),
+                    true => admin
+                        .node_stats(node.node)
+                        .await
+                        .ok()
+                        .filter(|stats| stats.node == node.node),
                     false => None,
                 };
                 Self::new(node, stats.as_ref())
@@ -202,6 +215,8 @@ mod tests {
             metadata_version: 7,
             errors: 0,
             warnings: 1,
+            unknown: Vec::new(),
+            is_degraded: false,
             access: None,
         };
         assert!(all_is_there().is_healthy());

@@ -52,6 +52,22 @@ pub struct SilentNode {
     pub reason: Reason,
 }
 
+impl SilentNode {
+    /// Why the node could not be checked, as a sentence without its full stop.
+    #[must_use]
+    pub fn what(&self) -> String {
+        let why = match self.reason {
+            Reason::OlderBuild => "runs an older build, which cannot tell: update it",
+            Reason::NoAnswer => "does not answer",
+            Reason::Denied => {
+                "was not checked: permission denied; this needs the Describe operation on the cluster"
+            }
+            Reason::OtherNode => "was not checked: another node answers at its advertised address",
+        };
+        format!("node {} {why}", self.node)
+    }
+}
+
 /// Why a node did not tell.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -60,6 +76,10 @@ pub enum Reason {
     OlderBuild,
     /// It did not answer in time.
     NoAnswer,
+    /// The principal is not authorized to ask.
+    Denied,
+    /// Another node answered at its address.
+    OtherNode,
 }
 
 impl Diagnosis {
@@ -74,13 +94,17 @@ impl Diagnosis {
         let (mut told, mut unknown) = (Vec::new(), Vec::new());
         for (node, answer) in futures::future::join_all(asked).await {
             let reason = match answer {
-                Ok(findings) => {
+                Ok(findings) if findings.node == node.node => {
                     told.push(findings);
                     continue;
                 }
-                Err(error) if error.kind() == ErrorKind::Incompatible => Reason::OlderBuild,
+                Err(error) if error.access().is_some() => Reason::Denied,
+                Err(error) if error.kind() == ErrorKind::Incompatible && error.tls().is_none() => {
+                    Reason::OlderBuild
+                }
                 // The others say that it is silent.
-                Err(_) if !node.alive => continue,
+                Ok(_) | Err(_) if !node.alive => continue,
+                Ok(_) => Reason::OtherNode,
                 Err(_) => Reason::NoAnswer,
             };
             let node = node.node.0;
@@ -89,12 +113,26 @@ impl Diagnosis {
         Self::of(told, unknown, here)
     }
 
+    /// Asks the nodes at these addresses, which may belong to no cluster yet. Returns `None` unless one of them is
+    /// waiting for a seed.
+    pub async fn ask_unformed(admin: &Admin, addrs: &[&str], here: &str) -> Option<Self> {
+        let admin = admin.clone().timeout(NODE_TIMEOUT);
+        let asked = addrs.iter().map(|addr| admin.findings(addr));
+        let told = futures::future::join_all(asked).await;
+        let diagnosis = Self::of(told.into_iter().flatten().collect(), Vec::new(), here);
+        diagnosis.has(&["waiting_for_seed"]).then_some(diagnosis)
+    }
+
     fn of(told: Vec<NodeFindings>, unknown: Vec<SilentNode>, here: &str) -> Self {
         let somebody_knows = told.iter().any(|one| one.hears_controller);
         let mut findings: Vec<FindingRow> = Vec::new();
-        for one in told {
+        for mut one in told {
             // To a node that is cut off all others seem to be away.
             let knows = one.hears_controller || !somebody_knows;
+            let is_explained = |finding: &FindingReport| finding.name == "controller_unreachable";
+            if !knows && !one.findings.iter().any(is_explained) {
+                one.findings.push(cut_off(&one));
+            }
             let is_known = |finding: &FindingReport| knows || finding.node == Some(one.node);
             for finding in one.findings.into_iter().filter(is_known) {
                 let mut rows = findings.iter_mut();
@@ -123,9 +161,13 @@ impl Diagnosis {
     /// Whether a group lacks replicas, also one that keeps the offsets of consumer groups.
     #[must_use]
     pub fn lacks_replicas(&self) -> bool {
-        let lacks =
-            |row: &FindingRow| ["at_risk", "replicas_missing"].contains(&row.finding.as_str());
-        self.findings.iter().any(lacks)
+        self.has(&["at_risk", "replicas_missing"])
+    }
+
+    /// Whether there is a finding with one of these names.
+    pub(crate) fn has(&self, names: &[&str]) -> bool {
+        let mut rows = self.findings.iter();
+        rows.any(|row| names.contains(&row.finding.as_str()))
     }
 
     /// For people: two lines each.
@@ -142,17 +184,30 @@ impl Diagnosis {
             let command: String = command.collect();
             lines.push(format!("{:7}  {}{command}", "", row.advice));
         }
-        for SilentNode { node, reason } in &self.unknown {
-            let why = match reason {
-                Reason::OlderBuild => "runs an older build, which cannot tell: update it",
-                Reason::NoAnswer => "does not answer",
-            };
-            lines.push(format!("unknown  node {node} {why}"));
+        for silent in &self.unknown {
+            lines.push(format!("unknown  {}", silent.what()));
         }
         if lines.is_empty() {
             lines.push("nothing is wrong".to_owned());
         }
         lines
+    }
+}
+
+/// The finding for a node that answers clients but has no controller, while other nodes have one. Neither side can
+/// know this alone: the others take the node for failed.
+fn cut_off(told: &NodeFindings) -> FindingReport {
+    FindingReport {
+        severity: Severity::Warning,
+        name: "node_cut_off".to_owned(),
+        node: Some(told.node),
+        what: format!(
+            "node {} is running, but has no connection to the controller",
+            told.node
+        ),
+        advice: "if this lasts, check the network between its peer address and the other nodes"
+            .to_owned(),
+        command: None,
     }
 }
 
@@ -229,7 +284,8 @@ mod tests {
         );
         let with_others = vec![told(1, true, &[]), lonely.clone()];
         let diagnosis = Diagnosis::of(with_others, Vec::new(), "");
-        assert_eq!((diagnosis.errors, diagnosis.warnings), (0, 1));
+        assert_eq!((diagnosis.errors, diagnosis.warnings), (0, 2));
+        assert!(diagnosis.has(&["node_cut_off"]));
         let alone = Diagnosis::of(vec![lonely], Vec::new(), "");
         assert_eq!(alone.errors, 1, "nobody knows better");
     }

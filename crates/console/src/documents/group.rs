@@ -74,6 +74,9 @@ pub struct PartitionLag {
     pub lag: Option<i64>,
     /// Age of the oldest unread record, where known.
     pub lag_ms: Option<i64>,
+    /// Whether the committed offset is known to lie beyond the end of the log. The lag is unknown then.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub beyond_end: bool,
     /// Who owns it.
     pub member_id: Option<String>,
 }
@@ -133,6 +136,17 @@ impl GroupDocument {
         document
     }
 
+    /// Marks the offsets that lie beyond the end of their log. The ends must have been read from the leaders, and
+    /// after the offsets.
+    pub fn mark_offsets_beyond_end(&mut self) {
+        for row in &mut self.partitions {
+            if row.end_offset.is_some() && row.committed_offset > row.end_offset {
+                (row.beyond_end, row.lag, row.lag_ms) = (true, None, None);
+                (self.lag, self.lag_ms) = (None, None);
+            }
+        }
+    }
+
     fn sum_up(&mut self) {
         let ages = self.partitions.iter().map(|row| row.lag_ms);
         let ages: Option<Vec<_>> = ages.collect();
@@ -182,6 +196,7 @@ fn partition_lags(
                 end_offset: end,
                 lag,
                 lag_ms: lag.filter(|&lag| lag == 0),
+                beyond_end: false,
                 member_id: owners.get(key).cloned(),
             });
         }
@@ -235,4 +250,43 @@ pub async fn oldest_unread(
         }
     }
     group.sum_up();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_offset_beyond_the_end_is_not_shown_as_no_lag() {
+        let row = |committed_offset, end_offset| PartitionLag {
+            topic: "orders".to_owned(),
+            partition: 0,
+            committed_offset,
+            end_offset,
+            lag: Some(0),
+            lag_ms: Some(0),
+            beyond_end: false,
+            member_id: None,
+        };
+        let mut group = GroupDocument {
+            group: "billing".to_owned(),
+            phase: "empty",
+            generation: 1,
+            assignor: "range",
+            coordinator: 1,
+            lag: Some(0),
+            lag_ms: Some(0),
+            members: Vec::new(),
+            partitions: vec![
+                row(Some(1100), Some(191)),
+                row(Some(191), Some(191)),
+                row(Some(5), None),
+                row(None, Some(0)),
+            ],
+        };
+        group.mark_offsets_beyond_end();
+        let marked: Vec<_> = group.partitions.iter().map(|row| row.beyond_end).collect();
+        assert_eq!(marked, [true, false, false, false]);
+        assert_eq!((group.lag, group.partitions[0].lag), (None, None));
+    }
 }

@@ -42,6 +42,7 @@ impl Summary {
         let silent: Vec<_> = cluster.nodes.iter().filter(|node| !node.alive).collect();
         let silent: Vec<_> = silent.iter().map(|node| node.node).collect();
         let worst = diagnosis.findings.first();
+        let unchecked = diagnosis.unknown.first().map(|node| sentence(&node.what()));
         let (state, what) = match worst {
             Some(error) if error.severity == Severity::Error => {
                 return Self {
@@ -51,8 +52,17 @@ impl Summary {
             }
             _ if !silent.is_empty() => (SummaryState::Warning, silence(&silent, states)),
             Some(warning) => (SummaryState::Warning, sentence(&warning.what)),
+            None if unchecked.is_some() => (
+                SummaryState::Warning,
+                "The health of the cluster is unknown.".to_owned(),
+            ),
             None => (SummaryState::Good, "All is well.".to_owned()),
         };
+        // An incomplete picture supports no prediction.
+        if let Some(unchecked) = unchecked {
+            let text = format!("{what} {unchecked}");
+            return Self { state, text };
+        }
         let lonely = cluster.nodes.len() == 1;
         let text = match next_failure(cluster, topics, diagnosis, !silent.is_empty()) {
             _ if lonely => format!("{what} It is one node: when it stops, all waits for it."),
@@ -88,6 +98,8 @@ fn next_failure(
         None if metadata_is_short > 0 => Some(
             "If one more node dies, topics and groups may not change until it is back.".to_owned(),
         ),
+        // These concern group coordinators, or topics that the principal may not see.
+        None if diagnosis.has(&["at_risk", "few_replicas"]) => None,
         None if is_short => Some("Another one may die.".to_owned()),
         None => Some("Any one node may die.".to_owned()),
     }
@@ -152,6 +164,7 @@ mod tests {
 
     use super::*;
     use crate::documents::FindingRow;
+    use crate::documents::diagnosis::{Reason, SilentNode};
 
     fn cluster(alive: &[bool]) -> ClusterInfo {
         let node = |(id, &alive): (u32, &bool)| NodeInfo {
@@ -214,6 +227,21 @@ mod tests {
 
     fn text(alive: &[bool], topic: TopicInfo, findings: &[(Severity, &str)]) -> String {
         Summary::new(&cluster(alive), &[topic], &[], &diagnosis(findings)).text
+    }
+
+    #[test]
+    fn a_cluster_with_an_unchecked_node_is_not_called_well() {
+        let mut diagnosis = diagnosis(&[]);
+        let (node, reason) = (2, Reason::Denied);
+        diagnosis.unknown.push(SilentNode { node, reason });
+        let summary = Summary::new(&cluster(&[true; 3]), &[], &[], &diagnosis);
+        assert_eq!(summary.state, SummaryState::Warning);
+        assert!(
+            summary
+                .text
+                .contains("Node 2 was not checked: permission denied")
+        );
+        assert!(!summary.text.contains("may die"), "{}", summary.text);
     }
 
     #[test]

@@ -95,6 +95,10 @@ impl Vfs for BreakableVfs {
     fn size_bytes(&self, path: &Path) -> io::Result<u64> {
         self.inner.size_bytes(path)
     }
+
+    fn is_in_memory(&self, path: &Path) -> bool {
+        self.inner.is_in_memory(path)
+    }
 }
 
 struct BreakableFile {

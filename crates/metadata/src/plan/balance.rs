@@ -1,21 +1,29 @@
-//! What an operator may order: replicas spread evenly over racks, then over disks.
+//! Plans `floe cluster balance`: spreads replicas over racks, evens out disks, then replica and leader counts.
 //!
-//! Every move over racks lowers the number of pairs that share one, and none over disks raises it. Those
-//! bring two disks closer by more than the gap that they leave the other way round. So it ends, and
-//! a second order finds nothing.
+//! Disk usage and replica counts can conflict. Counts take priority on disks that are at most half full, and disk
+//! usage takes priority above that. Counts are also evened out as long as all disks stay equally full.
+//!
+//! Balancing ends, and a second order finds nothing, because every move improves one of these measures without
+//! worsening an earlier one:
+//! 1. the number of replica pairs that share a rack;
+//! 2. until all disks are equally full: the usage of those that are more than half full, fullest first;
+//! 3. the variance of replica counts;
+//! 4. the variance of disk usage;
+//! 5. the variance of preferred leader counts.
 
 use std::collections::BTreeMap;
 
 use floe_model::NodeId;
 
 use super::Cause;
-use super::picture::{Node, Picture, ROOMY, RaftGroupPlacement, parts};
+use super::counts::Counts;
+use super::picture::{HALF_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
 use super::rules::replaced;
 
 /// Disks that differ by no more are even, in parts of a disk.
-const EVEN: u64 = 20_000;
+pub(super) const EVEN: u64 = 20_000;
 /// Smaller replicas make no difference to a disk.
-const BYTES_MIN: u64 = 1 << 20;
+pub(super) const BYTES_MIN: u64 = 1 << 20;
 
 impl Picture {
     pub(super) fn balance(&mut self) {
@@ -24,10 +32,12 @@ impl Picture {
                 self.begin(place, to, Cause::Racks);
             }
         }
-        if self.has_planned() || self.is_held_up {
-            return;
+        for step in [Self::even_disks, Self::even_replicas, Self::even_leaders] {
+            if self.has_planned() || self.is_held_up {
+                return;
+            }
+            step(self);
         }
-        self.even_disks();
     }
 
     /// The nodes of a group once one of its replicas left a rack for another that has two fewer.
@@ -66,6 +76,7 @@ impl Picture {
             let node = picture.nodes.get(&id).filter(|node| takes_part(node));
             node.map(Node::will_be_filled)
         };
+        let mut counts = Counts::of_replicas(&self.groups);
         loop {
             let sources = left.iter_mut().filter(|(_, places)| !places.is_empty());
             let fullest = sources.max_by_key(|(id, _)| (filled(self, **id), **id));
@@ -73,14 +84,19 @@ impl Picture {
                 return;
             };
             let Some(place) = places.pop() else { return };
-            if let Some(to) = self.to_emptier(&self.groups[place], source) {
-                self.begin(place, to, Cause::Disks);
+            if let Some(to) = self.to_emptier(&self.groups[place], source, &counts) {
+                self.begin_counted(place, to, Cause::Disks, &mut counts);
             }
         }
     }
 
     /// The nodes of a group after its replica moves from `source` to the emptiest disk for which that narrows the gap.
-    fn to_emptier(&self, group: &RaftGroupPlacement, source: NodeId) -> Option<Vec<NodeId>> {
+    fn to_emptier(
+        &self,
+        group: &RaftGroupPlacement,
+        source: NodeId,
+        counts: &Counts,
+    ) -> Option<Vec<NodeId>> {
         let full = self.nodes.get(&source).filter(|node| takes_part(node))?;
         if !self.is_whole_on(group, source) {
             return None;
@@ -91,7 +107,10 @@ impl Picture {
         let is_closer = |(id, node): &(&NodeId, &Node)| {
             let gap = full.will_be_filled().saturating_sub(node.will_be_filled());
             let shift = parts(group.bytes, full.size_bytes) + parts(group.bytes, node.size_bytes);
+            let keeps_counts_even = counts.total(group, source) > counts.total(group, **id);
             gap > EVEN
+                && (keeps_counts_even || full.will_be_filled() > HALF_FULL)
+                && parts(group.bytes, node.size_bytes) < gap
                 && 2 * shift < 3 * gap
                 && takes_part(node)
                 && !group.nodes.contains(id)
@@ -104,6 +123,6 @@ impl Picture {
     }
 }
 
-fn takes_part(node: &Node) -> bool {
+pub(super) fn takes_part(node: &Node) -> bool {
     node.stays && node.is_there && node.size_bytes > 0
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_model::{NodeId, RaftGroupId};
+use floe_model::{NodeId, RaftGroupId, TopicId};
 
 use super::{Cause, Facts, Move, NodeCondition, Sizes};
 use crate::{NodeWish, Replica, ReplicaSet, State};
@@ -17,6 +17,8 @@ const WHOLE: u64 = 1_000_000;
 pub(super) const NEARLY_FULL: u64 = WHOLE / 100 * 90;
 /// Up to this a disk takes replicas that need not leave theirs.
 pub(super) const ROOMY: u64 = WHOLE / 100 * 80;
+/// Up to this, balancing cares more about replica counts than about disk usage.
+pub(super) const HALF_FULL: u64 = WHOLE / 2;
 /// When the target disk of a move gets fuller than this, the move is redirected.
 pub(super) const FULL: u64 = WHOLE / 100 * 95;
 
@@ -94,6 +96,8 @@ pub(super) struct RaftGroupPlacement {
     pub(super) raft_group: RaftGroupId,
     /// Whether it coordinates consumer groups.
     pub(super) is_coordinator: bool,
+    /// The topic of a partition.
+    pub(super) topic: Option<TopicId>,
     /// Where its replicas are wanted, preferred leader first.
     pub(super) nodes: Vec<NodeId>,
     /// Those of them that do not count yet, or no more.
@@ -130,6 +134,9 @@ impl RaftGroupPlacement {
         Self {
             raft_group: set.raft_group,
             is_coordinator: set.raft_group < RaftGroupId::PARTITIONS_FIRST,
+            topic: state
+                .partition_of(set.raft_group)
+                .map(|(topic, _)| topic.topic_id),
             nodes: set.replicas.iter().map(|one| one.node_id).collect(),
             incomplete: incomplete.map(|one| one.node_id).collect(),
             under_way,

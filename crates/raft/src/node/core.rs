@@ -59,6 +59,8 @@ pub(crate) struct NodeCore {
     pub(crate) recovery: Arc<Recovery>,
     /// Held by the one proposer that polls for room in the store; the others queue behind it.
     pub(crate) room_queue: tokio::sync::Mutex<()>,
+    /// How often the first group in that queue has polled in vain.
+    pub(crate) room_polls: AtomicU64,
     pub(crate) openings: Vec<tokio::sync::Mutex<()>>,
     openraft_configs: BTreeMap<(LogKind, bool), Arc<openraft::Config>>,
     pub(crate) stop: CancellationToken,
@@ -108,6 +110,7 @@ impl NodeCore {
             transfers: Arc::default(),
             recovery: Arc::new(recovery),
             room_queue: tokio::sync::Mutex::default(),
+            room_polls: AtomicU64::new(0),
             openings: (0..OPENING_LANES)
                 .map(|_| tokio::sync::Mutex::default())
                 .collect(),

@@ -103,7 +103,7 @@ pub struct PartitionInfo {
     pub leader_epoch: LeaderEpoch,
     /// Replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// Replicas on nodes that are alive as far as the answering node knows.
+    /// The in-sync replicas, as far as the answering node knows: on a running node, undamaged and not lagging.
     pub alive_replicas: Vec<NodeId>,
     /// First offset, when the answering node holds a replica.
     pub log_start_offset: Option<Offset>,

@@ -470,14 +470,17 @@ impl ClientApi for Service {
     }
 
     async fn upgrade_cluster(self, _: Context, _: UpgradeCluster) -> Result<ClusterLevel, Failure> {
+        self.end_if_older().await;
         Err(ErrorCode::InvalidRequest.into())
     }
 
     async fn node_states(self, _: Context) -> Result<Vec<NodeState>, Failure> {
+        self.end_if_older().await;
         Err(ErrorCode::InvalidRequest.into())
     }
 
     async fn order_moves(self, _: Context, _: OrderMoves) -> Result<MovePlan, Failure> {
+        self.end_if_older().await;
         Err(ErrorCode::InvalidRequest.into())
     }
 

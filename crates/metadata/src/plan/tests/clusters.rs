@@ -99,6 +99,22 @@ proptest! {
     }
 
     #[test]
+    fn a_balanced_cluster_without_racks_has_even_replica_counts(plan in plan()) {
+        let mut plan = plan;
+        plan.nodes.fill((None, Trouble::None));
+        for (_, _, gib) in &mut plan.partitions {
+            *gib = (*gib).min(10);
+        }
+        let mut world = world(&plan);
+        world.does(Command::SetBalancing { is_on: true });
+        world.run();
+        let is_partition = |group: &RaftGroupId| *group >= RaftGroupId::PARTITIONS_FIRST;
+        let held = |&node: &NodeId| world.on(node).into_iter().filter(is_partition).count();
+        let held: BTreeSet<usize> = world.facts.nodes.keys().map(held).collect();
+        prop_assert!(held.last().unwrap() - held.first().unwrap() <= 1, "{held:?}");
+    }
+
+    #[test]
     fn an_even_cluster_uses_as_many_racks_as_it_can(plan in plan()) {
         let mut plan = plan;
         for (_, trouble) in &mut plan.nodes {

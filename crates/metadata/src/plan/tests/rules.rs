@@ -260,3 +260,72 @@ fn a_new_node_is_filled_by_order_only() {
         );
     }
 }
+
+/// For each node, how many of the partitions it holds and of how many it is the preferred leader.
+fn load(world: &World, partitions: std::ops::Range<u64>) -> (Vec<usize>, Vec<usize>) {
+    let placed: Vec<_> = partitions.map(|at| world.placed(at)).collect();
+    let nodes = world.facts.nodes.keys();
+    let counts = nodes.map(|node| {
+        let held = placed.iter().filter(|nodes| nodes.contains(node)).count();
+        (
+            held,
+            placed.iter().filter(|nodes| nodes[0] == *node).count(),
+        )
+    });
+    counts.unzip()
+}
+
+#[test]
+fn new_nodes_get_their_share_of_each_topic_and_of_the_leaders_on_nearly_empty_disks() {
+    let mut world = World::new(&[None; 5]);
+    let partitions = [&[1_u32, 2, 3][..], &[2, 3, 1], &[3, 1, 2]].repeat(5);
+    world.add_topic(1, &partitions, 0);
+    world.add_topic(2, &partitions, 2 << 20);
+    // The operating system takes more of the new disks than the data takes of the old ones.
+    for node in [4, 5] {
+        world.condition(NodeId(node)).disk_free_bytes -= 100 * GIB;
+    }
+    world.does(Command::SetBalancing { is_on: true });
+    world.run();
+    assert_eq!(load(&world, 0..30), (vec![18; 5], vec![6; 5]));
+    for topic in [0..15, 15..30] {
+        let (held, led) = load(&world, topic);
+        assert!(held.iter().all(|held| (8..=10).contains(held)), "{held:?}");
+        assert!(led.iter().all(|led| (2..=4).contains(led)), "{led:?}");
+    }
+}
+
+#[test]
+fn leaders_are_evened_out_through_a_node_in_between() {
+    let mut world = World::new(&[None; 3]);
+    // Node 1 leads two partitions and node 3 none, but neither of the two has a replica on node 3.
+    world.add_topic(1, &[&[1, 2], &[1, 2], &[2, 3]], 0);
+    world.condition(NodeId(3)).disk_free_bytes = 150 * GIB;
+    world.does(Command::SetBalancing { is_on: true });
+    world.run();
+    assert_eq!(load(&world, 0..3), (vec![2, 3, 1], vec![1, 1, 1]));
+}
+
+#[test]
+fn disk_usage_takes_priority_over_replica_counts_on_a_disk_that_is_over_half_full() {
+    let mut world = World::new(&[None; 2]);
+    world.add_topic(1, &[&[1_u32][..]; 7], 100 * GIB);
+    world.add_topic(2, &[&[2_u32][..]; 7], 0);
+    world.does(Command::SetBalancing { is_on: true });
+    world.run();
+    let free = |node| world.facts.nodes[&NodeId(node)].disk_free_bytes;
+    assert!(free(1).min(free(2)) >= 512 * GIB);
+    assert_eq!(load(&world, 0..14).0, [7, 7]);
+}
+
+#[test]
+fn counts_are_evened_out_on_disks_that_are_equally_full_of_other_data() {
+    let mut world = World::new(&[None; 2]);
+    world.add_topic(1, &[&[1_u32][..]; 8], 2 << 20);
+    for node in [1, 2] {
+        world.condition(NodeId(node)).disk_free_bytes = 300 * GIB;
+    }
+    world.does(Command::SetBalancing { is_on: true });
+    world.run();
+    assert_eq!(load(&world, 0..8).0, [4, 4]);
+}

@@ -1,0 +1,61 @@
+//! The latest results of the node's health checks, and the latest health report of every node.
+//!
+//! Background tasks write here; findings, metrics, readiness and metadata responses read. Each lock is held for
+//! one read or one replacement.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use floe_model::{GroupName, NodeId};
+use floe_rpc::HealthReport;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
+
+/// A node's report and when it arrived, by this node's monotonic clock.
+pub(crate) struct ReceivedReport {
+    pub(crate) report: HealthReport,
+    pub(crate) received_at: Duration,
+}
+
+/// The latest results of the health checks.
+#[derive(Default)]
+pub(crate) struct Health {
+    /// By reporting node, including this one.
+    pub(crate) reports: RwLock<BTreeMap<NodeId, ReceivedReport>>,
+    /// Notified when this node's own report changes, so that its peers receive it at once.
+    pub(crate) own_report_changed: Notify,
+    /// Replicas here that have not caught up since the restart; `None` before the first check.
+    pub(crate) recovering_replicas: Mutex<Option<usize>>,
+    /// Consumer groups coordinated here that have a committed offset beyond the end of a log.
+    pub(crate) groups_beyond_end: Mutex<Vec<GroupName>>,
+    /// Whether produce requests have been waiting for room for many seconds.
+    pub(crate) has_back_pressure: AtomicBool,
+    /// Seeds that did not answer the last probe.
+    pub(crate) missing_seeds: Mutex<BTreeMap<NodeId, MissingSeed>>,
+}
+
+/// A seed that does not answer.
+pub(crate) struct MissingSeed {
+    /// When the first probe failed.
+    pub(crate) since: Duration,
+    /// The cause that was logged last.
+    pub(crate) logged: Option<String>,
+}
+
+impl Health {
+    pub(crate) fn store(&self, node: NodeId, report: HealthReport, received_at: Duration) {
+        let received = ReceivedReport {
+            report,
+            received_at,
+        };
+        self.reports.write().insert(node, received);
+    }
+
+    /// The latest report of a node; empty if there is none.
+    pub(crate) fn report_of(&self, node: NodeId) -> HealthReport {
+        let reports = self.reports.read();
+        let received = reports.get(&node);
+        received.map(|one| one.report.clone()).unwrap_or_default()
+    }
+}

@@ -1,0 +1,106 @@
+//! Finds mistakes in how the cluster is laid out: quorums in one rack, and addresses that several nodes advertise.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use floe_metadata::{NodeRegistration, State};
+use floe_model::{NodeId, RaftGroupId};
+
+use super::finding::{Finding, MetadataVotes, Names};
+use super::groups::name_of;
+use crate::core::Core;
+
+/// Groups with fewer replicas tolerate no failure wherever they are placed, which is a finding of its own.
+const REPLICAS_MIN: usize = 3;
+
+pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
+    let mut findings = look_at_racks(core, state);
+    let nodes = state.nodes().map(|node| &node.registration);
+    let running: Vec<_> = nodes.filter(|it| core.is_running(it.node_id)).collect();
+    findings.extend(duplicates(&running, "kafka", |it| it.kafka_addr.as_ref()));
+    findings.extend(duplicates(&running, "client", |it| Some(&it.client_addr)));
+    findings
+}
+
+fn look_at_racks(core: &Core, state: &State) -> Vec<Finding> {
+    let nodes = state.nodes().map(|node| &node.registration);
+    let racks: BTreeMap<NodeId, &str> = nodes
+        .filter_map(|node| Some((node.node_id, node.rack.as_deref()?)))
+        .collect();
+    if racks.is_empty() {
+        return Vec::new();
+    }
+    let voters = MetadataVotes::of(core).map(|votes| (RaftGroupId::METADATA, votes.voters));
+    let sets = state.replica_sets().map(|set| {
+        let nodes = set.replicas.iter().map(|one| one.node_id);
+        (set.raft_group, nodes.collect::<Vec<_>>())
+    });
+    let mut exposed: BTreeMap<&str, Names> = BTreeMap::new();
+    for (group, nodes) in voters.into_iter().chain(sets) {
+        for rack in critical_racks(&nodes, &racks) {
+            let names = exposed.entry(rack).or_default();
+            names.add(|| name_of(state, group));
+        }
+    }
+    let rack_count = racks.values().collect::<BTreeSet<_>>().len();
+    let finding = |(rack, groups): (&str, Names)| Finding::QuorumInOneRack {
+        rack: rack.to_owned(),
+        groups,
+        rack_count,
+    };
+    exposed.into_iter().map(finding).collect()
+}
+
+/// The racks whose failure leaves less than a majority of `nodes`.
+fn critical_racks<'a>(nodes: &[NodeId], racks: &BTreeMap<NodeId, &'a str>) -> Vec<&'a str> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for rack in nodes.iter().filter_map(|node| racks.get(node)) {
+        *counts.entry(rack).or_default() += 1;
+    }
+    counts.retain(|_, count| nodes.len() >= REPLICAS_MIN && 2 * *count >= nodes.len());
+    counts.into_keys().collect()
+}
+
+fn duplicates(
+    nodes: &[&NodeRegistration],
+    listener: &'static str,
+    address: fn(&NodeRegistration) -> Option<&String>,
+) -> Vec<Finding> {
+    let mut by_address: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
+    for node in nodes {
+        if let Some(address) = address(node) {
+            // Host names are case-insensitive.
+            let sharing = by_address.entry(address.to_lowercase()).or_default();
+            sharing.push(node.node_id);
+        }
+    }
+    let shared = by_address.into_iter().filter(|(_, nodes)| nodes.len() > 1);
+    let finding = |(address, nodes)| Finding::DuplicateAddress {
+        listener,
+        address,
+        nodes,
+    };
+    shared.map(finding).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn critical(racks: &[Option<&'static str>]) -> Vec<&'static str> {
+        let nodes: Vec<_> = (0..racks.len() as u32).map(NodeId).collect();
+        let named = nodes.iter().zip(racks);
+        let named = named.filter_map(|(&node, rack)| Some((node, (*rack)?)));
+        critical_racks(&nodes, &named.collect())
+    }
+
+    #[test]
+    fn a_rack_is_critical_if_the_other_replicas_are_no_majority() {
+        let (a, b, c) = (Some("a"), Some("b"), Some("c"));
+        assert_eq!(critical(&[a, a, b]), ["a"]);
+        assert_eq!(critical(&[a, a, b, b]), ["a", "b"]);
+        assert!(critical(&[a, b, c]).is_empty());
+        assert!(critical(&[a, a, b, b, c]).is_empty());
+        assert!(critical(&[None, None, a]).is_empty(), "no rack is set");
+        assert!(critical(&[a]).is_empty());
+    }
+}

@@ -1,0 +1,52 @@
+//! Distinguishes sustained produce back pressure from the short waits that every burst causes.
+
+use std::collections::VecDeque;
+
+/// Samples that are considered together.
+const WINDOW_SAMPLES: usize = 10;
+/// Samples in the window in which producers must have waited.
+const WAITING_SAMPLES_MIN: usize = 8;
+/// Waiting time of all produce requests together below which a sample does not count.
+const WAITED_MIN_S: f64 = 0.2;
+
+/// How long produce requests waited for room in the latest samples.
+#[derive(Default)]
+pub(super) struct BackPressure {
+    waited_total_s: f64,
+    window: VecDeque<bool>,
+}
+
+impl BackPressure {
+    /// Takes the total waiting time since the node started. Returns whether back pressure is sustained.
+    pub(super) fn sample(&mut self, waited_total_s: f64) -> bool {
+        let waited_s = waited_total_s - self.waited_total_s;
+        self.waited_total_s = waited_total_s;
+        if self.window.len() == WINDOW_SAMPLES {
+            self.window.pop_front();
+        }
+        self.window.push_back(waited_s >= WAITED_MIN_S);
+        self.window.iter().filter(|&&waited| waited).count() >= WAITING_SAMPLES_MIN
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sustained(waits_s: &[f64]) -> bool {
+        let (mut pressure, mut total_s) = (BackPressure::default(), 0.0);
+        let states = waits_s.iter().map(|waited_s| {
+            total_s += waited_s;
+            pressure.sample(total_s)
+        });
+        states.fold(false, |_, state| state)
+    }
+
+    #[test]
+    fn only_lasting_waits_are_reported() {
+        assert!(sustained(&[1.0; 8]));
+        assert!(!sustained(&[0.0, 60.0, 60.0, 0.0]), "a burst");
+        assert!(!sustained(&[0.01; 30]), "short waits");
+        assert!(!sustained(&[[1.0; 10], [0.0; 10]].concat()), "it is over");
+    }
+}

@@ -1,0 +1,66 @@
+//! Asks leaders where their logs end, and answers that request.
+//!
+//! A follower cannot rely on appends for this: the leader of an idle partition sends none.
+
+use std::time::Duration;
+
+use floe_model::{Level, NodeId, RaftGroupId};
+use floe_raft::RoleState;
+use floe_rpc::{ClusterReply, ClusterRequest, LogPosition};
+
+use crate::core::Core;
+
+/// How long a peer may take to answer.
+pub(super) const ANSWER: Duration = Duration::from_secs(2);
+/// Groups in one request, so that the reply fits a control message.
+const GROUPS_MAX: usize = 8192;
+
+/// The positions of those of `groups` that this node leads.
+pub(crate) fn led_here(core: &Core, groups: &[RaftGroupId]) -> Vec<LogPosition> {
+    let position = |&group: &RaftGroupId| {
+        let raft = core.raft.group(group)?;
+        let (role, progress) = (raft.role(), raft.log().progress());
+        let RoleState::Leader { ready } = role.state else {
+            return None;
+        };
+        Some(LogPosition {
+            group,
+            // A new leader does not know its commit index yet, but it will commit its whole log.
+            commit: if ready {
+                progress.applied
+            } else {
+                progress.last
+            },
+            high_watermark: ready.then_some(progress.high_watermark),
+        })
+    };
+    let groups = groups.iter().take(GROUPS_MAX);
+    groups.filter_map(position).collect()
+}
+
+/// Whether the node's build knows the request.
+pub(super) fn is_supported_by(core: &Core, node: NodeId) -> bool {
+    let process = || core.raft.process_at(node);
+    node == core.config.node_id || process().is_some_and(|it| it.levels.newest >= Level::FIFTH)
+}
+
+/// The positions of those of `groups` that `node` leads; `None` if it does not answer.
+pub(super) async fn ask(
+    core: &Core,
+    node: NodeId,
+    groups: &[RaftGroupId],
+) -> Option<Vec<LogPosition>> {
+    if !is_supported_by(core, node) {
+        return None;
+    }
+    let mut positions = Vec::new();
+    for groups in groups.chunks(GROUPS_MAX) {
+        let groups = groups.to_vec();
+        let request = ClusterRequest::LogPositions { groups };
+        match core.raft.cluster_call(node, request, ANSWER).await {
+            Ok(ClusterReply::LogPositions(part)) => positions.extend(part),
+            Ok(_) | Err(_) => return None,
+        }
+    }
+    Some(positions)
+}

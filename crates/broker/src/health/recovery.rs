@@ -1,0 +1,178 @@
+//! Holds back the readiness of a restarted node until its replicas have caught up.
+//!
+//! An orchestrator stops the next node as soon as this one is ready. If this node still lacked records then, commits
+//! would have to wait for its recovery.
+//!
+//! Invariants:
+//! - Each replica's target is the first commit index that it learns after the restart. The target never moves, so a
+//!   node becomes ready under any write load.
+//! - A partition without a leader does not count, so a restart of all nodes becomes ready.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::State;
+use floe_model::{Level, LogId, NodeId, RaftGroupId};
+use floe_rpc::{ClusterReply, ClusterRequest};
+use futures::future::join_all;
+
+use super::log_positions;
+use crate::core::Core;
+
+/// Between two checks while the node is not ready.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Between two checks while only partitions without a leader remain.
+const LEADERLESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The replicas that have not caught up.
+#[derive(Default)]
+struct Recovery {
+    /// Those whose leader has not told its commit index yet.
+    without_target: BTreeSet<RaftGroupId>,
+    targets: BTreeMap<RaftGroupId, LogId>,
+}
+
+/// Runs until every replica has caught up.
+pub(super) async fn run(core: Arc<Core>) {
+    let publish = |remaining| *core.health.recovering_replicas.lock() = Some(remaining);
+    // The replicas of a new disk are founding members, or learners until they have caught up.
+    if core.identity.cluster_id.is_none() {
+        publish(0);
+        return;
+    }
+    let mut recovery = Recovery::begin(&core).await;
+    let mut was_ready = false;
+    loop {
+        let state = core.metadata.state();
+        recovery.forget_recovered(&core, &state);
+        // A leader that is elected later makes the node unready again only if the replica does not catch up
+        // within one interval.
+        let overdue = recovery.led_targets(&core, &state);
+        let unanswered = recovery.learn_targets(&core, &state).await;
+        recovery.forget_recovered(&core, &state);
+        let remaining = match was_ready {
+            true => overdue,
+            false => unanswered + recovery.led_targets(&core, &state),
+        };
+        publish(remaining);
+        was_ready |= remaining == 0;
+        if recovery.without_target.is_empty() && recovery.targets.is_empty() {
+            publish(0);
+            return;
+        }
+        let interval = match was_ready {
+            true => LEADERLESS_INTERVAL,
+            false => CHECK_INTERVAL,
+        };
+        tokio::time::sleep(interval).await;
+    }
+}
+
+impl Recovery {
+    /// Waits until the metadata is current and the replicas are open.
+    async fn begin(core: &Core) -> Self {
+        let me = core.config.node_id;
+        let is_registered = |state: &State| {
+            let recorded = state.node(me);
+            recorded.is_some_and(|node| node.registration == core.registration)
+        };
+        let registered = core.metadata.wait_for(|view| is_registered(&view.state));
+        registered.await;
+        let mut unopened = core.unopened.subscribe();
+        // The sender lives in the core.
+        drop(unopened.wait_for(|count| *count == Some(0)).await);
+        let state = core.metadata.state();
+        // Nothing depends on a replica that is still being moved here.
+        let sets = state.hosted_by(me).filter(|set| !set.is_adding(me));
+        Self {
+            without_target: sets.map(|set| set.raft_group).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Forgets the replicas that reached their target, lead their group, or were removed from this node.
+    fn forget_recovered(&mut self, core: &Core, state: &State) {
+        let follows = |group: RaftGroupId| {
+            let set = state.replica_set(group);
+            let leads = |raft: floe_raft::RaftGroup| raft.role().serving_epoch().is_some();
+            set.is_some_and(|set| set.replica_on(core.config.node_id).is_some())
+                && !core.raft.group(group).is_some_and(leads)
+        };
+        self.without_target.retain(|&group| follows(group));
+        self.targets.retain(|&group, target| {
+            let progress = core.raft.group(group).map(|raft| raft.log().progress());
+            let reached = progress.and_then(|at| at.durable.max(at.start).max(at.applied));
+            reached < Some(*target) && follows(group)
+        });
+    }
+
+    /// How many replicas have a target and a leader from which they can reach it.
+    fn led_targets(&self, core: &Core, state: &State) -> usize {
+        let groups = self.targets.keys();
+        let led = groups.filter_map(|&group| reachable_leader(core, state, group));
+        led.count()
+    }
+
+    /// Asks the peers for the missing targets. Returns how many replicas have a leader that did not tell.
+    async fn learn_targets(&mut self, core: &Core, state: &State) -> usize {
+        // Every peer with a replica is asked, because the leader may have changed a moment ago.
+        let mut by_peer: BTreeMap<NodeId, Vec<RaftGroupId>> = BTreeMap::new();
+        let groups = self.without_target.iter();
+        for set in groups.filter_map(|&group| state.replica_set(group)) {
+            for replica in set.kept() {
+                let groups = by_peer.entry(replica.node_id).or_default();
+                groups.push(set.raft_group);
+            }
+        }
+        by_peer.retain(|&peer, _| peer != core.config.node_id && core.is_alive(peer));
+        let asked = by_peer.iter().map(|(&peer, groups)| async move {
+            (peer, ask_for_targets(core, state, peer, groups).await)
+        });
+        let mut silent = BTreeSet::new();
+        for (peer, targets) in join_all(asked).await {
+            if targets.is_none() {
+                silent.insert(peer);
+            }
+            for (group, commit) in targets.into_iter().flatten() {
+                self.without_target.remove(&group);
+                self.targets.extend(commit.map(|commit| (group, commit)));
+            }
+        }
+        let groups = self.without_target.iter();
+        let leaders = groups.filter_map(|&group| reachable_leader(core, state, group));
+        leaders.filter(|leader| silent.contains(leader)).count()
+    }
+}
+
+fn reachable_leader(core: &Core, state: &State, group: RaftGroupId) -> Option<NodeId> {
+    let leader = core.live_leader(state.replica_set(group)?);
+    leader.filter(|&leader| core.is_alive(leader))
+}
+
+/// The targets of the groups that `peer` leads; `None` while they are unknown.
+async fn ask_for_targets(
+    core: &Core,
+    state: &State,
+    peer: NodeId,
+    groups: &[RaftGroupId],
+) -> Option<Vec<(RaftGroupId, Option<LogId>)>> {
+    if log_positions::is_supported_by(core, peer) {
+        let positions = log_positions::ask(core, peer, groups).await?.into_iter();
+        return Some(positions.map(|one| (one.group, one.commit)).collect());
+    }
+    // An older build tells only whether any replica here lags, and the first release tells nothing.
+    if core.raft.process_at(peer)?.levels.newest >= Level::OPERATIONS {
+        let request = ClusterRequest::NodesBehind;
+        let reply = core.raft.cluster_call(peer, request, log_positions::ANSWER);
+        let Ok(ClusterReply::NodesBehind { nodes }) = reply.await else {
+            return None;
+        };
+        if nodes.contains(&core.config.node_id) {
+            return None;
+        }
+    }
+    let is_led = |group: &&RaftGroupId| reachable_leader(core, state, **group) == Some(peer);
+    let led = groups.iter().filter(is_led);
+    Some(led.map(|&group| (group, None)).collect())
+}

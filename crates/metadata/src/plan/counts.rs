@@ -1,0 +1,252 @@
+//! Evens out how many replicas each node holds, and of how many groups it is the preferred leader.
+//!
+//! Partitions and group coordinators are counted separately. Moves that also even out a topic come first, so that
+//! a new node receives a share of every topic's load and not only idle partitions.
+//!
+//! Invariant: a count moves only to a node that has at least two fewer, so the variance always falls.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use floe_model::{NodeId, TopicId};
+
+use super::Cause;
+use super::balance::{BYTES_MIN, EVEN, takes_part};
+use super::picture::{HALF_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
+use super::rules::replaced;
+
+/// Changes of the preferred leader in one round. Each is a metadata command and a leadership transfer.
+const LEADER_CHANGES_MAX: usize = 64;
+
+/// Replicas or preferred leaderships per node.
+#[derive(Default)]
+pub(super) struct Counts {
+    /// By whether the group is a coordinator.
+    totals: BTreeMap<(bool, NodeId), i64>,
+    by_topic: BTreeMap<(Option<TopicId>, NodeId), i64>,
+}
+
+impl Counts {
+    pub(super) fn of_replicas(groups: &[RaftGroupPlacement]) -> Self {
+        Self::of_first(groups, usize::MAX)
+    }
+
+    /// Counts the first `places` nodes of each group.
+    fn of_first(groups: &[RaftGroupPlacement], places: usize) -> Self {
+        let mut counts = Self::default();
+        for group in groups {
+            for &node in group.nodes.iter().take(places) {
+                counts.add(group, node, 1);
+            }
+        }
+        counts
+    }
+
+    fn add(&mut self, group: &RaftGroupPlacement, node: NodeId, change: i64) {
+        *self.totals.entry((group.is_coordinator, node)).or_default() += change;
+        *self.by_topic.entry((group.topic, node)).or_default() += change;
+    }
+
+    /// The node's count of groups of the same kind as `group`.
+    pub(super) fn total(&self, group: &RaftGroupPlacement, node: NodeId) -> i64 {
+        self.of_kind(group.is_coordinator, node)
+    }
+
+    fn of_kind(&self, is_coordinator: bool, node: NodeId) -> i64 {
+        let count = self.totals.get(&(is_coordinator, node));
+        count.copied().unwrap_or(0)
+    }
+
+    fn in_topic(&self, group: &RaftGroupPlacement, node: NodeId) -> i64 {
+        let count = self.by_topic.get(&(group.topic, node));
+        count.copied().unwrap_or(0)
+    }
+
+    /// Of the pairs of a source and a target, the one that evens out most. Its counts within the group's topic
+    /// must differ by at least `topic_gap_min`.
+    fn best(
+        &self,
+        group: &RaftGroupPlacement,
+        pairs: impl Iterator<Item = (NodeId, NodeId)>,
+        topic_gap_min: i64,
+        is_allowed: impl Fn(NodeId, NodeId) -> bool,
+    ) -> Option<(NodeId, NodeId)> {
+        let gaps = |(source, target): (NodeId, NodeId)| {
+            let total = self.total(group, source) - self.total(group, target);
+            let in_topic = self.in_topic(group, source) - self.in_topic(group, target);
+            (total, in_topic)
+        };
+        let useful = pairs.filter(|&pair| {
+            let (total, in_topic) = gaps(pair);
+            total >= 2 && in_topic >= topic_gap_min && is_allowed(pair.0, pair.1)
+        });
+        useful.max_by_key(|&pair| gaps(pair))
+    }
+}
+
+/// The gaps within a topic that successive passes require: a move that evens the topic out, one that leaves it
+/// as even as it is, and any move.
+const TOPIC_GAPS: [i64; 3] = [2, 1, i64::MIN];
+
+impl Picture {
+    /// Plans a move, unless its nodes are busy, and updates the replica counts.
+    pub(super) fn begin_counted(
+        &mut self,
+        place: usize,
+        to: Vec<NodeId>,
+        cause: Cause,
+        counts: &mut Counts,
+    ) {
+        let mut count = |group: &RaftGroupPlacement, change| {
+            for &node in &group.nodes {
+                counts.add(group, node, change);
+            }
+        };
+        count(&self.groups[place], -1);
+        self.begin(place, to, cause);
+        count(&self.groups[place], 1);
+    }
+
+    pub(super) fn even_replicas(&mut self) {
+        let mut counts = Counts::of_replicas(&self.groups);
+        let targets = self.nodes.iter().filter(|(_, node)| takes_load(node));
+        let targets: Vec<NodeId> = targets.map(|(&id, _)| id).collect();
+        for topic_gap_min in TOPIC_GAPS {
+            for place in 0..self.groups.len() {
+                let group = &self.groups[place];
+                if !self.is_movable(group) {
+                    continue;
+                }
+                let pairs = group.nodes.iter().flat_map(|&source| {
+                    let free = targets.iter().filter(|node| !group.nodes.contains(node));
+                    free.map(move |&target| (source, target))
+                });
+                let fits = |source, target| self.fits(group, source, target);
+                if let Some((source, target)) = counts.best(group, pairs, topic_gap_min, fits) {
+                    let to = replaced(&group.nodes, source, target);
+                    self.begin_counted(place, to, Cause::Replicas, &mut counts);
+                }
+            }
+            if self.has_planned() || self.is_held_up {
+                return;
+            }
+        }
+    }
+
+    fn is_movable(&self, group: &RaftGroupPlacement) -> bool {
+        let first = group.nodes.first();
+        first.is_some_and(|&first| self.is_whole_on(group, first))
+    }
+
+    /// Whether a replica can move without undoing the spread over racks or the balance of disks.
+    fn fits(&self, group: &RaftGroupPlacement, source: NodeId, target: NodeId) -> bool {
+        let (Some(from), Some(to)) = (self.nodes.get(&source), self.nodes.get(&target)) else {
+            return false;
+        };
+        let others = group.nodes.iter().copied().filter(|&one| one != source);
+        let others: Vec<NodeId> = others.collect();
+        let filled = to.will_be_filled() + parts(group.bytes, to.size_bytes);
+        let disks_stay_even = || {
+            let left = from
+                .will_be_filled()
+                .saturating_sub(parts(group.bytes, from.size_bytes));
+            let disks = self.nodes.values().filter(|node| takes_part(node));
+            let usages = disks.map(Node::will_be_filled);
+            let (least, most) = usages.fold((left, filled), |(least, most), usage| {
+                (least.min(usage), most.max(usage))
+            });
+            most.saturating_sub(least) <= EVEN
+        };
+        self.in_rack(&others, to) <= self.in_rack(&others, from)
+            && to.has_room(group.bytes, ROOMY)
+            && (group.bytes < BYTES_MIN
+                || filled <= HALF_FULL
+                || filled < from.will_be_filled()
+                || disks_stay_even())
+    }
+
+    pub(super) fn even_leaders(&mut self) {
+        let mut counts = Counts::of_first(&self.groups, 1);
+        let mut changes = 0;
+        for topic_gap_min in TOPIC_GAPS {
+            for place in 0..self.groups.len() {
+                if self.is_paced && changes == LEADER_CHANGES_MAX {
+                    return;
+                }
+                let group = &self.groups[place];
+                let pairs = self.leader_changes(group);
+                let best = counts.best(group, pairs, topic_gap_min, |_, _| true);
+                if let Some((source, target)) = best {
+                    counts.add(group, source, -1);
+                    counts.add(group, target, 1);
+                    self.prefer(place, target);
+                    changes += 1;
+                }
+            }
+            if changes > 0 {
+                return;
+            }
+        }
+        for is_coordinator in [false, true] {
+            for (place, node) in self.leader_chain(&counts, is_coordinator) {
+                self.prefer(place, node);
+            }
+        }
+    }
+
+    /// The group's preferred leader, paired with each node that could replace it.
+    fn leader_changes<'a>(
+        &'a self,
+        group: &'a RaftGroupPlacement,
+    ) -> impl Iterator<Item = (NodeId, NodeId)> + 'a {
+        let is_movable = self.is_movable(group);
+        let followers = group.nodes.iter().skip(1);
+        followers
+            .filter(move |node| is_movable && self.nodes.get(node).is_some_and(takes_load))
+            .map(|&follower| (group.nodes[0], follower))
+    }
+
+    fn prefer(&mut self, place: usize, leader: NodeId) {
+        let mut to = self.groups[place].nodes.clone();
+        to.sort_by_key(|&node| node != leader);
+        self.begin(place, to, Cause::Leaders);
+    }
+
+    /// Changes that pass one leadership through intermediate nodes, for when the busiest and the idlest node share
+    /// no group. The idlest node's change comes first.
+    fn leader_chain(&self, counts: &Counts, is_coordinator: bool) -> Vec<(usize, NodeId)> {
+        let mut edges: BTreeMap<NodeId, BTreeMap<NodeId, usize>> = BTreeMap::new();
+        let groups = self.groups.iter().enumerate();
+        for (place, group) in groups.filter(|(_, group)| group.is_coordinator == is_coordinator) {
+            for (source, target) in self.leader_changes(group) {
+                edges.entry(source).or_default().insert(target, place);
+            }
+        }
+        let led = |node| counts.of_kind(is_coordinator, node);
+        for &start in edges.keys() {
+            // For each node that was reached, the group that it takes over and from which node.
+            let mut reached: BTreeMap<NodeId, (usize, NodeId)> = BTreeMap::new();
+            let mut queue = VecDeque::from([start]);
+            while let Some(mut node) = queue.pop_front() {
+                if led(node) + 2 <= led(start) {
+                    let mut chain = Vec::new();
+                    while let Some(&(place, giver)) = reached.get(&node) {
+                        chain.push((place, node));
+                        node = giver;
+                    }
+                    return chain;
+                }
+                for (&next, &place) in edges.get(&node).into_iter().flatten() {
+                    if next != start && !reached.contains_key(&next) {
+                        reached.insert(next, (place, node));
+                        queue.push_back(next);
+                    }
+                }
+            }
+        }
+        Vec::new()
+    }
+}
+
+fn takes_load(node: &Node) -> bool {
+    node.stays && node.is_there
+}
