@@ -57,7 +57,7 @@ pub(crate) use self::counters::Counters;
 use self::full_disk::FullDisk;
 pub use self::gateway_metrics::GatewayMetrics;
 use self::health::Health;
-pub(crate) use self::health::MissingSeed;
+pub(crate) use self::health::{MissingSeed, UnresolvedName};
 pub(crate) use self::inventory::Inventory;
 use self::logins::Logins;
 pub(crate) use self::objections::{Objection, Objections};

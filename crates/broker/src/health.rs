@@ -11,6 +11,7 @@
 mod back_pressure;
 mod committed_offsets;
 mod log_positions;
+mod peer_names;
 mod recovery;
 mod replica_lag;
 
@@ -39,6 +40,7 @@ const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
 /// Starts the health checks of a node.
 pub(crate) fn start(core: &Arc<Core>) {
     core.spawn_until_stop(sample(Arc::clone(core)));
+    core.spawn_until_stop(peer_names::run(Arc::clone(core)));
     core.spawn_until_stop(recovery::run(Arc::clone(core)));
     core.spawn_until_stop(committed_offsets::run(Arc::clone(core)));
 }
@@ -165,6 +167,9 @@ impl Core {
 
     /// Why this node has no working connection to `peer`.
     pub(crate) fn link_fault(&self, peer: NodeId) -> String {
+        if let Some(name) = self.health.unresolved_peers.lock().get(&peer) {
+            return name.cause.clone();
+        }
         match self.raft.link_state(peer) {
             Some(LinkState::Down {
                 refusal: Some(refusal),

@@ -124,6 +124,14 @@ impl Links {
         links.get(&node).map(|(target, _)| target.clone())
     }
 
+    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
+        let links = self.links.lock();
+        let targets = links.iter();
+        targets
+            .map(|(&node, (target, _))| (node, target.addr.clone()))
+            .collect()
+    }
+
     /// Who answers where `node` is known to listen, while somebody does.
     pub(crate) fn process_at(&self, node: NodeId) -> Option<PeerIdentity> {
         let state = self.get(node)?.state();

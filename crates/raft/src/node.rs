@@ -168,6 +168,12 @@ impl RaftNode {
         self.core.room_polls.load(Ordering::Relaxed) as f64 * ROOM_POLL.as_secs_f64()
     }
 
+    /// The address at which each peer is dialed.
+    #[must_use]
+    pub fn peer_addresses(&self) -> BTreeMap<NodeId, String> {
+        self.core.links.addresses()
+    }
+
     /// The state of the link to `node`; `None` if it is not a peer.
     #[must_use]
     pub fn link_state(&self, node: NodeId) -> Option<LinkState> {

@@ -33,6 +33,15 @@ pub(crate) struct Health {
     pub(crate) has_back_pressure: AtomicBool,
     /// Seeds that did not answer the last probe.
     pub(crate) missing_seeds: Mutex<BTreeMap<NodeId, MissingSeed>>,
+    /// Disconnected peers whose host name does not resolve.
+    pub(crate) unresolved_peers: Mutex<BTreeMap<NodeId, UnresolvedName>>,
+}
+
+/// A peer address whose lookup failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UnresolvedName {
+    pub(crate) address: String,
+    pub(crate) cause: String,
 }
 
 /// A seed that does not answer.

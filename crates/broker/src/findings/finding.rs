@@ -5,7 +5,7 @@ use std::fmt;
 use floe_model::{Level, NodeId};
 use floe_rpc::Severity;
 
-use crate::core::ClockDifference;
+use crate::core::{ClockDifference, UnresolvedName};
 use crate::seeds::AwaitedSeed;
 
 /// Something that is wrong.
@@ -26,6 +26,15 @@ pub(crate) enum Finding {
     },
     /// Two running nodes, of which at least one cannot reach the other.
     LinkDown(NodeId, NodeId),
+    /// This node cannot resolve the host name of a peer.
+    PeerUnresolved {
+        /// This node.
+        node: NodeId,
+        /// The peer.
+        peer: NodeId,
+        /// Its address, and why the lookup failed.
+        name: UnresolvedName,
+    },
     /// The controller is running, but this node cannot reach it.
     ControllerUnreachable {
         /// This node.
@@ -171,6 +180,7 @@ impl Finding {
             | Self::CertificateEnds { days_left: ..0, .. } => Severity::Error,
             Self::AtRisk(_)
             | Self::LinkDown(..)
+            | Self::PeerUnresolved { .. }
             | Self::BackPressure(_)
             | Self::QuorumInOneRack { .. }
             | Self::DuplicateAddress { .. }
@@ -200,6 +210,7 @@ impl Finding {
             Self::CannotCommit(_) => "cannot_commit",
             Self::WaitingForSeed { .. } => "waiting_for_seed",
             Self::LinkDown(..) => "link_down",
+            Self::PeerUnresolved { .. } => "peer_unresolved",
             Self::ControllerUnreachable { .. } => "controller_unreachable",
             Self::OffsetsBeyondEnd { .. } => "offsets_beyond_end",
             Self::BackPressure(_) => "back_pressure",
@@ -231,6 +242,7 @@ impl Finding {
         match self {
             Self::StoreFailed(node)
             | Self::WaitingForSeed { node, .. }
+            | Self::PeerUnresolved { node, .. }
             | Self::ControllerUnreachable { node, .. }
             | Self::OffsetsBeyondEnd { node, .. }
             | Self::BackPressure(node)

@@ -35,6 +35,8 @@ pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
     findings.extend(look_at_offsets(core));
     let awaited = seeds::awaited(core).into_iter();
     findings.extend(awaited.map(|awaited| Finding::WaitingForSeed { node, awaited }));
+    let unresolved = core.health.unresolved_peers.lock().clone().into_iter();
+    findings.extend(unresolved.map(|(peer, name)| Finding::PeerUnresolved { node, peer, name }));
     let has_back_pressure = core.health.has_back_pressure.load(Ordering::Relaxed);
     findings.extend(has_back_pressure.then_some(Finding::BackPressure(node)));
     let is_in_memory = core.env.vfs.is_in_memory(&core.config.data_dir);

@@ -3,7 +3,7 @@
 use floe_model::{Level, NodeId};
 
 use super::finding::{Finding, MetadataVotes, Names, Reason, Shortage, choose, listed};
-use crate::core::ClockDifference;
+use crate::core::{ClockDifference, UnresolvedName};
 use crate::seeds::AwaitedSeed;
 
 /// A finding in words.
@@ -40,6 +40,7 @@ pub(super) fn of(finding: &Finding) -> Words {
         Finding::WithoutLeader(shortage) => without_leader(shortage),
         Finding::CannotCommit(shortage) => cannot_commit(shortage),
         Finding::WaitingForSeed { node, awaited } => waiting_for_seed(*node, awaited),
+        Finding::PeerUnresolved { node, peer, name } => peer_unresolved(*node, *peer, name),
         Finding::LinkDown(one, other) => link_down(*one, *other),
         Finding::ControllerUnreachable { node, controller } => {
             controller_unreachable(*node, *controller)
@@ -121,6 +122,14 @@ fn waiting_for_seed(node: NodeId, AwaitedSeed { seed, address, why }: &AwaitedSe
     Words::new(
         format!("node {node} is waiting for seed {seed} at {address}: {why}"),
         "founding a cluster needs every node in cluster.seeds; start that node, or correct its address",
+    )
+}
+
+fn peer_unresolved(node: NodeId, peer: NodeId, name: &UnresolvedName) -> Words {
+    let UnresolvedName { address, cause } = name;
+    Words::new(
+        format!("node {node} cannot resolve {address}, the address of node {peer}: {cause}"),
+        "check the DNS record and this node's resolver, or correct the address in the configuration",
     )
 }
 

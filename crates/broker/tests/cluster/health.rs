@@ -1,11 +1,14 @@
 //! Degraded clusters must look degraded: lagging replicas, broken links, missing seeds, and unsafe layouts.
 
-use floe_broker::{Broker, NodeConfig, NotReadyReason};
+use floe_broker::{Broker, NodeConfig, NotReadyReason, Seed, start_node};
+use floe_env::{Env, ReservedPort, ResolvingNet};
 use floe_model::{GroupName, Level, NodeId, Offset};
 use floe_rpc::{CommitOffsets, CommittedOffset, Severity};
 
 use crate::findings::{finding, found};
-use crate::harness::{Cluster, batch, create_topic, eventually, key_of, no_epoch, topic_name};
+use crate::harness::{
+    Cluster, PATIENCE, batch, create_topic, eventually, key_of, no_epoch, topic_name,
+};
 
 fn in_sync(broker: &Broker) -> Vec<NodeId> {
     let mut topic = broker.topic_named(&topic_name("orders")).unwrap();
@@ -251,4 +254,30 @@ async fn a_committed_offset_beyond_the_end_is_reported_while_it_is_beyond_the_en
     cluster.produce(key, &batch(&["b"], None)).await;
     eventually("the finding ends", || async { reported().is_empty() }).await;
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_seed_whose_name_does_not_resolve_is_named_with_the_cause() {
+    let dir = tempfile::tempdir().unwrap();
+    let port = ReservedPort::any().unwrap();
+    let mut config = NodeConfig::single(NodeId(1), dir.path().join("data"));
+    config.journal.prewrite = false;
+    config.peer_listen = port.addr().to_string();
+    let addresses = [config.peer_listen.clone(), "db2.invalid:9292".to_owned()];
+    let seed = |(id, peer_addr)| Seed {
+        node_id: NodeId(id),
+        peer_addr,
+    };
+    config.seeds = (1..).zip(addresses).map(seed).collect();
+    let real = Env::real().unwrap();
+    let net = ResolvingNet::new(real.net, |_| Err(std::io::Error::other("no such name")));
+    let env = Env {
+        net: std::sync::Arc::new(net),
+        ..real
+    };
+    let node = start_node(config, env).await.unwrap();
+    let words = ["db2.invalid:9292", "no such name"];
+    found(&node.broker(), "peer_unresolved", Severity::Warning, &words).await;
+    found(&node.broker(), "waiting_for_seed", Severity::Error, &words).await;
+    node.shutdown(PATIENCE).await.unwrap();
 }

@@ -1,0 +1,31 @@
+//! Finds peers whose host name does not resolve.
+//!
+//! A link reports only that it is down. Operators need to know whether to look at DNS or at the peer.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use crate::core::{Core, UnresolvedName};
+
+/// Between two checks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs until it is dropped.
+pub(super) async fn run(core: Arc<Core>) {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let mut addresses = core.raft.peer_addresses();
+        addresses.retain(|&peer, _| core.raft.process_at(peer).is_none());
+        let net = &core.env.net;
+        // The link's own attempts share these lookups, which have a time limit of their own.
+        let lookups = addresses.into_iter().map(|(peer, address)| async move {
+            let cause = net.resolve(&address).await.err()?.to_string();
+            Some((peer, UnresolvedName { address, cause }))
+        });
+        let unresolved: BTreeMap<_, _> = join_all(lookups).await.into_iter().flatten().collect();
+        *core.health.unresolved_peers.lock() = unresolved;
+    }
+}
