@@ -152,6 +152,8 @@ pub(crate) enum Finding {
         /// Why not.
         fault: String,
     },
+    /// This node has a peer certificate but cannot use it, so its peer connections are unencrypted.
+    PeerUnencrypted(NodeId),
     /// Whoever reaches this node's console can change topics, groups and records.
     ConsoleExposed(NodeId),
     /// Nodes whose builds keep the cluster's level down.
@@ -185,6 +187,7 @@ impl Finding {
             | Self::QuorumInOneRack { .. }
             | Self::DuplicateAddress { .. }
             | Self::DataInMemory(_)
+            | Self::PeerUnencrypted(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)
             | Self::NodesSilent(_)
@@ -217,6 +220,7 @@ impl Finding {
             Self::QuorumInOneRack { .. } => "quorum_in_one_rack",
             Self::DuplicateAddress { .. } => "duplicate_address",
             Self::DataInMemory(_) => "data_in_memory",
+            Self::PeerUnencrypted(_) => "peer_unencrypted",
             Self::AtRisk(_) => "at_risk",
             Self::ReplicasMissing(_) => "replicas_missing",
             Self::MetadataAtRisk(_) => "metadata_at_risk",
@@ -247,6 +251,7 @@ impl Finding {
             | Self::OffsetsBeyondEnd { node, .. }
             | Self::BackPressure(node)
             | Self::DataInMemory(node)
+            | Self::PeerUnencrypted(node)
             | Self::ConsoleExposed(node)
             | Self::DiskFull { node, .. }
             | Self::DiskFilling { node, .. }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use floe_access::Phase;
-use floe_env::CertificateState;
+use floe_env::{CertificateState, Port};
 use floe_journal::StoreStatus;
 use floe_metadata::State;
 use floe_model::{NodeId, RaftGroupId};
@@ -46,6 +46,9 @@ pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
     // The console of a closed cluster asks for a login.
     let is_exposed = core.config.is_console_exposed && state.access().phase() != Phase::Closed;
     findings.extend(is_exposed.then_some(Finding::ConsoleExposed(node)));
+    let peer_tls = core.env.net.tls(Port::Peer);
+    let is_unencrypted = peer_tls.is_some_and(|tls| !tls.is_offered());
+    findings.extend(is_unencrypted.then_some(Finding::PeerUnencrypted(node)));
     let now_ms = core.env.clock.wall_ms();
     for shown in core.env.net.certificates() {
         findings.extend(look_at_certificate(node, shown, now_ms));

@@ -57,6 +57,7 @@ pub(super) fn of(finding: &Finding) -> Words {
             address,
             nodes,
         } => duplicate_address(listener, address, nodes),
+        Finding::PeerUnencrypted(node) => peer_unencrypted(*node),
         Finding::DataInMemory(node) => data_in_memory(*node),
         Finding::AtRisk(Shortage { groups, reason }) => {
             let stops = format!("one more failure stops {groups}");
@@ -196,6 +197,14 @@ fn duplicate_address(listener: &str, address: &str, sharing: &[NodeId]) -> Words
         format!("give each node its own listeners.{listener}_advertised and restart it"),
     )
     .command("floe cluster nodes")
+}
+
+fn peer_unencrypted(node: NodeId) -> Words {
+    Words::new(
+        format!("node {node}'s peer connections are unencrypted: its certificate has expired or does not name the node"),
+        "issue a new certificate and copy it to the node, which uses it at once",
+    )
+    .command("floe cert node --config FILE")
 }
 
 fn data_in_memory(node: NodeId) -> Words {

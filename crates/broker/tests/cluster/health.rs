@@ -7,7 +7,7 @@ use floe_rpc::{CommitOffsets, CommittedOffset, Severity};
 
 use crate::findings::{finding, found};
 use crate::harness::{
-    Cluster, PATIENCE, batch, create_topic, eventually, key_of, no_epoch, topic_name,
+    Cluster, PATIENCE, batch, create_topic, eventually, key_of, no_epoch, produce, topic_name,
 };
 
 fn in_sync(broker: &Broker) -> Vec<NodeId> {
@@ -280,4 +280,30 @@ async fn a_seed_whose_name_does_not_resolve_is_named_with_the_cause() {
     found(&node.broker(), "peer_unresolved", Severity::Warning, &words).await;
     found(&node.broker(), "waiting_for_seed", Severity::Error, &words).await;
     node.shutdown(PATIENCE).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn producers_that_keep_waiting_for_a_slow_disk_are_reported_as_back_pressure() {
+    let cluster = Cluster::start_with(1, small_tail).await;
+    let broker = &cluster.broker(1);
+    let topic = create_topic(broker, "orders", 6).await;
+    assert_eq!(finding(broker, "back_pressure"), None);
+    cluster.slow_disk(NodeId(1), std::time::Duration::from_millis(200));
+    // Two such batches use up the memory for uncommitted entries.
+    let records = &batch(&[&"x".repeat(400 << 10)], None);
+    let producers = (0..6).map(|partition| {
+        let key = key_of(&topic, partition);
+        async move {
+            loop {
+                drop(produce(broker, key, records.clone()).await);
+                tokio::task::yield_now().await;
+            }
+        }
+    });
+    tokio::select! {
+        _ = futures::future::join_all(producers) => unreachable!("the producers never stop"),
+        () = found(broker, "back_pressure", Severity::Warning, &["node 1"]) => {}
+    }
+    cluster.heal();
+    cluster.stop().await;
 }
