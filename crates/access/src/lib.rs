@@ -34,5 +34,5 @@ pub use scram::{
 pub use scram_record::{FoundRecord, Mechanism, ScramRecord};
 pub use secret::Secret;
 pub use session::{Credential, Session};
-pub use state::{Access, Phase, USERS_MAX, User};
+pub use state::{Access, Phase, USERS_MAX, USERS_MAX_BEFORE_LEVEL_5, User};
 pub use user_name::{InvalidUserName, UserName};

@@ -22,7 +22,9 @@ use crate::{
 };
 
 /// Most users of a cluster.
-pub const USERS_MAX: usize = 10_000;
+pub const USERS_MAX: usize = 100_000;
+/// The same below feature level 5, where older builds must reach the same result.
+pub const USERS_MAX_BEFORE_LEVEL_5: usize = 10_000;
 /// Most entities with quotas.
 const QUOTAS_MAX: usize = 10_000;
 /// Longest name in a rule or of an entity with a quota, bytes.
@@ -270,6 +272,19 @@ impl Access {
     /// # Errors
     /// The first edit that is refused.
     pub fn edited(&self, edits: Vec<AccessEdit>, seed: [u8; 32]) -> Result<Self, EditRefusal> {
+        self.edited_within(edits, seed, USERS_MAX)
+    }
+
+    /// The same with another limit on the number of users.
+    ///
+    /// # Errors
+    /// The first edit that is refused.
+    pub fn edited_within(
+        &self,
+        edits: Vec<AccessEdit>,
+        seed: [u8; 32],
+        users_max: usize,
+    ) -> Result<Self, EditRefusal> {
         let mut next = self.clone();
         if next.version == 0 {
             next.seed = seed;
@@ -282,7 +297,7 @@ impl Access {
         next.had_users |= !next.users.is_empty();
         let too_many = |what, max| Err(EditRefusal::TooMany { what, max });
         match () {
-            () if next.users.len() > USERS_MAX => too_many(TooMany::Users, USERS_MAX),
+            () if next.users.len() > users_max => too_many(TooMany::Users, users_max),
             () if next.rules.len() > RULES_MAX => too_many(TooMany::Rules, RULES_MAX),
             () if next.quotas.len() > QUOTAS_MAX => too_many(TooMany::Quotas, QUOTAS_MAX),
             () if self.has_administrator() && !next.has_administrator() => {

@@ -15,7 +15,7 @@ use crate::Broker;
 use crate::core::LetThroughRequest;
 
 /// How long a refusal waits for the controller.
-const CONFIRM_LIMIT: Duration = Duration::from_millis(2_500);
+pub(crate) const CONFIRM_LIMIT: Duration = Duration::from_millis(2_500);
 
 /// Why somebody may not do something.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -3,6 +3,7 @@
 //! Invariant: the requests of every protocol pass through [`Broker::alter_access`], which checks them against
 //! metadata that the controller has confirmed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{
@@ -10,9 +11,10 @@ use floe_access::{
     Resource, Rule, UserName,
 };
 use floe_metadata::Command;
-use floe_model::{Level, RequestId};
+use floe_model::{ErrorCode, Level, RequestId};
 use floe_rpc::Failure;
 
+use crate::access::CONFIRM_LIMIT;
 use crate::closing::refused;
 use crate::core::METADATA_TIMEOUT;
 use crate::{AuditedChange, Broker, SESSION_ENDED};
@@ -34,7 +36,7 @@ impl Broker {
     ) -> Result<(), Failure> {
         self.check_serving()?;
         self.await_level(Level::ACCESS).await;
-        let access = self.newest_access().await?;
+        let access = self.confirmed_for(asker, &edits).await?;
         let own_password = self.authorize_edits(&access, asker, &edits)?;
         // An empty list of edits passes the check without any right, so it must not reach the metadata log.
         if edits.is_empty() {
@@ -50,6 +52,22 @@ impl Broker {
             change.record_ref(&result);
         }
         result
+    }
+
+    /// The confirmed users and ACLs. Shared confirmations are rate-limited, because anybody can cause them. A
+    /// principal that appears to be authorized gets its own, so that it can make changes one after the other quickly.
+    async fn confirmed_for(
+        &self,
+        asker: &Asker,
+        edits: &[AccessEdit],
+    ) -> Result<Arc<Access>, Failure> {
+        let local = self.access();
+        if !edits.is_empty() && edits.iter().all(|edit| local.may_edit(asker, edit)) {
+            let view = self.core.controller.confirm(CONFIRM_LIMIT).await;
+            let view = view.map_err(|_| ErrorCode::NotController)?;
+            return Ok(Arc::clone(view.state.access()));
+        }
+        self.newest_access().await
     }
 
     /// Checks the principal's rights. Returns the user and the current credential if the edits are allowed only

@@ -163,7 +163,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::OrderMoves(answer) => answer.as_ref().err(),
         R::GroupPositions(answer) => answer.as_ref().err(),
         R::RecordTimes(answer) => answer.as_ref().err(),
-        R::DescribeAccess(answer) => answer.as_ref().err(),
+        R::DescribeAccess(answer) | R::DescribeUser(answer) => answer.as_ref().err(),
         R::Trim(answer)
         | R::LeaveGroup(answer)
         | R::CommitOffsets(answer)

@@ -4,7 +4,7 @@
 
 use std::pin::pin;
 
-use floe_access::{Need, Operation, Resource};
+use floe_access::{Need, Operation, Resource, UserName};
 use floe_model::{GroupName, LeaderEpoch, NodeAddress, Offset, TopicId, TopicName};
 use floe_rpc::{
     AccessEdits, AccessQuestion, AccessReport, AlterTopic, ChaosRequest, ChaosState, ClientApi,
@@ -414,6 +414,11 @@ impl ClientApi for ClientService {
     ) -> Result<AccessReport, Failure> {
         let broker = self.with(Operation::Describe, CLUSTER).await?;
         broker.describe_access(question).await
+    }
+
+    async fn describe_user(self, _: Context, name: UserName) -> Result<AccessReport, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        broker.describe_user(&name).await
     }
 
     async fn alter_access(self, _: Context, request: AccessEdits) -> Result<(), Failure> {

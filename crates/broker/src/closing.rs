@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{AccessEdit, Asker, Phase};
+use floe_access::{AccessEdit, Asker, Phase, UserName};
 use floe_env::Port;
 use floe_model::{ErrorCode, Level, NodeId};
 use floe_rpc::{
@@ -125,10 +125,31 @@ impl Broker {
     /// # Errors
     /// The node is stopping.
     pub async fn describe_access(&self, question: AccessQuestion) -> Result<AccessReport, Failure> {
+        self.access_report(question, None).await
+    }
+
+    /// The same without ACLs and quotas, and with only this user, if it exists.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn describe_user(&self, name: &UserName) -> Result<AccessReport, Failure> {
+        self.access_report(AccessQuestion::default(), Some(name))
+            .await
+    }
+
+    async fn access_report(
+        &self,
+        question: AccessQuestion,
+        only: Option<&UserName>,
+    ) -> Result<AccessReport, Failure> {
         self.check_serving()?;
         // An answer that is behind is better than none.
         let access = self.newest_access().await.unwrap_or_else(|_| self.access());
-        let users = access.users().map(|(name, user)| UserInfo {
+        let users: Vec<_> = match only {
+            Some(name) => only.zip(access.user(name)).into_iter().collect(),
+            None => access.users().collect(),
+        };
+        let users = users.into_iter().map(|(name, user)| UserInfo {
             name: name.clone(),
             is_superuser: user.is_superuser,
             mechanisms: user.records.keys().copied().collect(),

@@ -140,7 +140,7 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
     let name = user_name(&args.name)?;
     let (password, shown) = args.password.get()?;
     let connection = Connection::open(&args.connect).await?;
-    let before = access(&connection).await?;
+    let before = access_of(&connection, &name).await?;
     if find(&before, &args.name).is_some() {
         let here = connection.here();
         return Err(
@@ -170,8 +170,12 @@ async fn passwd(args: PasswdArgs) -> Result<(), CommandError> {
     let name = user_name(&args.name)?;
     let (password, shown) = args.password.get()?;
     let connection = Connection::open(&args.connect).await?;
-    let is_superuser = match connection.admin().access(AccessQuestion::default()).await {
-        Ok(report) => existing_in(&report, &connection, &args.name)?.is_superuser,
+    let is_superuser = match connection.admin().access_of(&name).await {
+        Ok(report) => {
+            existing_in(&report, &connection, &args.name)
+                .await?
+                .is_superuser
+        }
         // A user who may not list users can still change their own password. The cluster refuses any other.
         Err(error) if error.access() == Some(AccessFault::Denied) => false,
         Err(error) => return Err(connection.explain(&error)),
@@ -284,27 +288,39 @@ async fn access(connection: &Connection) -> Result<AccessReport, CommandError> {
     report.map_err(|error| connection.explain(&error))
 }
 
+/// The same with only one user.
+async fn access_of(connection: &Connection, name: &UserName) -> Result<AccessReport, CommandError> {
+    let report = connection.admin().access_of(name).await;
+    report.map_err(|error| connection.explain(&error))
+}
+
 fn find(report: &AccessReport, name: &str) -> Option<UserInfo> {
     let mut users = report.users.iter();
     users.find(|user| user.name.as_str() == name).cloned()
 }
 
 async fn existing(connection: &Connection, name: &str) -> Result<UserInfo, CommandError> {
-    existing_in(&access(connection).await?, connection, name)
+    let report = match UserName::new(name) {
+        Ok(valid) => access_of(connection, &valid).await?,
+        Err(_) => access(connection).await?,
+    };
+    existing_in(&report, connection, name).await
 }
 
-fn existing_in(
+async fn existing_in(
     report: &AccessReport,
     connection: &Connection,
     name: &str,
 ) -> Result<UserInfo, CommandError> {
-    find(report, name).ok_or_else(|| {
-        let missing = CommandError::new(ExitStatus::NotFound, format!("user '{name}' not found"));
-        let names = report.users.iter().map(|user| user.name.as_str());
-        match nearest(name, names) {
-            Some(meant) => missing.at(format!("did you mean '{meant}'?")),
-            None => missing.next(format!("all users:  floe user list{}", connection.here())),
-        }
+    if let Some(user) = find(report, name) {
+        return Ok(user);
+    }
+    let missing = CommandError::new(ExitStatus::NotFound, format!("user '{name}' not found"));
+    let all = access(connection).await?;
+    let names = all.users.iter().map(|user| user.name.as_str());
+    Err(match nearest(name, names) {
+        Some(meant) => missing.at(format!("did you mean '{meant}'?")),
+        None => missing.next(format!("all users:  floe user list{}", connection.here())),
     })
 }
 

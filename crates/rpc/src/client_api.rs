@@ -42,6 +42,7 @@ pub use upgrade::{ClusterLevel, NodeLevel, UpgradeCluster};
 
 use std::fmt;
 
+use floe_access::UserName;
 use floe_model::{ErrorCode, GroupName, LeaderEpoch, NodeAddress, NodeId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -192,4 +193,6 @@ pub trait ClientApi {
     async fn describe_access(question: AccessQuestion) -> Result<AccessReport, Failure>;
     /// Changes them, all or nothing.
     async fn alter_access(request: AccessEdits) -> Result<(), Failure>;
+    /// Like `describe_access` without ACLs and quotas, but lists only this user, if it exists.
+    async fn describe_user(name: UserName) -> Result<AccessReport, Failure>;
 }

@@ -190,6 +190,9 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
                 edits: vec![AccessEdit::SetClosed { is_closed: true }],
             },
         },
+        R::DescribeUser {
+            name: UserName::new("alice").unwrap(),
+        },
         R::NodeStates {},
         R::OrderMoves {
             request: OrderMoves {
@@ -301,6 +304,7 @@ pub(crate) fn client_responses() -> Vec<ClientApiResponse> {
         }])),
         ClientApiResponse::DescribeAccess(Ok(access_report())),
         ClientApiResponse::AlterAccess(Ok(())),
+        ClientApiResponse::DescribeUser(Ok(access_report())),
     ]
 }
 

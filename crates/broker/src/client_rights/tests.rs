@@ -67,6 +67,7 @@ fn expected(request: &Request) -> Answer {
         | Request::SetReplication { .. }
         | Request::RecordTimes { .. }
         | Request::DescribeAccess { .. }
+        | Request::DescribeUser { .. }
         | Request::AlterAccess { .. } => Answer::Refusal,
     }
 }
@@ -253,6 +254,9 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
             request: AccessEdits {
                 edits: vec![AccessEdit::SetWithoutRules { is_allowed: true }],
             },
+        },
+        Request::DescribeUser {
+            name: floe_access::UserName::new("alice").unwrap(),
         },
     ]
 }

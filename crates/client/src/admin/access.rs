@@ -24,7 +24,41 @@ impl Admin {
         Err(last.unwrap_or_else(|| Cause::NoSeeds.into()))
     }
 
-    /// The same as the node knows it that serves clients at `addr`, with what it let through.
+    /// Like [`Admin::access`] without ACLs and quotas, but lists only the user `name`, if it exists. The cost does not
+    /// depend on the number of users.
+    ///
+    /// # Errors
+    /// Those of [`Admin::access`].
+    pub async fn access_of(&self, name: &UserName) -> Result<AccessReport, Error> {
+        let ask = |call: Call| {
+            let name = name.clone();
+            async move { call.api.describe_user(call.context, name).await }
+        };
+        let mut last = None;
+        for addr in self.client.addrs_to_ask(None) {
+            let asked = self
+                .client
+                .ask_newer(&addr, "describe_user", self.timeout, ask);
+            let answered = match asked.await {
+                // An older node can only list all users.
+                Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {
+                    let all = self.access_at(&addr, AccessQuestion::default()).await;
+                    all.map(|mut report| {
+                        report.users.retain(|user| user.name == *name);
+                        report
+                    })
+                }
+                answered => answered,
+            };
+            match answered {
+                Err(error) if error.is_retriable() => last = Some(error),
+                answered => return answered,
+            }
+        }
+        Err(last.unwrap_or_else(|| Cause::NoSeeds.into()))
+    }
+
+    /// Like [`Admin::access`], as the node knows it that serves clients at `addr`, with what it let through.
     ///
     /// # Errors
     /// Those of [`Admin::access`].

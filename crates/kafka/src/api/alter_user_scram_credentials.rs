@@ -58,7 +58,11 @@ async fn alter(
     if !is_own_password(cx, &request) {
         cx.may_use(api).await.map_err(denied)?;
     }
-    let access = cx.broker().newest_access().await?;
+    // Only a deletion depends on the stored credentials.
+    let access = match request.deletions.is_empty() {
+        true => cx.broker().access(),
+        false => cx.broker().newest_access().await?,
+    };
     let mut outcomes = Outcomes::new();
     let mut seen = BTreeSet::new();
     let deletions = request.deletions.iter().map(|one| {

@@ -2,13 +2,20 @@
 
 use std::sync::Arc;
 
-use floe_access::{AccessEdit, Credential, EditRefusal, UserName};
+use floe_access::{
+    AccessEdit, Credential, EditRefusal, USERS_MAX, USERS_MAX_BEFORE_LEVEL_5, UserName,
+};
+use floe_model::Level;
 
 use super::{Change, Reach};
 use crate::{MetadataEffect, State};
 
 pub(super) fn alter(state: &mut State, edits: Vec<AccessEdit>, seed: [u8; 32]) -> Change {
-    state.access = Arc::new(state.access.edited(edits, seed)?);
+    let users_max = match state.level() >= Level::FIFTH {
+        true => USERS_MAX,
+        false => USERS_MAX_BEFORE_LEVEL_5,
+    };
+    state.access = Arc::new(state.access.edited_within(edits, seed, users_max)?);
     Ok((MetadataEffect::Done, Reach::Facts))
 }
 

@@ -508,6 +508,14 @@ impl ClientApi for Service {
         Err(ErrorCode::InvalidRequest.into())
     }
 
+    async fn describe_user(
+        self,
+        _: Context,
+        _: floe_client::UserName,
+    ) -> Result<AccessReport, Failure> {
+        Err(ErrorCode::InvalidRequest.into())
+    }
+
     async fn alter_access(self, _: Context, _: AccessEdits) -> Result<(), Failure> {
         Err(ErrorCode::InvalidRequest.into())
     }

@@ -116,3 +116,24 @@ fn a_change_of_ones_own_password_cannot_bring_a_deleted_user_back() {
     assert_eq!(apply(&mut state, change(2, 3)), stale);
     assert_eq!(state.access().user(&user), None);
 }
+
+#[test]
+fn more_than_ten_thousand_users_require_level_five() {
+    let create = |number| AccessEdit::SetSuperuser {
+        user: UserName::new(format!("user-{number}")).unwrap(),
+        is_superuser: true,
+    };
+    let command = Command::AlterAccess {
+        edits: (0..=10_000).map(create).collect(),
+        seed: [0; 32],
+    };
+    let mut state = formed(1);
+    raise(&mut state, Level::ACCESS);
+    let refused = apply(&mut state, command.clone());
+    assert!(matches!(
+        refused,
+        Err(Refusal::Access(EditRefusal::TooMany { max: 10_000, .. }))
+    ));
+    raise(&mut state, Level::FIFTH);
+    apply(&mut state, command).unwrap();
+}
