@@ -103,7 +103,10 @@ fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
 /// Where a group belongs, if it is led here and should not be.
 fn place_of(core: &Core, state: &State, group: RaftGroupId, fitness: Fitness) -> Option<NodeId> {
     if group == RaftGroupId::METADATA {
-        return metadata_heir(core, state).filter(|_| fitness != Fitness::Fit);
+        return match fitness {
+            Fitness::Fit => better_connected_voter(core),
+            Fitness::Leaving | Fitness::Unfit => metadata_heir(core, state),
+        };
     }
     let raft = core.raft.group(group)?;
     raft.role().serving_epoch()?;
@@ -143,6 +146,26 @@ fn metadata_heir(core: &Core, state: &State) -> Option<NodeId> {
         .filter(|_| core.controller.is_here())?;
     let set = state.replica_set(RaftGroupId::METADATA)?;
     first_fit(core, set, raft)
+}
+
+/// A voter that more nodes can reach than this controller. A node that is cut off from the controller cannot
+/// serve new clients, and cannot win an election while the others still hear the controller. Only a strictly
+/// better voter is chosen, so the role does not move back and forth.
+fn better_connected_voter(core: &Core) -> Option<NodeId> {
+    let controller = &core.controller;
+    let raft = controller.group().filter(|_| controller.is_here())?;
+    let links = core.broken_links();
+    let broken_at = |node| {
+        let ends_here = |&&(one, other): &&(NodeId, NodeId)| one == node || other == node;
+        links.iter().filter(ends_here).count()
+    };
+    let own = broken_at(core.config.node_id);
+    // A node of an older build sends no report, so its links are unknown.
+    let reports = |node| !core.health.report_of(node).connected.is_empty();
+    let voters = raft.voters().into_iter().map(|voter| voter.node_id);
+    voters
+        .filter(|&node| broken_at(node) < own && reports(node) && can_lead(core, raft, node))
+        .min_by_key(|&node| broken_at(node))
 }
 
 fn has_settled(core: &Core, node: NodeId) -> bool {

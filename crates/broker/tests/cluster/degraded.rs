@@ -1,9 +1,9 @@
-//! A live majority makes progress, also when one of its replicas is far behind.
+//! A live majority makes progress, also when one of its replicas is far behind or a link is cut.
 
 use floe_model::{NodeId, Offset};
 use floe_rpc::PartitionKey;
 
-use crate::harness::{Cluster, batch, create_topic, key_of};
+use crate::harness::{Cluster, batch, create_topic, eventually, key_of};
 
 /// Several times what a follower may hold in memory without applying it.
 const BACKLOG_RECORDS: i64 = 60;
@@ -52,4 +52,22 @@ async fn a_throttled_follower_is_released_when_the_other_one_cannot_write() {
     let (leader, _) = cluster.leader(key).await;
     cluster.fill_disk(NodeId(3 - leader.0));
     assert_commits(cluster, key).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_controller_moves_to_the_node_that_both_ends_of_a_cut_link_reach() {
+    let cluster = Cluster::start(3).await;
+    let controller = cluster.broker(1).controller().unwrap();
+    let mut others = cluster.ids();
+    others.retain(|&node| node != controller);
+    let (cut_off, between) = (others[0], others[1]);
+    cluster.cut_link(controller, cut_off);
+    eventually("a controller that all nodes reach", || async {
+        let brokers = cluster.brokers();
+        brokers.iter().all(|one| one.controller() == Some(between))
+    })
+    .await;
+    cluster.broker(cut_off.0).init_producer().await.unwrap();
+    cluster.heal();
+    cluster.stop().await;
 }
