@@ -89,17 +89,7 @@ pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Nod
         core.raft.set_peers(core.seed_peers());
         desk.open(&core);
         core.spawn(client_listener::run(Arc::clone(&core), client_listener));
-        core.spawn_until_stop(watch_store(Arc::clone(&core)));
-        let one = Arc::clone(&core);
-        core.spawn_until_stop(async move { one.confirmer.run(&one.controller).await });
-        let one = Arc::clone(&core);
-        core.spawn_until_stop(async move { one.clock.follow(&one.peer_facts).await });
-        core.spawn_until_stop(retention::run(Arc::clone(&core)));
-        core.spawn_until_stop(node_facts::run(Arc::clone(&core)));
-        health::start(&core);
-        core.spawn_until_stop(level::follow(Arc::clone(&core)));
-        core.spawn_until_stop(closing::run(Arc::clone(&core)));
-        core.spawn_until_stop(audit::run(Arc::clone(&core)));
+        start_background_tasks(&core);
         core.spawn_until_stop(bootstrap::run(Arc::clone(&core), publisher));
         Ok(Node {
             core,
@@ -107,6 +97,20 @@ pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Nod
             peer_addr,
         })
     })
+}
+
+fn start_background_tasks(core: &Arc<Core>) {
+    core.spawn_until_stop(watch_store(Arc::clone(core)));
+    let one = Arc::clone(core);
+    core.spawn_until_stop(async move { one.confirmer.run(&one.controller).await });
+    let one = Arc::clone(core);
+    core.spawn_until_stop(async move { one.clock.follow(&one.peer_facts).await });
+    core.spawn_until_stop(retention::run(Arc::clone(core)));
+    core.spawn_until_stop(node_facts::run(Arc::clone(core)));
+    health::start(core);
+    core.spawn_until_stop(level::follow(Arc::clone(core)));
+    core.spawn_until_stop(closing::run(Arc::clone(core)));
+    core.spawn_until_stop(audit::run(Arc::clone(core)));
 }
 
 impl Node {

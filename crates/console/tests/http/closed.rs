@@ -67,7 +67,6 @@ async fn ask_as(served: &TestServer, browser: &Env, user: &str, path: &str) -> (
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[expect(clippy::too_many_lines, reason = "one cluster, from open to closed")]
 async fn a_closed_cluster_shows_each_user_what_he_may_see_and_strangers_nothing() {
     let certs = tempfile::tempdir().unwrap();
     let (of_node, browser) = machines(certs.path());

@@ -110,7 +110,10 @@ async fn a_leader_that_cannot_read_what_a_follower_needs_ends() {
     let (_journal, log) = reopened(&vfs).await;
     let mut store = LogStore::new(log);
     assert!(vfs.rot(Path::new("/data/p"), ".log", 100) > 0);
-    let read = store.clone().read_unread(LogIndex(0)..LogIndex(10), 1 << 20).await;
+    let read = store
+        .clone()
+        .read_unread(LogIndex(0)..LogIndex(10), 1 << 20)
+        .await;
     assert!(matches!(read, Err(ReadError::Damaged(_))), "{read:?}");
     assert!(store.limited_get_log_entries(2, 8).await.is_err());
 }
