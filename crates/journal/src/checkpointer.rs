@@ -106,7 +106,7 @@ impl Checkpointer {
             return Ok(false);
         };
         self.sync_new_dirs(node)?;
-        self.sync(node, id)?;
+        self.sync(node, id, true)?;
         Ok(true)
     }
 
@@ -124,11 +124,16 @@ impl Checkpointer {
     }
 
     /// Syncs what a group wrote; `false` when it wrote nothing.
-    fn sync(&mut self, node: &Node, id: RaftGroupId) -> Result<bool, IoFailure> {
+    fn sync(
+        &mut self,
+        node: &Node,
+        id: RaftGroupId,
+        has_just_written: bool,
+    ) -> Result<bool, IoFailure> {
         let Some(mut dirty) = self.dirty.remove(&id) else {
             return Ok(false);
         };
-        let synced = sync_group(node, &dirty);
+        let synced = sync_group(node, &dirty, has_just_written);
         if !matches!(synced, Ok(true)) {
             // Not settled: the next checkpoint syncs these files again.
             dirty.unsynced_bytes = 0;
@@ -146,7 +151,7 @@ impl Checkpointer {
             return Ok(false);
         }
         while let Some(id) = self.running.as_mut().and_then(VecDeque::pop_front) {
-            if self.sync(node, id)? {
+            if self.sync(node, id, false)? {
                 return Ok(false);
             }
         }
@@ -274,7 +279,11 @@ pub(crate) fn image_path(dir: &Path, generation: u64) -> PathBuf {
 }
 
 /// Syncs the files of a group. Returns `false` if a truncation, purge or reset makes the synced position uncertain.
-fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
+fn sync_group(
+    node: &Node,
+    dirty: &UnsyncedFiles,
+    has_just_written: bool,
+) -> Result<bool, IoFailure> {
     let group = &dirty.group;
     let (written, growing, resets) = {
         let state = group.lock();
@@ -288,7 +297,7 @@ fn sync_group(node: &Node, dirty: &UnsyncedFiles) -> Result<bool, IoFailure> {
     };
     // A recovering replica writes gigabytes of old records that nobody is about to read. Caching them would
     // evict what consumers do read, and fresh pages cost more CPU time than the writes themselves.
-    let is_recovering = dirty.unsynced_bytes >= node.budget.piece_bytes()
+    let is_recovering = has_just_written
         && written.appended_at_ms.saturating_add(RECOVERED_AGE_MS) < node.clock.wall_ms();
     let dir = node.group_dir(group.id);
     for name in &dirty.files {

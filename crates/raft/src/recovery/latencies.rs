@@ -34,12 +34,6 @@ impl Latencies {
         self.total
     }
 
-    /// Halves the weight of all samples, so that newer ones count more.
-    pub(super) fn decay(&mut self) {
-        self.counts.iter_mut().for_each(|count| *count /= 2);
-        self.total = self.counts.iter().sum();
-    }
-
     /// The 98th percentile in seconds. The 99th would blame recovery for every rare stall of the machine.
     pub(super) fn p98_s(&self) -> f64 {
         let mut above = self.total / 50;
@@ -65,7 +59,5 @@ mod tests {
         assert!(latencies.p98_s() < 0.0012);
         (0..15).for_each(|_| latencies.add(ms(100)));
         assert!((0.08..0.12).contains(&latencies.p98_s()));
-        latencies.decay();
-        assert_eq!(latencies.count(), 500);
     }
 }

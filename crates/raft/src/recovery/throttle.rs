@@ -21,7 +21,7 @@ use super::latencies::Latencies;
 const MIB: f64 = (1 << 20) as f64;
 /// Bytes per second beside producers: at the start, at least and at most.
 const RATE_FIRST: f64 = 32.0 * MIB;
-const RATE_MIN: f64 = 16.0 * MIB;
+const RATE_MIN: f64 = 24.0 * MIB;
 const RATE_MAX: f64 = 4096.0 * MIB;
 /// The factor by which recovery may raise the 98th percentile of commit latency.
 const SLOWDOWN_MAX: f64 = 2.0;
@@ -32,8 +32,9 @@ const ADJUSTED_EVERY: Duration = Duration::from_secs(1);
 /// A percentile of fewer samples means nothing. With fewer commits than this in [`SAMPLED_FOR_MAX`], the rate doubles.
 const SAMPLES_MIN: u32 = 100;
 const SAMPLED_FOR_MAX: Duration = Duration::from_secs(3);
-/// The baseline forgets half of its samples when it has this many.
-const BASELINE_SAMPLES_MAX: u32 = 4000;
+/// The baseline is replaced by newer samples at most this often. It must forget an earlier overload completely,
+/// or a few of those samples would set its 98th percentile.
+const BASELINE_RENEWED_EVERY: Duration = Duration::from_secs(3);
 /// A node that has committed no records for this long has no producers.
 const NO_PRODUCERS_AFTER: Duration = Duration::from_secs(2);
 /// Recovery pauses for the first part of each period.
@@ -78,7 +79,11 @@ struct State {
     adjusted_at: Duration,
     /// Bytes sent since the last adjustment.
     sent_bytes: u64,
-    baseline: Latencies,
+    /// The 98th percentile of commit latency without recovery.
+    baseline_s: Option<f64>,
+    /// The samples for the next baseline, and when the first of them was taken.
+    resting: Latencies,
+    resting_since: Duration,
     recovering: Latencies,
 }
 
@@ -156,7 +161,9 @@ impl State {
             committed_at: None,
             adjusted_at: Duration::ZERO,
             sent_bytes: 0,
-            baseline: Latencies::default(),
+            baseline_s: None,
+            resting: Latencies::default(),
+            resting_since: Duration::ZERO,
             recovering: Latencies::default(),
         }
     }
@@ -204,9 +211,14 @@ impl State {
             self.recovering.add(latency);
             return;
         }
-        self.baseline.add(latency);
-        if self.baseline.count() >= BASELINE_SAMPLES_MAX {
-            self.baseline.decay();
+        if self.resting.count() == 0 {
+            self.resting_since = moment.now;
+        }
+        self.resting.add(latency);
+        let is_due =
+            self.baseline_s.is_none() || moment.now >= self.resting_since + BASELINE_RENEWED_EVERY;
+        if is_due && self.resting.count() >= SAMPLES_MIN {
+            self.baseline_s = Some(std::mem::take(&mut self.resting).p98_s());
         }
     }
 
@@ -216,12 +228,14 @@ impl State {
         if sampled_for < ADJUSTED_EVERY || (!has_samples && sampled_for < SAMPLED_FOR_MAX) {
             return;
         }
-        let tolerated_s = self.baseline.p98_s() * SLOWDOWN_MAX + UNNOTICED_S;
-        let factor = match has_samples {
-            false => 2.0,
-            true if self.baseline.count() < SAMPLES_MIN => 1.0,
-            true if self.recovering.p98_s() > tolerated_s => 0.75,
-            true => 1.25,
+        let tolerated_s = self
+            .baseline_s
+            .map(|p98_s| p98_s * SLOWDOWN_MAX + UNNOTICED_S);
+        let factor = match tolerated_s {
+            _ if !has_samples => 2.0,
+            None => 1.0,
+            Some(tolerated_s) if self.recovering.p98_s() > tolerated_s => 0.75,
+            Some(_) => 1.25,
         };
         // A rate far above what was really sent would limit nothing, and would take long to come down.
         let reached = self.sent_bytes as f64 / sampled_for.as_secs_f64();
@@ -230,7 +244,7 @@ impl State {
         tracing::debug!(
             bytes_per_s = self.bytes_per_s,
             reached,
-            baseline_p98_s = self.baseline.p98_s(),
+            baseline_p98_s = self.baseline_s,
             p98_s = self.recovering.p98_s(),
             "recovery rate adjusted"
         );
@@ -280,6 +294,14 @@ mod tests {
         let rate = settled_rate(|rate| if rate > 100.0 { 20 } else { 3 });
         assert!((70.0..130.0).contains(&rate), "{rate}");
         assert_eq!(settled_rate(|_| 20), RATE_MIN / MIB);
+    }
+
+    #[test]
+    fn the_baseline_forgets_an_earlier_overload() {
+        let mut state = State::new();
+        (0..10_000).for_each(|ms| state.committed(100 * MS, at(ms)));
+        (1000..1700).for_each(|step| state.committed(2 * MS, at(10 * step)));
+        assert!(state.baseline_s < Some(0.003), "{:?}", state.baseline_s);
     }
 
     #[test]
