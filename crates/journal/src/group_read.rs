@@ -87,8 +87,10 @@ impl RaftGroupCore {
                 if entry.index >= wanted.end || (bytes > max_bytes && !out.is_empty()) {
                     return ControlFlow::Break(());
                 }
+                // The next entry is probably as large. If it did not fit, it would be read twice.
+                let is_full = bytes + entry.encoded_len() > max_bytes;
                 out.push(entry);
-                stop_when(bytes >= max_bytes)
+                stop_when(is_full)
             };
             let read = self.scan_cold(cold, Seek::Index(range.start), collect);
             if let Some(entries) = read.await? {
