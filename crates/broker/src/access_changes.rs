@@ -36,7 +36,15 @@ impl Broker {
     ) -> Result<(), Failure> {
         self.check_serving()?;
         self.await_level(Level::ACCESS).await;
-        let access = self.confirmed_for(asker, &edits).await?;
+        let confirmed = self.confirmed_for(asker, &edits).await;
+        let access = confirmed.inspect_err(|failure| {
+            // Anybody can cause these failures, so only those of a principal that appears authorized are logged.
+            let local = self.access();
+            let allowed = edits.iter().filter(|edit| local.may_edit(asker, edit));
+            for change in allowed.filter_map(|edit| audited(&local, asker, edit)) {
+                change.failed(failure);
+            }
+        })?;
         let own_password = self.authorize_edits(&access, asker, &edits)?;
         // An empty list of edits passes the check without any right, so it must not reach the metadata log.
         if edits.is_empty() {

@@ -350,7 +350,13 @@ impl ClientApi for ClientService {
             }
         };
         let change = change.unless(request.is_question);
-        change.record(broker.order_moves(request).await)
+        match broker.order_moves(request).await {
+            Ok(plan) if !plan.is_ordered => {
+                change.failed(format!("{} replicas cannot be moved", plan.stuck_total));
+                Ok(plan)
+            }
+            result => change.record(result),
+        }
     }
 
     async fn chaos(self, _: Context, request: ChaosRequest) -> Result<ChaosState, Failure> {

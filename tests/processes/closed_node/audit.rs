@@ -1,5 +1,6 @@
 //! The audit log of a node at the default log level.
 
+use floe_client::{MoveOrder, NodeId, NodeOrder};
 use serde_json::Value;
 
 use super::*;
@@ -84,6 +85,12 @@ async fn changes_through_every_protocol_are_logged_with_principal_address_and_ou
         .config("sasl.password", "hunter2");
     unknown.send().await.unwrap_err();
     closed.audited("action=alter_topic,outcome=failure").await;
+    let drain = admin.order_moves(MoveOrder::Node {
+        node: NodeId(1),
+        order: NodeOrder::Drain,
+    });
+    assert!(!drain.await.unwrap().is_ordered);
+    closed.audited("action=drain_node,outcome=failure").await;
     closed.as_root("access open", b"");
     closed
         .audited(&format!("{by_root},action=open_cluster"))

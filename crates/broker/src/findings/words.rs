@@ -93,7 +93,7 @@ pub(super) fn of(finding: &Finding) -> Words {
         } => certificate_ends(*node, file, *days_left),
         Finding::CertificateKept { node, fault } => Words::new(
             format!(
-                "node {node} keeps its old certificate, because the new one cannot be used: {fault}"
+                "node {node} keeps its old certificate on at least one port, because the new one cannot be used: {fault}"
             ),
             "put a pair there that fits; the node uses it at once",
         ),

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use floe_client::{Admin, ErrorKind, FindingReport, NodeFindings, NodeInfo, Severity};
+use floe_client::{Admin, ErrorKind, FindingReport, NodeFindings, NodeInfo, Severity, TlsError};
 use serde::Serialize;
 
 /// For one question to one node, which may be away.
@@ -62,6 +62,9 @@ impl SilentNode {
             Reason::Denied => {
                 "was not checked: permission denied; this needs the Describe operation on the cluster"
             }
+            Reason::Tls => {
+                "was not checked: the TLS handshake failed; check that its certificate is trusted and has not expired"
+            }
             Reason::OtherNode => "was not checked: another node answers at its advertised address",
         };
         format!("node {} {why}", self.node)
@@ -80,6 +83,8 @@ pub enum Reason {
     Denied,
     /// Another node answered at its address.
     OtherNode,
+    /// The TLS handshake with it failed.
+    Tls,
 }
 
 impl Diagnosis {
@@ -99,6 +104,7 @@ impl Diagnosis {
                     continue;
                 }
                 Err(error) if error.access().is_some() => Reason::Denied,
+                Err(error) if error.tls().is_some_and(is_refusal) => Reason::Tls,
                 Err(error) if error.kind() == ErrorKind::Incompatible && error.tls().is_none() => {
                     Reason::OlderBuild
                 }
@@ -219,10 +225,21 @@ impl FindingRow {
             node: finding.node.map(|node| node.0),
             what: finding.what,
             advice: finding.advice,
-            command: finding.command.map(|command| command + here),
+            command: finding
+                .command
+                .map(|command| match command.starts_with("floe cert ") {
+                    // It works on local files and takes no server.
+                    true => command,
+                    false => command + here,
+                }),
             told_by: vec![told_by],
         }
     }
+}
+
+/// Whether the node answered, and the handshake failed all the same.
+fn is_refusal(error: &TlsError) -> bool {
+    !matches!(error, TlsError::Io(_) | TlsError::Timeout)
 }
 
 #[cfg(test)]
@@ -270,6 +287,15 @@ mod tests {
             ]
         );
         assert_eq!(diagnosis.findings[1].told_by, [1, 2]);
+    }
+
+    #[test]
+    fn a_command_for_local_files_gets_no_server() {
+        let command = "floe cert node --config FILE";
+        let mut expiring = finding(Severity::Warning, Some(1), "the certificate expires");
+        expiring.command = Some(command.to_owned());
+        let row = FindingRow::new(expiring, 1, " --server db1:9192");
+        assert_eq!(row.command.as_deref(), Some(command));
     }
 
     #[test]
