@@ -33,8 +33,13 @@ fn end_at_recovery(core: &Core, key: &TopicIdPartition, epoch: LeaderEpoch) -> O
     let partition = core.partitions.get(key)?;
     // Only a recovery advances the term this far. The lost replicas may have used a part of its jump.
     let recovered = u64::try_from(epoch.0).ok()? + TERMS_AHEAD / 2;
-    if partition.log().progress().applied?.term.0 < recovered {
+    let log = partition.log().progress();
+    if log.last?.term.0 < recovered {
         return None;
+    }
+    // The coordinator can serve before the partition has its first leader, so its state may not be current yet.
+    if log.applied.is_none_or(|applied| applied.term.0 < recovered) {
+        return Some(partition.log().next_offset());
     }
     let state = partition.state().lock();
     let is_later =
