@@ -15,6 +15,7 @@ mod throttle;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use floe_env::Clock;
 use floe_model::NodeId;
@@ -30,6 +31,11 @@ pub(crate) const PIECE_BYTES: usize = 240 << 10;
 /// The size of one recovery append where only throughput counts.
 const LARGE_PIECE_BYTES: usize = 1000 << 10;
 
+/// The window begins at this size, and never shrinks below it.
+const WINDOW_BYTES_MIN: usize = 2 << 20;
+/// A piece that takes longer has queued on a saturated link, where it delays heartbeats and other partitions.
+const CONGESTED_AFTER: Duration = Duration::from_millis(400);
+
 /// The recovery limits of one node.
 pub(crate) struct Recovery {
     pub(crate) throttle: Throttle,
@@ -42,7 +48,11 @@ pub(crate) struct Recovery {
 struct Lane {
     /// Held from before a read until the piece fits the window, so that only one piece waits in memory.
     reading: tokio::sync::Mutex<()>,
+    /// Has `window_bytes_max` permits. While the window is smaller, each byte takes more than one.
     window: Arc<Semaphore>,
+    window_bytes_max: usize,
+    /// Held for one read or change.
+    window_bytes: Mutex<usize>,
 }
 
 /// Entries that may be sent now.
@@ -56,7 +66,20 @@ pub(crate) struct Piece {
 /// A piece's share of its peer's window.
 pub(crate) struct WindowShare {
     _bytes: OwnedSemaphorePermit,
-    _lane: Arc<Lane>,
+    size_bytes: usize,
+    lane: Arc<Lane>,
+}
+
+impl WindowShare {
+    /// Frees the share, and grows or shrinks the window by it.
+    pub(crate) fn answered(self, latency: Duration) {
+        let mut window_bytes = self.lane.window_bytes.lock();
+        let next = match latency < CONGESTED_AFTER {
+            true => *window_bytes + self.size_bytes,
+            false => window_bytes.saturating_sub(self.size_bytes),
+        };
+        *window_bytes = next.max(WINDOW_BYTES_MIN).min(self.lane.window_bytes_max);
+    }
 }
 
 impl Recovery {
@@ -96,7 +119,8 @@ impl Recovery {
         if let Some(turn) = turn {
             turn.charge(size_bytes);
         }
-        let share = u32::try_from(size_bytes.min(self.window_bytes as u64)).unwrap_or(u32::MAX);
+        let (current, max) = (*lane.window_bytes.lock() as u64, self.window_bytes as u64);
+        let share = u32::try_from(size_bytes.min(current) * max / current).unwrap_or(u32::MAX);
         let bytes = Arc::clone(&lane.window).acquire_many_owned(share).await;
         drop(reading);
         Ok(Piece {
@@ -104,7 +128,8 @@ impl Recovery {
             is_throttled,
             share: WindowShare {
                 _bytes: bytes.expect("nobody closes a window"),
-                _lane: lane,
+                size_bytes: size_bytes as usize,
+                lane,
             },
         })
     }
@@ -118,6 +143,8 @@ impl Recovery {
         let lane = Arc::new(Lane {
             reading: tokio::sync::Mutex::default(),
             window: Arc::new(Semaphore::new(self.window_bytes)),
+            window_bytes_max: self.window_bytes,
+            window_bytes: Mutex::new(self.window_bytes.min(WINDOW_BYTES_MIN)),
         });
         lanes.insert((peer, is_throttled), Arc::downgrade(&lane));
         lane
@@ -159,6 +186,23 @@ mod tests {
         assert!(piece_now(&recovery, 3, false).is_some());
         sent.pop();
         assert!(piece_now(&recovery, 2, false).is_some());
+    }
+
+    #[tokio::test]
+    async fn the_window_grows_on_a_fast_link_and_shrinks_on_a_saturated_one() {
+        let recovery = recovery(1 << 20);
+        let lane = recovery.lane(NodeId(2), false);
+        let answer_after = |latency| {
+            let piece = piece_now(&recovery, 2, false).unwrap();
+            piece.share.answered(latency);
+            *lane.window_bytes.lock() - WINDOW_BYTES_MIN
+        };
+        let size_bytes = entry(1).encoded_len();
+        assert_eq!(answer_after(Duration::ZERO), size_bytes);
+        assert_eq!(answer_after(Duration::ZERO), 2 * size_bytes);
+        assert_eq!(answer_after(CONGESTED_AFTER), size_bytes);
+        assert_eq!(answer_after(CONGESTED_AFTER), 0);
+        assert_eq!(answer_after(CONGESTED_AFTER), 0);
     }
 
     #[tokio::test]

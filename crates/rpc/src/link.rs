@@ -129,7 +129,7 @@ impl PeerLink {
             let (target, stop) = (target.clone(), stop.clone());
             tasks.spawn(async move { line.keep(&env, &me, &target, &stop).await });
         }
-        let pump = Pump::new(Arc::clone(&data), limits, queue);
+        let pump = Pump::new(Arc::clone(&data), limits, env.clock.clone(), queue);
         let pump_stop = stop.clone();
         tasks.spawn(async move { pump.run(&pump_stop).await });
         let room_bytes = limits.append_bytes.min(Semaphore::MAX_PERMITS);

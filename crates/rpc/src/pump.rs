@@ -2,12 +2,15 @@
 //!
 //! There is no timer: while all calls of the window are in flight the queue grows, and the next
 //! call takes what has gathered. A full call gains nothing by waiting, so it leaves beyond that window, which keeps
-//! a link with a long round-trip time busy. Invariant: appends start at the receiver in the order in which
+//! a link with a long round-trip time busy. The number of such calls grows while they are answered quickly, and
+//! shrinks otherwise. Invariant: appends start at the receiver in the order in which
 //! they were queued, as far as they are sent on one connection; each is answered or failed once;
 //! the queue and the calls together hold at most the link's bytes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use floe_env::Clock;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
@@ -15,6 +18,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::line::{Line, PeerStub};
 use crate::{AppendEntries, AppendReply, CallError, LinkError, LinkLimits, PeerCalls};
+
+/// A full call that takes longer has queued on a saturated link, where more calls would only time out.
+const CONGESTED_AFTER: Duration = Duration::from_millis(400);
 
 /// An append on its way.
 pub(crate) struct QueuedAppend {
@@ -41,6 +47,9 @@ impl Waiter {
 pub(crate) struct Pump {
     line: Arc<Line>,
     limits: LinkLimits,
+    clock: Arc<dyn Clock>,
+    /// How many calls may be in flight when a full one leaves.
+    full_calls: usize,
     queue: mpsc::Receiver<QueuedAppend>,
     /// Taken from the queue for the next call. Only the last one can exceed the limits of a call.
     gathered: Vec<QueuedAppend>,
@@ -51,11 +60,14 @@ impl Pump {
     pub(crate) fn new(
         line: Arc<Line>,
         limits: LinkLimits,
+        clock: Arc<dyn Clock>,
         queue: mpsc::Receiver<QueuedAppend>,
     ) -> Self {
         Self {
             line,
             limits,
+            clock,
+            full_calls: limits.append_calls,
             queue,
             gathered: Vec::new(),
             gathered_bytes: 0,
@@ -78,7 +90,7 @@ impl Pump {
         let timeout = self.limits.append_timeout;
         loop {
             let calls_max = match self.is_call_full() {
-                true => self.limits.full_calls.max(self.limits.append_calls),
+                true => self.full_calls,
                 false => self.limits.append_calls,
             };
             let may_send = calls.len() < calls_max.max(1) && !self.gathered.is_empty();
@@ -86,11 +98,22 @@ impl Pump {
             tokio::select! {
                 // Polling the calls first also starts them in order.
                 biased;
-                Some(()) = calls.next(), if !calls.is_empty() => {}
+                Some(full_call_sent_at) = calls.next(), if !calls.is_empty() => {
+                    if let Some(sent_at) = full_call_sent_at {
+                        self.adjust_window(sent_at);
+                    }
+                }
                 ready = self.line.ready(), if may_send => match ready {
                     Ok(stub) => {
+                        self.gather_queued();
+                        let is_full = self.is_call_full();
                         let (requests, waiters) = self.batch();
-                        calls.push(send(stub.with_timeout(timeout), requests, waiters));
+                        let sent_at = is_full.then(|| self.clock.now());
+                        let call = send(stub.with_timeout(timeout), requests, waiters);
+                        calls.push(async move {
+                            call.await;
+                            sent_at
+                        });
                     }
                     Err(error) => self.fail_queued(&error),
                 },
@@ -112,13 +135,26 @@ impl Pump {
         self.gathered.push(queued);
     }
 
-    /// Takes what fits one call.
-    fn batch(&mut self) -> (Vec<AppendEntries>, Vec<Waiter>) {
+    fn adjust_window(&mut self, sent_at: Duration) {
+        let calls = match self.clock.now().saturating_sub(sent_at) < CONGESTED_AFTER {
+            true => self.full_calls + 1,
+            false => self.full_calls.saturating_sub(1),
+        };
+        self.full_calls = calls
+            .min(self.limits.full_calls)
+            .max(self.limits.append_calls);
+    }
+
+    fn gather_queued(&mut self) {
         while !self.is_call_full()
             && let Ok(queued) = self.queue.try_recv()
         {
             self.gather(queued);
         }
+    }
+
+    /// Takes what fits one call.
+    fn batch(&mut self) -> (Vec<AppendEntries>, Vec<Waiter>) {
         let is_over = self.gathered_bytes > self.limits.call_bytes && self.gathered.len() > 1;
         let left_over = self.gathered.pop_if(|_| is_over);
         let taken = self.gathered.drain(..);

@@ -188,12 +188,18 @@ async fn a_link_comes_back_with_its_peer() {
 
 /// Over a long round trip, two calls at a time would limit a link to a few megabytes per second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn full_calls_leave_without_waiting_for_replies() {
+async fn more_full_calls_are_in_flight_after_quick_replies() {
+    const ANSWERED_CALLS: u32 = 50;
     let calls = Arc::new(AtomicU32::new(0));
     let counted = Arc::clone(&calls);
-    let node = peer_node("127.0.0.1:0", identity(2), move |_, _| {
-        counted.fetch_add(1, Ordering::Relaxed);
-        pending()
+    let node = peer_node("127.0.0.1:0", identity(2), move |channel, request| {
+        let is_answered = counted.fetch_add(1, Ordering::Relaxed) < ANSWERED_CALLS;
+        async move {
+            match is_answered {
+                true => answer(channel, request).await,
+                false => pending().await,
+            }
+        }
     })
     .await;
     let limits = LinkLimits {
@@ -203,10 +209,11 @@ async fn full_calls_leave_without_waiting_for_replies() {
         ..LinkLimits::default()
     };
     let link = link_to(&node.addr.to_string(), 2, limits);
-    let _waiting: Vec<_> = (0..100)
-        .map(|index| link.append(append(1, index)))
-        .collect();
-    eventually("six calls", || calls.load(Ordering::Relaxed) == 6).await;
+    let append = |index| link.append(append(1, index));
+    let _waiting: Vec<_> = (0..300).map(append).collect();
+    let has_grown = || calls.load(Ordering::Relaxed) > ANSWERED_CALLS + 2;
+    eventually("more than two unanswered calls", has_grown).await;
+    assert!(calls.load(Ordering::Relaxed) <= ANSWERED_CALLS + 6);
     link.shutdown().await;
     node.stop().await;
 }

@@ -214,9 +214,13 @@ where
             self.read_next(client, rest, last);
         }
         let reply = client.send(link, Append { entries, ..append });
+        let (clock, sent_at) = (client.clock.clone(), client.clock.now());
         self.in_flight.push_back(Box::pin(async move {
-            let _until_answered = share;
-            reply.await
+            let reply = reply.await;
+            if reply.is_ok() {
+                share.answered(clock.now().saturating_sub(sent_at));
+            }
+            reply
         }));
     }
 
