@@ -9,7 +9,6 @@ mod churn;
 mod contents;
 mod ghost;
 mod kafka;
-mod liveness;
 mod lookups;
 mod migrate;
 mod names;
@@ -17,22 +16,19 @@ mod probe;
 mod produce;
 mod setup;
 mod storm;
-mod throttle;
 mod trim;
 
 pub use bytes_compared::compare_replicas;
 pub use churn::churn;
-pub use ghost::{GROUP as GHOST_GROUP, haunt};
+pub use ghost::haunt;
 pub use kafka::{GroupProtocol, KAFKA_GROUP};
-pub use liveness::{BACKLOG_TOPIC, witness, write_backlog};
 pub use lookups::look_up;
 pub use migrate::migrate;
 pub use names::contend;
 pub use probe::probe;
-pub use setup::make_topics;
+pub use setup::make_topic;
 pub use storm::storm;
-pub use throttle::throttle;
-pub use trim::{TOPIC as TRIMMED_TOPIC, trim};
+pub use trim::trim;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -72,8 +68,6 @@ pub struct Workload {
     pub topic: Topic,
     /// What Kafka's consumers speak in this run.
     pub group_protocol: GroupProtocol,
-    /// The node that is to lead the partition of the backlog.
-    pub backlog_leader: Option<u32>,
 }
 
 /// One life of a topic: made again under the same name, it is another one in the history.
@@ -158,9 +152,9 @@ impl Run for Workload {
         }
     }
 
-    fn reached(&self, follower: Follower, partition: PartitionIndex, next: Offset) {
+    fn reached(&self, follower: Follower, partition: PartitionIndex, _next: Offset) {
         if follower == Follower::Group {
-            self.signals.consumed(GROUP, partition.0, next);
+            self.signals.consumed(GROUP, partition.0);
         }
     }
 
@@ -203,9 +197,7 @@ pub async fn client_host(workload: Workload, env: Env) {
 /// against a time limit, or a few rests in a row would be blamed on the cluster.
 async fn member_pause(workload: &Workload, rng: &Rng) {
     match workload.signals.phase() {
-        Phase::Liveness | Phase::Converge => {
-            tokio::time::sleep(rng.jitter(Duration::ZERO, BREATH)).await
-        }
+        Phase::Converge => tokio::time::sleep(rng.jitter(Duration::ZERO, BREATH)).await,
         _ => pause(rng).await,
     }
 }

@@ -19,10 +19,9 @@ use tokio::time::{Instant, sleep};
 
 use super::caller::{Caller, TIMEOUT};
 use super::{RETRY, TOPIC, Workload};
-use crate::signals::{Phase, Progress};
+use crate::signals::Phase;
 
-/// The group of both members.
-pub const GROUP: &str = "ghosts";
+const GROUP: &str = "ghosts";
 const SESSION: Duration = Duration::from_secs(2);
 /// What a member may take to give partitions up.
 const PATIENCE: Duration = Duration::from_secs(6);
@@ -129,12 +128,7 @@ impl House<'_> {
             return None;
         }
         match self.beat(member).await {
-            Ok(reply) => {
-                take(member, reply);
-                if !member.held.is_empty() {
-                    self.workload.signals.made(Progress::Assignment(GROUP));
-                }
-            }
+            Ok(reply) => take(member, reply),
             Err(Some(code)) if !code.is_retriable() => return None,
             Err(_) => {}
         }
