@@ -8,8 +8,8 @@ use floe_model::{ClusterId, Level};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::node::Node;
 use crate::node_meta::{NodeMeta, write_cluster_name};
+use crate::shared::Node;
 use crate::{JournalMetrics, NodeIdentity, StoreError, StoreStatus};
 
 /// The store of one node. Cheap to clone.

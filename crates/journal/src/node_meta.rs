@@ -16,7 +16,7 @@ use floe_model::{ClusterId, Incarnation, Level, NodeId, NodeUuid};
 use parking_lot::Mutex;
 
 use crate::io_failure::IoFailure;
-use crate::state_file::read_whole;
+use crate::segment::state_file::read_whole;
 use crate::{Damage, NodeIdentity, OpenError};
 
 /// Version of the data directory as a whole: the newest level that this build reads.

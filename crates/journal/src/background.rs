@@ -1,0 +1,8 @@
+//! Background work: filling partition segments, checkpointing and removing obsolete files.
+
+pub(crate) mod checkpoint_image;
+pub(crate) mod checkpointer;
+pub(crate) mod file_removal;
+pub(crate) mod machine;
+pub(crate) mod queue;
+pub(crate) mod segment_write;

@@ -1,0 +1,340 @@
+//! The background of a store: fills partition segments, checkpoints, removes old files.
+//!
+//! A step does one piece of each kind of work that is due, so that a long checkpoint does not
+//! stop the writing and the other way round. Sleeps for good when nothing is dirty: idle groups
+//! cost nothing here. A full disk is back-pressure and tried again; any other error poisons.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use floe_env::{IoMachine, Step};
+
+use crate::StoreError;
+use crate::background::checkpointer::{Checkpointer, awaits_writes, reappend_oldest};
+use crate::background::file_removal::{clean, remove_group};
+use crate::background::queue::{DirtyRaftGroup, FileWork, PendingWork};
+use crate::background::segment_write::write_piece;
+use crate::io_failure::IoFailure;
+use crate::node_meta::NodeMeta;
+use crate::shared::Node;
+
+/// Applied entries wait to be batched for at most this long, and at most half the checkpoint interval.
+const LINGER: Duration = Duration::from_secs(5);
+/// Pause before looking for disk space again.
+const SPACE_RETRY: Duration = Duration::from_millis(500);
+/// Pause between checkpoints while the journal is more than a quarter full.
+const PRESSED_PAUSE: Duration = Duration::from_millis(100);
+/// Free space is looked at this often while something is written.
+const SPACE_CHECK: Duration = Duration::from_secs(1);
+/// The disk is full until this long after a write found no room. Longer than the pauses between
+/// tries, so that a full disk is found full once and not with every try.
+const SPACE_HOLD: Duration = Duration::from_secs(2);
+
+/// The machine. It alone writes partition segments, images and removes files.
+pub(crate) struct SegmentMachine {
+    node: Arc<Node>,
+    checkpointer: Checkpointer,
+    linger: Duration,
+    /// Since when something is not in a synced segment.
+    unsynced_since: Option<Duration>,
+    /// Entries that have waited since this time or longer are written now, because a checkpoint is due.
+    write_up_to: Option<Duration>,
+    last_checkpoint: Duration,
+    checkpoint_at: Option<Duration>,
+    /// When to look whether a checkpoint makes room in the journal.
+    room_at: Option<Duration>,
+    space_checked: Option<Duration>,
+    /// Writes that found no room, as of the last look, and when that was seen.
+    refused_writes: u64,
+    refused_at: Option<Duration>,
+    /// The running checkpoint began when everything was written: no other need follow.
+    is_last: bool,
+    /// The last checkpoint before the end is done.
+    closed: bool,
+}
+
+impl SegmentMachine {
+    pub(crate) fn new(node: Arc<Node>, checkpointer: Checkpointer) -> Self {
+        let now = node.clock.now();
+        let interval = Duration::from_millis(node.config.checkpoint_interval_ms);
+        Self {
+            node,
+            checkpointer,
+            linger: LINGER.min(interval / 2),
+            unsynced_since: None,
+            write_up_to: None,
+            last_checkpoint: now,
+            checkpoint_at: None,
+            room_at: None,
+            space_checked: None,
+            refused_writes: 0,
+            refused_at: None,
+            is_last: false,
+            closed: false,
+        }
+    }
+
+    /// Looks at the free space from time to time, more often while it is short; never at every
+    /// step, or a disk that is full at its reserve would be found full and not full in turn.
+    fn check_space(&mut self, now: Duration) {
+        let pause = match self.node.health.is_disk_full() {
+            true => SPACE_RETRY,
+            false => SPACE_CHECK,
+        };
+        if self.space_checked.is_some_and(|at| now < at + pause) {
+            return;
+        }
+        self.space_checked = Some(now);
+        let (config, health) = (&self.node.config, &self.node.health);
+        let refused_writes = health.refused_writes();
+        if std::mem::replace(&mut self.refused_writes, refused_writes) != refused_writes {
+            self.refused_at = Some(now);
+        }
+        let is_held = self.refused_at.is_some_and(|at| now < at + SPACE_HOLD);
+        if let Ok(free) = self.node.vfs.available_bytes(&config.dir) {
+            health.set_disk_full(is_held || free < config.disk_reserve_bytes);
+        }
+    }
+
+    /// Waits for space, or ends.
+    fn fail(&mut self, failure: IoFailure) -> Step {
+        match self.node.note_failure(failure) {
+            StoreError::Full => Step::IdleFor(SPACE_RETRY),
+            _ => Step::Again,
+        }
+    }
+
+    /// Whether the group that waits longest is to be written now.
+    fn is_write_due(&self, now: Duration, pending: PendingWork) -> bool {
+        let Some(since) = pending.dirty_since else {
+            return false;
+        };
+        let usage = self.node.space.usage();
+        pending.closing
+            || now >= since + self.linger
+            || self.write_up_to.is_some_and(|upto| since <= upto)
+            || self.node.budget.is_write_due()
+            || usage.used * 2 > usage.max
+    }
+
+    fn write_one(&mut self, now: Duration) -> Result<(), Step> {
+        let Some(DirtyRaftGroup { group, since }) = self.node.work.pop_dirty() else {
+            return Ok(());
+        };
+        let written = write_piece(&self.node, &group);
+        match written {
+            Ok(piece) => {
+                let more = piece.more;
+                self.checkpointer.note(&group, piece);
+                if more {
+                    let dirty = DirtyRaftGroup { group, since };
+                    // One group that takes all the time must not keep the others from their turn.
+                    if self.node.budget.is_write_due() {
+                        self.node.work.return_dirty(dirty);
+                    } else {
+                        self.node.work.go_on_with(dirty);
+                    }
+                    return Ok(());
+                }
+                // Decided under the lock, or an entry applied just now would be forgotten.
+                let mut state = group.lock();
+                let again = state.has_work();
+                state.in_write_queue = again;
+                drop(state);
+                if again {
+                    let since = now;
+                    self.node.work.return_dirty(DirtyRaftGroup { group, since });
+                }
+                Ok(())
+            }
+            Err(source) => {
+                let path = self.node.group_dir(group.id);
+                self.node.work.return_dirty(DirtyRaftGroup { group, since });
+                Err(self.fail(IoFailure::write(&path, source)))
+            }
+        }
+    }
+
+    fn remove_some(&mut self) -> Result<bool, Step> {
+        let Some(work) = self.node.work.pop_files() else {
+            return Ok(false);
+        };
+        let removed = match &work {
+            FileWork::Clean(group) => clean(&self.node, group),
+            FileWork::RemoveGroup(id) => remove_group(&self.node, *id).map(|()| false),
+            FileWork::SetAside(files) => files.carry_out(&self.node).map(|()| false),
+        };
+        match (removed, work) {
+            (Ok(true), work) => self.node.work.push_files(work),
+            (Ok(false), FileWork::SetAside(files)) => {
+                // The old group's unsynced files are gone, and the renewed group must not inherit them.
+                self.checkpointer.forget(files.id);
+                files.finish();
+            }
+            (Ok(false), FileWork::Clean(_) | FileWork::RemoveGroup(_)) => {}
+            (Err(source), work) => {
+                // A failed move is not requeued, because its waiting caller blocks deletions, which could free
+                // space. The caller gets an error and retries.
+                if !matches!(work, FileWork::SetAside(_)) {
+                    self.node.work.return_files(work);
+                }
+                let path = PathBuf::from(&self.node.config.dir);
+                return Err(self.fail(IoFailure::write(&path, source)));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Begins a checkpoint when one is due and does a step of the running one.
+    fn checkpoint(&mut self, now: Duration, pending: PendingWork) -> Result<(), Step> {
+        let is_unsynced = pending.dirty_since.is_some() || self.checkpointer.is_dirty();
+        self.unsynced_since = is_unsynced.then(|| self.unsynced_since.unwrap_or(now));
+        if self.write_up_to.is_none() && self.sync_at().is_some_and(|at| now >= at) {
+            self.write_up_to = Some(now);
+        }
+        let is_written = |upto| pending.dirty_since.is_none_or(|since| since > upto);
+        let due = self.write_up_to.is_some_and(is_written);
+        // Never one after the other without a pause, however often it is asked for.
+        let soonest = self.last_checkpoint + PRESSED_PAUSE;
+        if pending.checkpoint_wanted && !self.checkpointer.is_running() {
+            self.checkpoint_at = Some(self.checkpoint_at.map_or(soonest, |at| at.min(soonest)));
+        }
+        if pending.room_wanted {
+            self.room_at = Some(self.room_at.map_or(soonest, |at| at.min(soonest)));
+        }
+        let mut asked = self.checkpoint_at.is_some_and(|at| now >= at);
+        if self.room_at.is_some_and(|at| now >= at) {
+            // A checkpoint frees nothing until the entries of the oldest journal segment are written.
+            let too_early = awaits_writes(&self.node);
+            self.room_at = too_early.then_some(now + PRESSED_PAUSE);
+            asked |= !too_early;
+        }
+        let ending = pending.closing && pending.dirty_since.is_none();
+        if due || asked || ending {
+            self.checkpoint_at = None;
+            if !self.checkpointer.is_running() {
+                self.unsynced_since = None;
+                self.write_up_to = None;
+                self.is_last = ending;
+                self.checkpointer.begin();
+            }
+        }
+        if !self.checkpointer.is_running() {
+            return Ok(());
+        }
+        let running = &self.node.counters.checkpoint_is_running;
+        running.store(true, Ordering::Relaxed);
+        match self.checkpointer.advance(&self.node) {
+            Ok(true) => {
+                running.store(false, Ordering::Relaxed);
+                self.last_checkpoint = now;
+                self.closed = self.is_last;
+                let usage = self.node.space.usage();
+                let pressed = usage.used * 4 >= usage.max && usage.sealed > 0;
+                if pressed && !pending.closing {
+                    let queued = reappend_oldest(&self.node);
+                    if queued || self.checkpointer.is_dirty() || usage.is_full {
+                        self.room_at = Some(now + PRESSED_PAUSE);
+                    }
+                }
+                Ok(())
+            }
+            Ok(false) => Ok(()),
+            Err(error) => Err(self.fail(error)),
+        }
+    }
+
+    /// When a checkpoint follows without being asked for.
+    fn sync_at(&self) -> Option<Duration> {
+        let interval = Duration::from_millis(self.node.config.checkpoint_interval_ms);
+        self.unsynced_since.map(|since| since + interval)
+    }
+
+    /// The newest journal segment, unless it is on record.
+    fn unnoted_segment(&self) -> Option<u64> {
+        let seg_seq = self.node.space.begun_seq();
+        (seg_seq > u64::from(self.node.meta.now().journal_seq)).then_some(seg_seq)
+    }
+
+    /// Records a newly begun journal segment in `node.meta`.
+    fn note_segment(&self) -> Result<(), Step> {
+        let node = &self.node;
+        let Some(seg_seq) = self.unnoted_segment() else {
+            return Ok(());
+        };
+        let change = |meta: &mut NodeMeta| meta.note_segment(seg_seq);
+        let noted = node.meta.change(&*node.vfs, &node.config.dir, change);
+        match noted.map_err(|failure| node.note_failure(failure)) {
+            // A full disk first needs what else is done here.
+            Ok(()) | Err(StoreError::Full) => Ok(()),
+            Err(_) => Err(Step::Again),
+        }
+    }
+
+    /// How long there is nothing to do.
+    fn rest(&self, now: Duration) -> Step {
+        let dirty_since = self.node.work.dirty_since();
+        let wakes = [
+            dirty_since.map(|since| since + self.linger),
+            self.checkpoint_at,
+            self.room_at,
+            self.sync_at(),
+            (self.node.health.is_disk_full() || self.unnoted_segment().is_some())
+                .then_some(now + SPACE_RETRY),
+        ];
+        match wakes.into_iter().flatten().min() {
+            Some(at) if at <= now => Step::Again,
+            Some(at) => Step::IdleFor(at - now),
+            None => Step::Idle,
+        }
+    }
+
+    fn next(&mut self) -> Step {
+        if self.node.health.poisoned().is_some() {
+            // Nothing is written over a failed sync; the groups stay readable without us.
+            return Step::Done;
+        }
+        let closing = self.node.work.is_closing();
+        match self.work() {
+            Ok(step) => step,
+            // No space to finish in: recovery does from the journal what is left undone.
+            Err(Step::IdleFor(_)) if closing => Step::Done,
+            Err(step) => step,
+        }
+    }
+
+    fn work(&mut self) -> Result<Step, Step> {
+        let now = self.node.clock.now();
+        let pending = self.node.work.pending();
+        if self.closed {
+            return Ok(Step::Done);
+        }
+        if pending.dirty_since.is_some() || self.node.health.is_disk_full() {
+            self.check_space(now);
+        }
+        let removed = self.remove_some()?;
+        let synced = self.checkpointer.sync_large(&self.node);
+        let synced = synced.map_err(|failure| self.fail(failure))?;
+        let due = self.is_write_due(now, pending);
+        if due {
+            self.write_one(now)?;
+        }
+        self.checkpoint(now, pending)?;
+        self.note_segment()?;
+        // The checkpoint that ran when the end was asked for is not the last one.
+        let busy = removed || synced || due || self.checkpointer.is_running() || pending.closing;
+        Ok(if busy { Step::Again } else { self.rest(now) })
+    }
+}
+
+impl IoMachine for SegmentMachine {
+    fn step(&mut self) -> Step {
+        let step = self.next();
+        if matches!(step, Step::Done) {
+            self.node.work.end();
+        }
+        step
+    }
+}

@@ -1,0 +1,290 @@
+//! Reads the journal segments that may hold live frames, in order.
+//!
+//! Where a segment ends is known exactly when a later one exists: its `first_lsn` says how much of
+//! this one counts, and everything up to there must be valid. In the newest segment the first
+//! bundle that fails is a torn write, never acknowledged, unless something valid follows it: then
+//! it is damage. Damaged frames are named; an unreadable stretch may have held any frame.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use floe_env::{OpenMode, Vfs};
+use floe_model::NodeUuid;
+
+use crate::Damage;
+use crate::wal::aligned_buffer::AlignedBuffer;
+use crate::wal::bundle::{BUNDLE_HEADER_BYTES, BundleView};
+use crate::wal::file_header::{HeaderReading, JOURNAL_BLOCK_BYTES, SegmentHeader};
+use crate::wal::frame::FrameHeader;
+
+/// Bytes of one read.
+const READ_BYTES: usize = 4 << 20;
+
+/// A file in the journal directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct JournalFile {
+    pub(crate) slot: u32,
+    pub(crate) path: PathBuf,
+    pub(crate) len_bytes: u64,
+    /// What it holds, unless it was never used or its life is over.
+    pub(crate) header: Option<SegmentHeader>,
+    /// The bytes that say so, from the start of the file.
+    pub(crate) start: Vec<u8>,
+}
+
+/// Something found in a segment.
+pub(crate) enum ScanItem<'a> {
+    /// A frame whose checksums hold, with its payload and where that is in the file.
+    Frame(&'a FrameHeader, &'a [u8], u64),
+    /// A frame whose payload is damaged.
+    DamagedFrame(&'a FrameHeader, Damage),
+    /// A stretch in which any frame may be lost.
+    DamagedStretch(Damage),
+}
+
+/// Where a segment's valid part ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SegmentEnd {
+    pub(crate) lsn: u64,
+    /// CRC of its last bundle; `None` when that is unknown.
+    pub(crate) last_crc: Option<u32>,
+}
+
+/// A header that cannot be worked with.
+pub(crate) enum ListError {
+    Io(PathBuf, io::Error),
+    Newer(PathBuf, u16),
+}
+
+/// The files of the journal directory with what their headers say. Segments before
+/// `scan_from_seq` are over.
+pub(crate) fn list_files(
+    vfs: &dyn Vfs,
+    dir: &Path,
+    node_uuid: NodeUuid,
+    scan_from_seq: u64,
+) -> Result<Vec<JournalFile>, ListError> {
+    let mut files = Vec::new();
+    let entries = match vfs.list(dir) {
+        Ok(entries) => entries,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        Err(error) => return Err(ListError::Io(dir.to_owned(), error)),
+    };
+    for entry in entries {
+        let digits = entry.name.strip_suffix(".seg");
+        let Some(slot) = digits.and_then(|digits| digits.parse().ok()) else {
+            continue;
+        };
+        let path = dir.join(&entry.name);
+        let io = |error| ListError::Io(path.clone(), error);
+        let mut start = read_start(vfs, &path).map_err(io)?;
+        let header = match SegmentHeader::decode(&start) {
+            HeaderReading::Valid(header) if header.node_uuid == node_uuid => Some(header),
+            HeaderReading::Valid(_) => None,
+            HeaderReading::Newer(version) => return Err(ListError::Newer(path, version)),
+            HeaderReading::Unreadable if start.iter().all(|&byte| byte == 0) => None,
+            HeaderReading::Unreadable => {
+                let whole = read_direct(vfs, &path).map_err(io)?;
+                let found = header_from_bundles(whole.as_slice(), node_uuid, scan_from_seq);
+                found.map(|(header, bundle_end)| {
+                    start = whole.as_slice()[..bundle_end].to_vec();
+                    header
+                })
+            }
+        };
+        files.push(JournalFile {
+            slot,
+            path,
+            len_bytes: entry.len_bytes,
+            header: header.filter(|header| header.seg_seq >= scan_from_seq),
+            start,
+        });
+    }
+    Ok(files)
+}
+
+fn read_start(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; JOURNAL_BLOCK_BYTES + BUNDLE_HEADER_BYTES];
+    let read = vfs.open(path, OpenMode::READ)?.read_at(&mut bytes, 0)?;
+    bytes.truncate(read);
+    Ok(bytes)
+}
+
+/// The bytes of a whole segment file, past the page cache where the file system allows it: its
+/// blocks were written that way, and reading them through the cache is several times slower.
+pub(crate) fn read_direct(vfs: &dyn Vfs, path: &Path) -> io::Result<AlignedBuffer> {
+    let direct = OpenMode {
+        direct_sync: true,
+        ..OpenMode::READ
+    };
+    let refused = |error: &io::Error| error.kind() == io::ErrorKind::InvalidInput;
+    match read_into_aligned(vfs, path, direct) {
+        // A file that was not written ahead may end within a block.
+        Err(error) if refused(&error) => read_into_aligned(vfs, path, OpenMode::READ),
+        read => read,
+    }
+}
+
+fn read_into_aligned(vfs: &dyn Vfs, path: &Path, mode: OpenMode) -> io::Result<AlignedBuffer> {
+    let file = vfs.open(path, mode)?;
+    let len = usize::try_from(file.len_bytes()?).map_err(io::Error::other)?;
+    let mut buffer = AlignedBuffer::default();
+    buffer.prepare(len);
+    buffer.pad_to(len);
+    let mut at = 0;
+    while at < len {
+        let end = len.min(at + READ_BYTES);
+        let read = file.read_at(&mut buffer.bytes_from(0)[at..end], at as u64)?;
+        if read < end - at {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        at = end;
+    }
+    Ok(buffer)
+}
+
+/// Rebuilds a torn or corrupt segment header from the first valid bundle, which carries the same facts. Bundles
+/// from earlier uses of the file have lower sequence numbers. Also returns the end of that bundle.
+fn header_from_bundles(
+    bytes: &[u8],
+    node_uuid: NodeUuid,
+    scan_from_seq: u64,
+) -> Option<(SegmentHeader, usize)> {
+    (JOURNAL_BLOCK_BYTES..bytes.len())
+        .step_by(JOURNAL_BLOCK_BYTES)
+        .find_map(|at| {
+            let header = BundleView::read(&bytes[at..])?.header;
+            let before = (at - JOURNAL_BLOCK_BYTES) as u64;
+            let first_lsn = header.first_lsn.checked_sub(before)?;
+            let found = SegmentHeader {
+                node_uuid,
+                seg_seq: header.seg_seq,
+                first_lsn,
+                segment_bytes: u32::try_from(bytes.len()).unwrap_or(u32::MAX),
+            };
+            let bundle_end = bytes.len().min(at + header.padded_len as usize);
+            (header.seg_seq >= scan_from_seq).then_some((found, bundle_end))
+        })
+}
+
+/// Reads the bundles of one segment. `next_first_lsn` is where the next segment begins, if there is
+/// one; `prev_crc` the CRC of the bundle before.
+pub(crate) fn scan_segment(
+    bytes: &[u8],
+    header: &SegmentHeader,
+    next_first_lsn: Option<u64>,
+    mut prev_crc: Option<u32>,
+    mut found: impl FnMut(ScanItem<'_>),
+) -> SegmentEnd {
+    let scan = Scan { bytes, header };
+    let mut at = JOURNAL_BLOCK_BYTES;
+    let end = next_first_lsn.map(|lsn| scan.position_of(lsn));
+    loop {
+        if end.is_some_and(|end| at >= end) || at >= bytes.len() {
+            break;
+        }
+        let view = scan.bundle_at(at, prev_crc);
+        let next = view
+            .as_ref()
+            .map(|view| at + view.header.padded_len as usize);
+        let bad = view.as_ref().map(|view| scan.bad_payloads(at, view));
+        if let (Some(view), Some(next), Some(bad)) = (&view, next, &bad) {
+            // Damaged frames in a bundle that something follows; alone at the end it is torn.
+            if bad.is_empty() || end.is_some() || scan.bundle_after(next).is_some() {
+                scan.report(at, view, bad, &mut found);
+                prev_crc = Some(view.crc);
+                at = next;
+                continue;
+            }
+        }
+        let damage = Damage::Journal {
+            seg_seq: header.seg_seq,
+            position: at as u64,
+        };
+        match (scan.bundle_after(at + JOURNAL_BLOCK_BYTES), end) {
+            (Some(next), _) => {
+                found(ScanItem::DamagedStretch(damage));
+                at = next;
+                prev_crc = None;
+            }
+            (None, Some(end)) => {
+                found(ScanItem::DamagedStretch(damage));
+                at = end;
+                prev_crc = None;
+            }
+            (None, None) => break,
+        }
+    }
+    SegmentEnd {
+        lsn: header.first_lsn + (at - JOURNAL_BLOCK_BYTES) as u64,
+        last_crc: prev_crc,
+    }
+}
+
+struct Scan<'a> {
+    bytes: &'a [u8],
+    header: &'a SegmentHeader,
+}
+
+impl Scan<'_> {
+    fn position_of(&self, lsn: u64) -> usize {
+        let inside = lsn.saturating_sub(self.header.first_lsn);
+        usize::try_from(inside).unwrap_or(usize::MAX / 2) + JOURNAL_BLOCK_BYTES
+    }
+
+    /// The bundle at `at` if its headers are sound and belong exactly there.
+    fn bundle_at(&self, at: usize, prev_crc: Option<u32>) -> Option<BundleView> {
+        let view = BundleView::read(self.bytes.get(at..)?)?;
+        let lsn = self.header.first_lsn + (at - JOURNAL_BLOCK_BYTES) as u64;
+        let ours = view.header.seg_seq == self.header.seg_seq && view.header.first_lsn == lsn;
+        let chained = prev_crc.is_none_or(|crc| crc == view.header.prev_bundle_crc);
+        (ours && chained).then_some(view)
+    }
+
+    /// Where the first sound bundle at or after `from` starts.
+    fn bundle_after(&self, from: usize) -> Option<usize> {
+        (from..self.bytes.len())
+            .step_by(JOURNAL_BLOCK_BYTES)
+            .find(|at| self.bundle_at(*at, None).is_some())
+    }
+
+    /// Which frames of the bundle have a payload that fails its checksum.
+    fn bad_payloads(&self, at: usize, view: &BundleView) -> Vec<usize> {
+        let payload = |range: &Range<usize>| &self.bytes[at + range.start..at + range.end];
+        let frames = view.frames.iter().enumerate();
+        let bad = frames
+            .filter(|(_, (frame, range))| crc32c::crc32c(payload(range)) != frame.payload_crc);
+        bad.map(|(place, _)| place).collect()
+    }
+
+    fn report(
+        &self,
+        at: usize,
+        view: &BundleView,
+        bad: &[usize],
+        found: &mut impl FnMut(ScanItem<'_>),
+    ) {
+        for (place, (frame, range)) in view.frames.iter().enumerate() {
+            let position = at + range.start;
+            if bad.contains(&place) {
+                let damage = Damage::Journal {
+                    seg_seq: self.header.seg_seq,
+                    position: position as u64,
+                };
+                found(ScanItem::DamagedFrame(frame, damage));
+            } else {
+                let payload = &self.bytes[position..at + range.end];
+                found(ScanItem::Frame(frame, payload, position as u64));
+            }
+        }
+    }
+}
+
+/// The live segments in order, perhaps with gaps.
+pub(crate) fn in_order(files: &[JournalFile]) -> Vec<(&JournalFile, SegmentHeader)> {
+    let live = files.iter().filter_map(|file| Some((file, file.header?)));
+    let by_seq: BTreeMap<u64, _> = live.map(|live| (live.1.seg_seq, live)).collect();
+    by_seq.into_values().collect()
+}

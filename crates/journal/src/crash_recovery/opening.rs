@@ -1,0 +1,287 @@
+//! Opening a store: the directory is taken, recovered, and handed to the machines.
+//!
+//! Invariant: nothing is written before the directory is locked and known to be ours, of this
+//! node and of a format this build reads; the new incarnation is durable before anything is
+//! served. What recovery found reaches memory before the first machine starts.
+
+use std::io;
+use std::sync::Arc;
+
+use floe_env::{DirLock, Env, Vfs};
+use floe_model::{Incarnation, Level, NodeId, NodeUuid};
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+
+use crate::background::checkpointer::Checkpointer;
+use crate::background::machine::SegmentMachine;
+use crate::background::queue::{FileWork, SegmentWork};
+use crate::background::segment_write::Piece;
+use crate::crash_recovery::segments::RecoveryMode;
+use crate::crash_recovery::store::{RecoveredRaftGroup, RecoveredStore, recover};
+use crate::health::Health;
+use crate::journal::Machines;
+use crate::log::core::RaftGroupCore;
+use crate::log::table::RaftGroupTable;
+use crate::log::tail_budget::TailBudget;
+use crate::metrics::Counters;
+use crate::node_meta::{self, MetaFile, NodeMeta};
+use crate::segment::cache::SegmentCache;
+use crate::segment::cold_reads::ColdReads;
+use crate::shared::{Node, Wakes, groups_dir, journal_dir};
+use crate::wal::file::WriteMode;
+use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
+use crate::wal::prewriter::Prewriter;
+use crate::wal::queue::JournalQueue;
+use crate::wal::space::JournalSpace;
+use crate::wal::writer::{JournalEnd, JournalWriter};
+use crate::{Damage, Journal, JournalConfig, NodeIdentity, OpenError};
+
+const SEGMENTS_MIN: u64 = 4;
+
+impl Journal {
+    /// Takes the directory, recovers what is in it, and starts the machines.
+    ///
+    /// # Errors
+    /// The directory is in use, foreign, of a later version, damaged or cannot be written. It is
+    /// left as it was, but for a first start that failed halfway.
+    pub fn open(
+        config: JournalConfig,
+        node_id: NodeId,
+        env: &Env,
+    ) -> BoxFuture<'_, Result<Self, OpenError>> {
+        Box::pin(async move { Self::open_in(config, node_id, env, RecoveryMode::Mend).await })
+    }
+
+    pub(crate) async fn open_in(
+        config: JournalConfig,
+        node_id: NodeId,
+        env: &Env,
+        mode: RecoveryMode,
+    ) -> Result<Self, OpenError> {
+        check(&config)?;
+        let wakes = Wakes::default();
+        let io = |source| OpenError::io(&config.dir, source);
+        let (blocking_env, blocking_config) = (env.clone(), config.clone());
+        let prepared = env
+            .spawn
+            .blocking(move || prepare(&blocking_env, &blocking_config, node_id, mode))
+            .await
+            .map_err(io)??;
+        let (lock, meta, recovered) = prepared;
+        let segments_max = (config.journal_bytes / config.journal_segment_bytes).max(SEGMENTS_MIN);
+        let node = Arc::new(Node {
+            node_uuid: meta.identity.node_uuid,
+            meta: MetaFile::new(meta),
+            vfs: env.vfs.clone(),
+            clock: env.clock.clone(),
+            spawn: env.spawn.clone(),
+            health: Health::new(),
+            queue: JournalQueue::new(wakes.writer.clone(), env.clock.clone()),
+            space: JournalSpace::new(
+                journal_dir(&config.dir),
+                usize::try_from(segments_max).unwrap_or(usize::MAX),
+                recovered.sealed,
+                recovered.free,
+                recovered.next_slot,
+                recovered.end.next_seg_seq - 1,
+                wakes.prewriter.clone(),
+            ),
+            work: SegmentWork::new(wakes.segments.clone()),
+            budget: TailBudget::new(config.tail_bytes, config.journal_bytes),
+            cache: SegmentCache::new(config.segment_files_open),
+            counters: Counters::new(),
+            cold_reads: ColdReads::new(),
+            write_mode: WriteMode::default(),
+            groups: Mutex::new(RaftGroupTable::default()),
+            renewals: tokio::sync::RwLock::default(),
+            config,
+        });
+        let mut checkpointer = Checkpointer::new(recovered.generation, recovered.scan_from_seq);
+        {
+            let mut table = node.groups.lock();
+            table.deleted.extend(recovered.deleted);
+            table.lost.extend(recovered.lost);
+        }
+        for id in recovered.leftover {
+            node.work.push_files(FileWork::RemoveGroup(id));
+        }
+        for group in recovered.groups {
+            adopt(&node, group, &mut checkpointer);
+        }
+        node.budget.enforce();
+        let machines = start(&node, &wakes, recovered.end, checkpointer, env)
+            .map_err(|source| OpenError::io(&node.config.dir, source))?;
+        Ok(Self::running(node, machines, lock))
+    }
+}
+
+fn check(config: &JournalConfig) -> Result<(), OpenError> {
+    let block = JOURNAL_BLOCK_BYTES as u64;
+    let segment_bytes = config.journal_segment_bytes;
+    let segment_ok = segment_bytes.is_multiple_of(block)
+        && segment_bytes >= 8 * block
+        && u32::try_from(segment_bytes).is_ok();
+    for (holds, setting) in [
+        (segment_ok, "journal_segment_bytes"),
+        (
+            config.partition_segment_bytes > 0,
+            "partition_segment_bytes",
+        ),
+        (config.partition_segment_ms > 0, "partition_segment_ms"),
+        (config.tail_bytes > 0, "tail_bytes"),
+        (
+            config.uncommitted_group_bytes > 0,
+            "uncommitted_group_bytes",
+        ),
+        (config.checkpoint_interval_ms > 0, "checkpoint_interval_ms"),
+    ] {
+        if !holds {
+            return Err(OpenError::Setting { setting });
+        }
+    }
+    Ok(())
+}
+
+type PreparedStore = (Box<dyn DirLock>, NodeMeta, RecoveredStore);
+
+/// An incarnation is at most this much above the one before. By chance, so that two starts of copies
+/// of one directory differ: peers then tell the processes apart.
+const INCARNATION_STEP_MAX: u64 = 1 << 32;
+
+/// Locks the directory, says who it is and what is in it; a fresh one gets its identity.
+fn prepare(
+    env: &Env,
+    config: &JournalConfig,
+    node_id: NodeId,
+    mode: RecoveryMode,
+) -> Result<PreparedStore, OpenError> {
+    let (vfs, dir) = (&*env.vfs, &config.dir);
+    let io = |source| OpenError::io(dir, source);
+    vfs.create_dir_all(dir).map_err(io)?;
+    let not_locked = |source: io::Error| match source.kind() {
+        io::ErrorKind::WouldBlock => OpenError::InUse { dir: dir.clone() },
+        _ => OpenError::io(dir, source),
+    };
+    let mut lock = vfs.lock(dir).map_err(not_locked)?;
+    let mut meta = match node_meta::read(vfs, dir)? {
+        Some(found) => found,
+        None => {
+            check_fresh(vfs, config)?;
+            NodeMeta {
+                identity: NodeIdentity {
+                    cluster_id: None,
+                    node_id,
+                    node_uuid: NodeUuid(env.rng.bytes16()),
+                    incarnation: Incarnation(0),
+                },
+                journal_seq: 0,
+                level: Level::FIRST,
+            }
+        }
+    };
+    if meta.identity.node_id != node_id {
+        return Err(OpenError::ForeignNode {
+            expected: node_id,
+            found: meta.identity.node_id,
+        });
+    }
+    // Only now, because a directory that is refused must stay unchanged.
+    lock.create_lock_file().map_err(not_locked)?;
+    for made in [journal_dir(dir), groups_dir(dir)] {
+        vfs.create_dir_all(&made).map_err(io)?;
+    }
+    let recovered = recover(vfs, dir, &meta, config.journal_segment_bytes, mode)?;
+    let step = 1 + env.rng.below(INCARNATION_STEP_MAX);
+    meta.identity.incarnation.0 = meta.identity.incarnation.0.saturating_add(step);
+    meta.note_segment(recovered.end.next_seg_seq - 1);
+    node_meta::write(vfs, dir, &meta).map_err(|failure| OpenError::failure(dir, failure))?;
+    // The names of the directories above are durable before anything in them is believed.
+    for above in dir.ancestors().skip(1) {
+        if vfs.sync_dir(above).is_err() {
+            break;
+        }
+    }
+    Ok((lock, meta, recovered))
+}
+
+/// Refuses a directory that only lost its `node.meta`, and a disk on which no node could ever work.
+fn check_fresh(vfs: &dyn Vfs, config: &JournalConfig) -> Result<(), OpenError> {
+    let dir = &config.dir;
+    let mut inside = [journal_dir(dir), groups_dir(dir)].into_iter();
+    if inside.any(|dir| vfs.list(&dir).is_ok_and(|files| !files.is_empty())) {
+        return Err(OpenError::Damaged {
+            path: dir.join(node_meta::NODE_META),
+            damage: Damage::Missing,
+        });
+    }
+    let needed_bytes = config.journal_segment_bytes + config.disk_reserve_bytes;
+    match vfs.available_bytes(dir) {
+        Ok(available_bytes) if available_bytes < needed_bytes => Err(OpenError::DiskTooSmall {
+            dir: dir.clone(),
+            available_bytes,
+            needed_bytes,
+        }),
+        // Unknown free space is no reason to stop.
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// Gives a recovered group its place, and the machines what is left to do for it.
+fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Checkpointer) {
+    let RecoveredRaftGroup {
+        id,
+        kind,
+        meta,
+        state,
+        unsynced,
+    } = recovered;
+    if let Some(damage) = state.damage {
+        tracing::error!(group = %id, %damage, "group is damaged");
+        node.work.want_checkpoint();
+    }
+    let unwritten_bytes = state.unwritten_bytes();
+    let uncommitted_bytes = state.uncommitted_bytes;
+    let group = Arc::new(RaftGroupCore::new(
+        id,
+        kind,
+        meta,
+        Arc::downgrade(node),
+        state,
+    ));
+    node.budget.appended(unwritten_bytes);
+    node.budget.committed(unwritten_bytes - uncommitted_bytes);
+    checkpointer.note(&group, Piece::unsynced(unsynced));
+    if group.lock().enter_write_queue() {
+        node.work.push_dirty(group.clone(), node.clock.now());
+    }
+    node.groups.lock().live.insert(id, group);
+}
+
+fn start(
+    node: &Arc<Node>,
+    wakes: &Wakes,
+    end: JournalEnd,
+    checkpointer: Checkpointer,
+    env: &Env,
+) -> io::Result<Machines> {
+    let writer = JournalWriter::new(node.clone(), end);
+    let writer = env
+        .spawn
+        .io_thread("floe-journal", wakes.writer.clone(), writer)?;
+    let prewriter = if node.config.prewrite {
+        let prewriter = Prewriter::new(node.clone());
+        let wake = wakes.prewriter.clone();
+        Some(env.spawn.io_thread("floe-prewrite", wake, prewriter)?)
+    } else {
+        None
+    };
+    let machine = SegmentMachine::new(node.clone(), checkpointer);
+    let segments = env
+        .spawn
+        .io_thread("floe-segments", wakes.segments.clone(), machine)?;
+    Ok(Machines {
+        writer,
+        prewriter,
+        segments,
+    })
+}

@@ -1,0 +1,13 @@
+//! The Raft log of one group: its state in memory, appends, reads, purges and deletion.
+
+pub(crate) mod core;
+pub(crate) mod handle;
+pub(crate) mod position;
+pub(crate) mod read;
+pub(crate) mod renewal;
+pub(crate) mod start;
+pub(crate) mod state;
+pub(crate) mod table;
+pub(crate) mod tail;
+pub(crate) mod tail_budget;
+pub(crate) mod term_index;

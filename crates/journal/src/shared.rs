@@ -1,0 +1,118 @@
+//! What the parts of one store share: configuration, seams, queues, bounds and counters.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use floe_env::{Clock, IoWake, Spawn, Vfs};
+use floe_model::{NodeUuid, RaftGroupId};
+use parking_lot::Mutex;
+
+use crate::background::queue::SegmentWork;
+use crate::health::Health;
+use crate::io_failure::IoFailure;
+use crate::log::table::RaftGroupTable;
+use crate::log::tail_budget::TailBudget;
+use crate::metrics::Counters;
+use crate::node_meta::MetaFile;
+use crate::segment::cache::SegmentCache;
+use crate::segment::cold_reads::ColdReads;
+use crate::wal::file::WriteMode;
+use crate::wal::frame::FRAME_HEADER_BYTES;
+use crate::wal::queue::JournalQueue;
+use crate::wal::space::JournalSpace;
+use crate::{JournalConfig, StoreError};
+
+/// The shared part of a store.
+pub(crate) struct Node {
+    pub(crate) config: JournalConfig,
+    pub(crate) node_uuid: NodeUuid,
+    pub(crate) meta: MetaFile,
+    pub(crate) vfs: Arc<dyn Vfs>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) spawn: Spawn,
+    pub(crate) health: Health,
+    pub(crate) queue: JournalQueue,
+    pub(crate) space: JournalSpace,
+    pub(crate) work: SegmentWork,
+    pub(crate) budget: TailBudget,
+    pub(crate) cache: SegmentCache,
+    pub(crate) counters: Counters,
+    pub(crate) cold_reads: ColdReads,
+    pub(crate) write_mode: WriteMode,
+    pub(crate) groups: Mutex<RaftGroupTable>,
+    /// A renewal takes the write lock and a deletion the read lock, so a renewal overlaps with neither.
+    pub(crate) renewals: tokio::sync::RwLock<()>,
+}
+
+/// Wakes of the machines of a store.
+#[derive(Clone, Default)]
+pub(crate) struct Wakes {
+    pub(crate) writer: IoWake,
+    pub(crate) prewriter: IoWake,
+    pub(crate) segments: IoWake,
+}
+
+impl Node {
+    /// The largest frame, bytes. With the headers in front of it, it fits an empty segment.
+    pub(crate) fn frame_bytes_max(&self) -> u64 {
+        self.config.journal_segment_bytes / 4 * 3
+    }
+
+    /// The largest entry, bytes as encoded.
+    pub(crate) fn entry_bytes_max(&self) -> u64 {
+        self.frame_bytes_max() - FRAME_HEADER_BYTES as u64
+    }
+
+    /// Lets an I/O failure take effect. The segment machine looks for space from now on.
+    pub(crate) fn fail(&self, failure: IoFailure) -> StoreError {
+        let error = self.note_failure(failure);
+        if matches!(error, StoreError::Full) {
+            self.work.wake();
+        }
+        error
+    }
+
+    /// The same for the segment machine itself: a wake would end the pause before its next try.
+    pub(crate) fn note_failure(&self, failure: IoFailure) -> StoreError {
+        match failure {
+            IoFailure::Space => {
+                self.health.refuse_write();
+                StoreError::Full
+            }
+            IoFailure::Unopened { path, source } => {
+                let path = path.display();
+                tracing::warn!(%path, error = %source, "no file can be opened now: tried again");
+                StoreError::Full
+            }
+            IoFailure::Fatal { path, source } => {
+                StoreError::Poisoned(self.health.poison(&path, source))
+            }
+        }
+    }
+
+    /// Why nothing can be done any more.
+    pub(crate) fn stopped(&self) -> StoreError {
+        let cause = self.health.poisoned();
+        cause.map_or(StoreError::Closed, StoreError::Poisoned)
+    }
+
+    /// The directory of a group's partition segments and state files.
+    pub(crate) fn group_dir(&self, id: RaftGroupId) -> PathBuf {
+        group_dir(&self.config.dir, id)
+    }
+}
+
+/// The directory of the journal segments.
+pub(crate) fn journal_dir(dir: &std::path::Path) -> PathBuf {
+    dir.join("journal")
+}
+
+/// The directory that holds one directory per group.
+pub(crate) fn groups_dir(dir: &std::path::Path) -> PathBuf {
+    dir.join("p")
+}
+
+/// The directory of one group.
+pub(crate) fn group_dir(dir: &std::path::Path, id: RaftGroupId) -> PathBuf {
+    groups_dir(dir).join(format!("{:016x}", id.0))
+}

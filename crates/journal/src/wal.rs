@@ -1,0 +1,12 @@
+//! The write-ahead log (the journal): its file format, its write queue and its writer.
+
+pub(crate) mod aligned_buffer;
+pub(crate) mod bundle;
+pub(crate) mod bundle_encoder;
+pub(crate) mod file;
+pub(crate) mod file_header;
+pub(crate) mod frame;
+pub(crate) mod prewriter;
+pub(crate) mod queue;
+pub(crate) mod space;
+pub(crate) mod writer;

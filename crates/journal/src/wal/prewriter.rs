@@ -1,0 +1,151 @@
+//! Keeps journal files ready: overwriting blocks that were written before is twice as fast as
+//! growing a file, and needs no file system transaction.
+//!
+//! Zeros go past the page cache, whose pages nobody would read. Each chunk is synced and followed by a
+//! pause, so that the journal's own writes find the disk free. Lack of space is no failure here: the
+//! half-made file is removed and tried again later.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_env::{IoMachine, OpenMode, Step, Vfs, VfsFile};
+
+use crate::io_failure::IoFailure;
+use crate::shared::Node;
+use crate::wal::aligned_buffer::AlignedBuffer;
+use crate::wal::file::open_for_writing;
+use crate::wal::space::FreeSegment;
+
+/// Segments kept ready.
+const AHEAD: usize = 2;
+/// Written at once: while a file is ready, and while none is.
+const CHUNK_BYTES: u64 = 256 << 10;
+const URGENT_CHUNK_BYTES: u64 = 1 << 20;
+/// Rest between two chunks, for the journal's own writes.
+const PAUSE: Duration = Duration::from_millis(10);
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The machine.
+pub(crate) struct Prewriter {
+    node: Arc<Node>,
+    making: Option<FileInProgress>,
+    zeros: AlignedBuffer,
+}
+
+struct FileInProgress {
+    slot: u32,
+    file: Arc<dyn VfsFile>,
+    done_bytes: u64,
+}
+
+impl Prewriter {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
+        Self {
+            node,
+            making: None,
+            zeros: AlignedBuffer::default(),
+        }
+    }
+
+    fn advance(&mut self) -> io::Result<Step> {
+        let node = &self.node;
+        let segment_bytes = node.config.journal_segment_bytes;
+        let Some(making) = &mut self.making else {
+            let Some(slot) = node.space.slot_to_prewrite(AHEAD) else {
+                self.zeros = AlignedBuffer::default();
+                return Ok(Step::Idle);
+            };
+            let free = node.vfs.available_bytes(node.space.dir());
+            if !free.is_ok_and(|free| free >= segment_bytes + node.config.disk_reserve_bytes) {
+                node.space.abandon();
+                return Ok(Step::IdleFor(RETRY));
+            }
+            let opened = open_for_zeros(&*node.vfs, &node.space.path(slot));
+            let file = opened.inspect_err(|_| node.space.abandon())?;
+            self.making = Some(FileInProgress {
+                slot,
+                file,
+                done_bytes: 0,
+            });
+            return Ok(Step::Again);
+        };
+        if making.done_bytes < segment_bytes {
+            let is_urgent = node.space.usage().free == 0;
+            let chunk = if is_urgent {
+                URGENT_CHUNK_BYTES
+            } else {
+                CHUNK_BYTES
+            };
+            let chunk = chunk.min(segment_bytes - making.done_bytes);
+            let len = usize::try_from(chunk).map_err(io::Error::other)?;
+            if self.zeros.len() != len {
+                self.zeros.prepare(len);
+                self.zeros.pad_to(len);
+            }
+            making
+                .file
+                .write_at(self.zeros.as_slice(), making.done_bytes)?;
+            // Little by little: a whole file at once would keep the disk from the journal for long.
+            making.file.sync_data()?;
+            making.done_bytes += chunk;
+            return Ok(match is_urgent {
+                true => Step::Again,
+                false => Step::IdleFor(PAUSE),
+            });
+        }
+        node.vfs.sync_dir(node.space.dir())?;
+        let (file, direct) = open_for_writing(&*node.vfs, &node.space.path(making.slot))?;
+        node.space.add_free(FreeSegment {
+            slot: making.slot,
+            file,
+            direct,
+            prewritten: true,
+        });
+        self.making = None;
+        Ok(Step::Again)
+    }
+}
+
+fn open_for_zeros(vfs: &dyn Vfs, path: &Path) -> io::Result<Arc<dyn VfsFile>> {
+    let direct = OpenMode {
+        direct: true,
+        ..OpenMode::CREATE
+    };
+    match vfs.open(path, direct) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            vfs.open(path, OpenMode::CREATE)
+        }
+        opened => opened,
+    }
+}
+
+impl IoMachine for Prewriter {
+    fn step(&mut self) -> Step {
+        if self.node.space.is_closing() || self.node.health.poisoned().is_some() {
+            return Step::Done;
+        }
+        match self.advance() {
+            Ok(step) => step,
+            Err(source) => {
+                let path = self.making.take().map(|making| {
+                    self.node.space.abandon();
+                    self.node.space.path(making.slot)
+                });
+                let at = path.as_deref().unwrap_or(self.node.space.dir());
+                match IoFailure::write(at, source) {
+                    IoFailure::Space | IoFailure::Unopened { .. } => {
+                        // The file holds nothing; if it stays, the next start removes it.
+                        drop(path.map(|path| self.node.vfs.remove_file(&path)));
+                        Step::IdleFor(RETRY)
+                    }
+                    IoFailure::Fatal { path, source } => {
+                        self.node.health.poison(&path, source);
+                        Step::Done
+                    }
+                }
+            }
+        }
+    }
+}

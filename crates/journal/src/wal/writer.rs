@@ -1,0 +1,335 @@
+//! The journal writer: takes all that waits, writes it as one bundle, answers everybody.
+//!
+//! Invariant: one bundle is in flight, ever, and its waiters are answered in the step after
+//! the write returned. There is no linger: while a bundle is written the next one fills. A failed
+//! write or sync poisons the store; nothing is retried. Only a write that found no room is: nobody was
+//! told of it, and the same bytes go to the same place. Votes, truncations and appends of all
+//! groups share the one queue, so their order on disk is their order in memory.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_env::{IoMachine, Step};
+use floe_model::{LogIndex, RaftGroupId};
+
+use crate::io_failure::IoFailure;
+use crate::metrics::Counters;
+use crate::shared::Node;
+use crate::wal::aligned_buffer::AlignedBuffer;
+use crate::wal::bundle_encoder::{BundlePlace, encode_bundle, padded_bytes};
+use crate::wal::file::open_for_writing;
+use crate::wal::file_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
+use crate::wal::queue::{FrameBody, QueuedFrame};
+use crate::wal::space::{FreeSegment, SealedSegment};
+use crate::{StoreError, SyncReceipt};
+
+/// Largest bundle, unless one frame is larger.
+const BUNDLE_BYTES_MAX: u64 = 4 << 20;
+const BUNDLE_FRAMES_MAX: usize = 4096;
+/// After this long without work an empty bundle vouches for the last one.
+const CLOSING_BUNDLE_AFTER: Duration = Duration::from_millis(100);
+/// What the file system and others may take between a look at the free space and a write.
+const GROWTH_MARGIN_BYTES: u64 = 1 << 20;
+/// Pause before looking for disk space again.
+const SPACE_RETRY: Duration = Duration::from_millis(200);
+
+/// Where the next bundle goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct JournalEnd {
+    /// Sequence number of the next segment to open.
+    pub(crate) next_seg_seq: u64,
+    pub(crate) lsn: u64,
+    pub(crate) prev_bundle_crc: u32,
+}
+
+/// The machine. It alone writes journal files.
+pub(crate) struct JournalWriter {
+    node: Arc<Node>,
+    current: Option<CurrentSegment>,
+    end: JournalEnd,
+    buffer: AlignedBuffer,
+    /// Taken from the queue and not written yet.
+    taken: Vec<QueuedFrame>,
+    /// Written and not answered yet; the segment it is in.
+    written: Option<u64>,
+    /// When the writer ran out of work with its last bundle not vouched for.
+    open_since: Option<Duration>,
+}
+
+struct CurrentSegment {
+    seg_seq: u64,
+    segment: FreeSegment,
+    /// Bytes used; 0 while the header is not written.
+    used_bytes: u64,
+    entries: BTreeMap<RaftGroupId, LogIndex>,
+}
+
+impl JournalWriter {
+    pub(crate) fn new(node: Arc<Node>, end: JournalEnd) -> Self {
+        Self {
+            node,
+            current: None,
+            end,
+            buffer: AlignedBuffer::default(),
+            taken: Vec::new(),
+            written: None,
+            open_since: None,
+        }
+    }
+
+    fn answer(&mut self, seg_seq: u64) {
+        if self.node.space.set_begun(seg_seq) {
+            // Wake the segment machine, which records the new segment in `node.meta`.
+            self.node.work.wake();
+        }
+        let durable = SyncReceipt::synced_to(self.end.lsn);
+        for frame in self.taken.drain(..) {
+            frame.group.frame_durable(&self.node, &frame.body, seg_seq);
+            if let Some(done) = frame.done {
+                done(Ok(durable));
+            }
+        }
+    }
+
+    fn fail_all(&mut self, error: &StoreError) {
+        loop {
+            for done in self.taken.drain(..).filter_map(|frame| frame.done) {
+                done(Err(error.clone()));
+            }
+            self.node.queue.take(&mut self.taken, u64::MAX, usize::MAX);
+            if self.taken.is_empty() {
+                return;
+            }
+        }
+    }
+
+    /// Writes what was taken as one bundle.
+    fn write_taken(&mut self) -> Step {
+        let padded = padded_bytes(&self.taken) as u64;
+        if let Err(wait) = self.make_room(padded) {
+            return self.without_room(wait);
+        }
+        let Some(current) = &mut self.current else {
+            return Step::IdleFor(SPACE_RETRY);
+        };
+        let opens = current.used_bytes == 0;
+        let place = BundlePlace {
+            segment_header: opens.then(|| SegmentHeader {
+                node_uuid: self.node.node_uuid,
+                seg_seq: current.seg_seq,
+                first_lsn: self.end.lsn,
+                segment_bytes: u32::try_from(self.node.config.journal_segment_bytes)
+                    .expect("checked at open"),
+            }),
+            seg_seq: current.seg_seq,
+            first_lsn: self.end.lsn,
+            prev_bundle_crc: self.end.prev_bundle_crc,
+        };
+        let crc = encode_bundle(&self.taken, &place, &mut self.buffer);
+        let bytes = self.buffer.as_slice();
+        let began = self.node.clock.now();
+        let path = self.node.space.path(current.segment.slot);
+        let written = write_synced(&current.segment, &path, bytes, current.used_bytes);
+        match written {
+            Ok(()) => {}
+            // Some file systems write changed blocks elsewhere: then a file that was written ahead needs
+            // room, too.
+            Err(IoFailure::Space) => {
+                self.node.health.refuse_write();
+                self.node.work.wake();
+                return self.without_room(Step::IdleFor(SPACE_RETRY));
+            }
+            Err(IoFailure::Unopened { path, source } | IoFailure::Fatal { path, source }) => {
+                let cause = self.node.health.poison(&path, source);
+                self.fail_all(&StoreError::Poisoned(cause));
+                return Step::Again;
+            }
+        }
+        let counters = &self.node.counters;
+        counters.record_sync(self.node.clock.now().saturating_sub(began));
+        Counters::add(&counters.syncs, 1);
+        Counters::add(&counters.bundles_written, 1);
+        Counters::add(&counters.frames_written, self.taken.len() as u64);
+        Counters::add(&counters.journal_bytes_written, bytes.len() as u64);
+        current.used_bytes += bytes.len() as u64;
+        for frame in &self.taken {
+            if let FrameBody::Append { entry, .. } = &frame.body {
+                let highest = current.entries.entry(frame.group.id).or_default();
+                *highest = entry.index.max(*highest);
+            }
+        }
+        self.end.lsn += padded;
+        self.end.prev_bundle_crc = crc;
+        self.written = Some(current.seg_seq);
+        Step::Again
+    }
+
+    /// Keeps what was taken until there is room; `wait` says how long to wait before the next try.
+    fn without_room(&mut self, wait: Step) -> Step {
+        // Where the disk has no room for another file, a checkpoint may free one of ours.
+        if self.node.space.usage().sealed > 0 {
+            self.node.work.want_checkpoint();
+        }
+        if self.node.queue.is_closed() && matches!(wait, Step::IdleFor(_)) {
+            // During shutdown, fail the frames rather than wait for space.
+            self.fail_all(&StoreError::Full);
+            self.open_since = None;
+        }
+        wait
+    }
+
+    /// Makes sure that the current segment takes `padded` bytes.
+    fn make_room(&mut self, padded: u64) -> Result<(), Step> {
+        let segment_bytes = self.node.config.journal_segment_bytes;
+        if let Some(current) = &self.current
+            && current.used_bytes.max(JOURNAL_BLOCK_BYTES as u64) + padded <= segment_bytes
+        {
+            if self.can_grow(current, padded) {
+                return Ok(());
+            }
+            // Votes go on in a file that was written ahead.
+            if self.node.space.usage().free == 0 {
+                self.node.health.refuse_write();
+                self.node.work.wake();
+                return Err(Step::IdleFor(SPACE_RETRY));
+            }
+        }
+        let segment = match self.node.space.take() {
+            Ok(segment) => segment,
+            Err(slot) => self.make_segment(slot)?,
+        };
+        let path = self.node.space.path(segment.slot);
+        self.node.write_mode.note(&path, segment.direct);
+        let seg_seq = self.end.next_seg_seq;
+        self.end.next_seg_seq += 1;
+        let next = CurrentSegment {
+            seg_seq,
+            segment,
+            used_bytes: 0,
+            entries: BTreeMap::new(),
+        };
+        if let Some(full) = self.current.replace(next) {
+            self.node.space.seal(SealedSegment {
+                seg_seq: full.seg_seq,
+                segment: full.segment,
+                entries: Arc::new(full.entries),
+            });
+        }
+        let usage = self.node.space.usage();
+        self.node.health.set_journal_full(usage.is_full);
+        if usage.used * 4 >= usage.max {
+            self.node.work.want_room();
+        }
+        Ok(())
+    }
+
+    /// Whether the disk has room for the next bundle. Only a file that was not written ahead has to grow for it.
+    fn can_grow(&self, current: &CurrentSegment, padded: u64) -> bool {
+        if current.segment.prewritten {
+            return true;
+        }
+        // Unknown free space is no reason to stop.
+        let free = self.node.vfs.available_bytes(self.node.space.dir());
+        free.map_or(true, |free| free >= padded + GROWTH_MARGIN_BYTES)
+    }
+
+    /// Makes a file that grows as it is written: at the first start, or when the pool ran dry.
+    fn make_segment(&self, slot: u32) -> Result<FreeSegment, Step> {
+        let node = &self.node;
+        let path = node.space.path(slot);
+        let made = node.vfs.available_bytes(node.space.dir()).and_then(|free| {
+            if free < node.config.journal_segment_bytes {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            let (file, direct) = open_for_writing(&*node.vfs, &path)?;
+            node.vfs.sync_dir(node.space.dir())?;
+            Ok((file, direct))
+        });
+        match made {
+            Ok((file, direct)) => Ok(FreeSegment {
+                slot,
+                file,
+                direct,
+                prewritten: false,
+            }),
+            Err(source) => {
+                node.space.abandon();
+                // Nothing was written yet, so waiting for space is no retry of a failed write.
+                match node.fail(IoFailure::write(&path, source)) {
+                    StoreError::Full => Err(Step::IdleFor(SPACE_RETRY)),
+                    _ => Err(Step::Again),
+                }
+            }
+        }
+    }
+
+    /// Nothing waits: vouch for the last bundle once, then sleep.
+    fn idle(&mut self) -> Step {
+        let Some(since) = self.open_since else {
+            return Step::Idle;
+        };
+        let idle_for = self.node.clock.now().saturating_sub(since);
+        match CLOSING_BUNDLE_AFTER.checked_sub(idle_for) {
+            Some(left) if !left.is_zero() => Step::IdleFor(left),
+            _ => {
+                self.open_since = None;
+                self.write_taken()
+            }
+        }
+    }
+}
+
+impl IoMachine for JournalWriter {
+    fn step(&mut self) -> Step {
+        if let Some(seg_seq) = self.written.take() {
+            self.answer(seg_seq);
+        }
+        if let Some(cause) = self.node.health.poisoned() {
+            self.fail_all(&StoreError::Poisoned(cause));
+            if self.node.queue.is_closed() {
+                self.node.queue.set_closed();
+                self.fail_all(&self.node.stopped());
+                return Step::Done;
+            }
+            return Step::Idle;
+        }
+        let bundle_bytes = BUNDLE_BYTES_MAX.min(self.node.config.journal_segment_bytes / 2);
+        let mut closing = false;
+        if self.taken.is_empty() {
+            let queue = &self.node.queue;
+            closing = queue.take(&mut self.taken, bundle_bytes, BUNDLE_FRAMES_MAX);
+        }
+        if !self.taken.is_empty() {
+            self.open_since = Some(self.node.clock.now());
+            return self.write_taken();
+        }
+        if !closing {
+            return self.idle();
+        }
+        if self.open_since.take().is_some() {
+            return self.write_taken();
+        }
+        self.node.queue.set_closed();
+        self.fail_all(&StoreError::Closed);
+        Step::Done
+    }
+}
+
+/// Writes `bytes` so that they are durable on success.
+fn write_synced(
+    segment: &FreeSegment,
+    path: &Path,
+    bytes: &[u8],
+    at: u64,
+) -> Result<(), IoFailure> {
+    let written = segment.file.write_at(bytes, at);
+    written.map_err(|source| IoFailure::write(path, source))?;
+    if segment.direct {
+        return Ok(());
+    }
+    let synced = segment.file.sync_data();
+    synced.map_err(|source| IoFailure::sync(path, source))
+}
