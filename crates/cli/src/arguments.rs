@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::config::value::parse_duration;
-use crate::program::quoted;
+use crate::server::config::value::parse_duration;
+use crate::ui::program::quoted;
 
 /// Where `floe dev` listens, and what is asked unless a command is told otherwise.
 pub(crate) const DEFAULT_SERVER: &str = "localhost:9192";

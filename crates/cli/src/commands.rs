@@ -3,14 +3,28 @@
 //! Every command's own arguments stand beside its code, and those that several share in `arguments`. Only
 //! `main` knows this tree.
 
+pub(crate) mod bench;
+pub(crate) mod chaos;
+pub(crate) mod completions;
+pub(crate) mod consume;
+pub(crate) mod demo;
+pub(crate) mod dev;
+pub(crate) mod group;
+pub(crate) mod operations;
+pub(crate) mod produce;
+pub(crate) mod security;
+pub(crate) mod serve;
+pub(crate) mod topic;
+pub(crate) mod version;
+
 use clap::{CommandFactory as _, Parser, Subcommand};
 
-use crate::failure::CommandError;
-use crate::stderr::say;
-use crate::{
-    access, acl, bench, cert, chaos, cluster, completions, config, consume, demo, dev, doctor,
-    group, log, node, produce, quota, reference, serve, topic, user, version,
-};
+use self::operations::{cluster, doctor, log, node};
+use self::security::{access, acl, cert, quota, user};
+use crate::reference;
+use crate::server::config;
+use crate::ui::failure::CommandError;
+use crate::ui::stderr::say;
 
 /// Floe: an event-streaming broker whose partitions are Raft groups.
 #[derive(Debug, Parser)]

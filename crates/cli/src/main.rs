@@ -5,43 +5,13 @@
 //! [`failure::CommandError`], which decides the exit code. A reader that leaves ends the commands that
 //! only print, as a success; it changes nothing for the others.
 
-mod access;
-mod acl;
 mod arguments;
-mod bench;
-mod cert;
-mod chaos;
-mod closed_ports;
-mod cluster;
 mod commands;
-mod completions;
-mod config;
-mod connection;
-mod consume;
-mod demo;
-mod dev;
-mod doctor;
-mod escape;
-mod failure;
-mod group;
-mod local_key;
-mod log;
-mod logging;
-mod moves;
-mod nearest;
-mod node;
-mod output;
-mod produce;
-mod program;
-mod progress;
-mod quota;
+mod connect;
+mod process;
 mod reference;
-mod serve;
-mod stderr;
-mod target;
-mod topic;
-mod user;
-mod version;
+mod server;
+mod ui;
 mod whole_file;
 
 use std::process::ExitCode;
@@ -49,9 +19,15 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, Parser as _};
 
 use crate::arguments::OutputForm;
-use crate::commands::{Cli, Command};
-use crate::failure::CommandError;
-use crate::stderr::say;
+use crate::commands::operations::{cluster, doctor, log, node};
+use crate::commands::security::{access, acl, cert, quota, user};
+use crate::commands::{
+    Cli, Command, bench, chaos, completions, consume, demo, dev, group, produce, serve, topic,
+    version,
+};
+use crate::server::config;
+use crate::ui::failure::CommandError;
+use crate::ui::stderr::say;
 
 /// Openraft reserves large queues for every group and hardly touches them: the system's allocator
 /// keeps the holes that they leave, and huge pages would make them resident.

@@ -2,9 +2,9 @@
 
 use clap::{Command, Subcommand};
 
-use crate::config;
-use crate::failure::CommandError;
-use crate::output::Stdout;
+use crate::server::config;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
 
 /// Subcommands of the hidden `floe reference`.
 #[derive(Debug, Subcommand)]

@@ -1,0 +1,152 @@
+//! `floe bench failover`: how long partitions cannot be written while a command breaks something.
+//!
+//! Every partition gets a record at a steady interval. When the command has ended, one record
+//! goes to each partition at once: the time from the start of the command to that record's
+//! acknowledgement is the partition's time without service. A partition counts as affected when
+//! its leader or leader epoch changed. Afterwards everything is read again: an acknowledged
+//! record that is not there is lost.
+
+mod lane;
+mod verdict;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_client::{Producer, TopicInfo};
+use floe_env::{Clock, Env};
+use futures::StreamExt as _;
+use tokio_util::sync::CancellationToken;
+
+use self::lane::Lanes;
+use self::verdict::{Verdict, count_lost};
+use super::topic::BenchTopic;
+use super::{FailoverArgs, connect, shell};
+use crate::connect::connection::Connection;
+use crate::process::real_env;
+use crate::ui::failure::CommandError;
+use crate::ui::progress;
+
+/// How often partitions that are due get their record.
+const TICK: Duration = Duration::from_millis(20);
+/// Steady records per second over all partitions, unless an interval is given: little enough that
+/// two cores with three nodes and this command on them are not busy with it.
+const RATE_MAX: u64 = 1000;
+/// Producing goes on for this long after every partition was heard of again, so that a later
+/// disturbance shows.
+const SETTLE: Duration = Duration::from_secs(2);
+
+/// Runs `floe bench failover`.
+pub(super) async fn run(args: FailoverArgs, stop: &CancellationToken) -> Result<(), CommandError> {
+    let env = real_env()?;
+    let connection = connect(&args.connect, stop).await?;
+    let topic = BenchTopic::prepare(&connection, &args.topic, &env).await?;
+    let measuring = async {
+        let built = connection
+            .client
+            .producer(topic.name.as_str())
+            .linger(Duration::ZERO)
+            .build()
+            .await;
+        let producer = built.map_err(|error| connection.explain(&error))?;
+        let before = layout(&connection, &topic).await?;
+        let mut run = Run::new(&env, producer, topic.partitions, &args);
+        run.all(&args).await?;
+        let after = layout(&connection, &topic).await?;
+        let lost = count_lost(&connection, &topic, &run.lanes).await;
+        let lost = lost.map_err(|error| connection.explain(&error))?;
+        Ok(Verdict::new(&run.lanes, &before, &after, lost))
+    };
+    let verdict = topic.during(&connection, stop, measuring).await?;
+    verdict.finish(args.output.output)
+}
+
+async fn layout(connection: &Connection, topic: &BenchTopic) -> Result<TopicInfo, CommandError> {
+    let described = connection.admin().describe_topic(topic.name.as_str()).await;
+    described.map_err(|error| connection.explain(&error))
+}
+
+/// One measurement.
+struct Run {
+    lanes: Lanes,
+    clock: Arc<dyn Clock>,
+    interval: Duration,
+}
+
+impl Run {
+    fn new(env: &Env, producer: Producer, partitions: u32, args: &FailoverArgs) -> Self {
+        let spread = Duration::from_millis(u64::from(partitions) * 1000 / RATE_MAX);
+        let interval = args
+            .interval
+            .unwrap_or(spread.max(Duration::from_millis(100)));
+        Self {
+            lanes: Lanes::new(producer, partitions, interval, env.clock.clone()),
+            clock: env.clock.clone(),
+            interval,
+        }
+    }
+
+    /// Steady producing, the command, and steady producing until all is well again.
+    async fn all(&mut self, args: &FailoverArgs) -> Result<(), CommandError> {
+        let bar = progress::bar("producing steadily", None);
+        let due = self.clock.now() + args.before;
+        // A partition gets as long for its first record as it gets to come back after the command.
+        self.produce_until(|lanes, now| {
+            now >= due && (lanes.first_unheard().is_none() || now >= due + args.after)
+        })
+        .await?;
+        if let Some(partition) = self.lanes.first_unheard() {
+            let what = format!("partition {partition} took no record before the command");
+            return Err(CommandError::failed(what)
+                .next(format!("floe cluster status{}", args.connect.here())));
+        }
+        bar.set_message("running the command");
+        self.lanes.command_began(self.clock.now());
+        let mut command = pin!(shell::run(&args.exec));
+        loop {
+            tokio::select! {
+                biased;
+                ended = &mut command => break ended?,
+                step = self.step() => step?,
+            }
+        }
+        bar.set_message("waiting for all partitions");
+        let probed = self.clock.now();
+        self.lanes.probe_all().await?;
+        let mut all_heard = None;
+        self.produce_until(|lanes, now| {
+            if all_heard.is_none() && lanes.probes_are_acked() {
+                all_heard = Some(now);
+            }
+            let settled = all_heard.is_some_and(|heard| now >= heard + SETTLE);
+            settled || now >= probed + args.after
+        })
+        .await?;
+        bar.finish_and_clear();
+        self.lanes.drain(args.after).await;
+        Ok(())
+    }
+
+    async fn produce_until(
+        &mut self,
+        mut is_enough: impl FnMut(&Lanes, Duration) -> bool,
+    ) -> Result<(), CommandError> {
+        while !is_enough(&self.lanes, self.clock.now()) {
+            self.step().await?;
+        }
+        Ok(())
+    }
+
+    /// Sends what is due, then takes acknowledgements for a moment.
+    async fn step(&mut self) -> Result<(), CommandError> {
+        self.lanes.send_due(self.interval).await?;
+        let pause = tokio::time::sleep(TICK);
+        tokio::pin!(pause);
+        loop {
+            tokio::select! {
+                () = &mut pause => return Ok(()),
+                Some(done) = self.lanes.in_flight.next() => self.lanes.settle(done),
+            }
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! `floe demo`: runs the delivery story and shows where it stands, or only prints its records.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use clap::Args;
+use floe_demo::{
+    DemoError, DemoOptions, NodesError, Position, Positions, Report, Snapshot, Verdict,
+};
+use serde::Serialize;
+use tokio_util::sync::CancellationToken;
+
+use crate::arguments::{OutputArgs, OutputForm};
+use crate::process::{Signals, real_env};
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::program;
+use crate::ui::stderr::{draw, say};
+
+/// Longest run that can be asked for, seconds.
+const SECONDS_MAX: f64 = 86_400.0;
+
+/// Arguments of `floe demo`.
+#[derive(Args, Debug)]
+pub(crate) struct DemoArgs {
+    /// Stop after S seconds and judge the run [default: run until Ctrl-C]
+    #[arg(long, value_name = "S", value_parser = length)]
+    seconds: Option<f64>,
+    /// Number of couriers
+    #[arg(long, value_name = "C", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    couriers: u32,
+    /// Positions a courier sends per second; each is one second of the story
+    #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = speed)]
+    speed: f64,
+    /// Seed of all movement
+    #[arg(long, value_name = "N", default_value_t = 42)]
+    seed: u64,
+    /// Kill the node that leads most partitions (SIGKILL) T seconds into the run
+    #[arg(long, value_name = "T", value_parser = seconds)]
+    kill_leader_at: Option<f64>,
+    /// Show the live map to browsers here, or on another port if that one is taken; 0.0.0.0:9390 also
+    /// lets other machines look, and press its buttons
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9390", value_parser = address)]
+    map: String,
+    /// Run no cluster: print the positions of S seconds, key and value with a tab between them, or
+    /// as one JSON document
+    #[arg(long, requires = "seconds", conflicts_with_all = ["kill_leader_at", "map"])]
+    print: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+fn seconds(text: &str) -> Result<f64, String> {
+    match text.parse::<f64>() {
+        Ok(seconds) if (0.0..=SECONDS_MAX).contains(&seconds) => Ok(seconds),
+        _ => Err(format!("expected seconds, 0 to {SECONDS_MAX}")),
+    }
+}
+
+fn length(text: &str) -> Result<f64, String> {
+    match seconds(text)? {
+        0.0 => Err("a run needs some time".to_owned()),
+        seconds => Ok(seconds),
+    }
+}
+
+fn speed(text: &str) -> Result<f64, String> {
+    match text.parse::<f64>() {
+        Ok(speed) if speed > 0.0 && speed <= 1_000.0 => Ok(speed),
+        _ => Err("expected a number above 0, at most 1000".to_owned()),
+    }
+}
+
+fn address(text: &str) -> Result<String, String> {
+    let (host, port) = text.rsplit_once(':').unwrap_or_default();
+    match port.parse::<u16>() {
+        Ok(_) if !host.is_empty() => Ok(text.to_owned()),
+        _ => Err("expected HOST:PORT, such as 127.0.0.1:9390".to_owned()),
+    }
+}
+
+/// Runs the demo; a run that fails its own judgement is exit code 1.
+pub(crate) async fn run(args: DemoArgs) -> Result<(), CommandError> {
+    if let (Some(kill), Some(end)) = (args.kill_leader_at, args.seconds)
+        && kill >= end
+    {
+        let what = format!("--kill-leader-at {kill} is not within the run of {end} seconds");
+        return Err(CommandError::usage(what).next(format!(
+            "in the middle:  floe demo --seconds {end} --kill-leader-at {}",
+            end / 2.0
+        )));
+    }
+    let options = DemoOptions {
+        length: args.seconds.map(Duration::from_secs_f64),
+        couriers: args.couriers,
+        speed: args.speed,
+        seed: args.seed,
+        map: args.map,
+        kill_leader_at: args.kill_leader_at.map(Duration::from_secs_f64),
+    };
+    if args.print {
+        return print_positions(&options, args.output.output);
+    }
+    let program = std::env::current_exe()
+        .map_err(|error| CommandError::failed(format!("cannot find this program: {error}")))?;
+    let env = real_env()?;
+    let mut signals = Signals::install()?;
+    let stop = CancellationToken::new();
+    let mut screen = Screen::new();
+    let mut show = |snapshot: &Snapshot| screen.show(snapshot);
+    let story = floe_demo::run(&env, &program, &options, stop.clone(), &mut show);
+    tokio::pin!(story);
+    let outcome = tokio::select! {
+        outcome = &mut story => outcome,
+        () = signals.next() => {
+            stop.cancel();
+            // A second signal ends the wait for the judgement.
+            tokio::select! {
+                outcome = &mut story => outcome,
+                () = signals.next() => return Err(CommandError::failed("interrupted")),
+            }
+        }
+    };
+    let report = outcome.map_err(|error| {
+        let shown = CommandError::failed(with_causes(&error));
+        match error {
+            DemoError::Nodes(NodesError::Ended { .. } | NodesError::Prepare { .. }) => {
+                let floe = program::name();
+                shown.next(format!(
+                    "with its data in another directory:  TMPDIR=DIR {floe} demo"
+                ))
+            }
+            DemoError::Map { .. } => {
+                shown.next("at an address of this machine:  floe demo --map 127.0.0.1:9390")
+            }
+            DemoError::Nodes(NodesError::Start { .. })
+            | DemoError::Client(_)
+            | DemoError::Interrupted => shown,
+        }
+    })?;
+    print(&report, args.output.output)?;
+    match report.verdict {
+        Verdict::Pass => Ok(()),
+        Verdict::Fail => Err(CommandError::failed(
+            "the demo failed: see the figures above",
+        )),
+    }
+}
+
+/// A record as a JSON document has it.
+#[derive(Serialize)]
+struct PositionRow {
+    key: String,
+    value: Position,
+}
+
+/// One line a record, in the order of sending: what other producers can be fed with.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a count of positions, bounded by the arguments"
+)]
+fn print_positions(options: &DemoOptions, form: OutputForm) -> Result<(), CommandError> {
+    let seconds = options.length.unwrap_or_default().as_secs_f64();
+    let count = (seconds * options.speed * f64::from(options.couriers)) as usize;
+    let mut stdout = Stdout::stream();
+    let positions = Positions::new(options).take(count);
+    if form == OutputForm::Json {
+        let mut before: &[u8] = b"[";
+        for value in positions {
+            stdout.bytes(before)?;
+            let key = value.key();
+            stdout.json(&PositionRow { key, value })?;
+            before = b",";
+        }
+        stdout.line(if count == 0 { "[]" } else { "]" })?;
+        return stdout.flush();
+    }
+    for position in positions {
+        let key = position.key();
+        stdout.bytes(&[key.as_bytes(), b"\t", &position.to_json(), b"\n"].concat())?;
+    }
+    stdout.flush()
+}
+
+/// An error and what led to it, in one line.
+fn with_causes(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        text = format!("{text}: {error}");
+        cause = error.source();
+    }
+    text
+}
+
+fn print(report: &Report, form: OutputForm) -> Result<(), CommandError> {
+    let mut stdout = Stdout::new();
+    stdout.document(form, report, |report| {
+        let verdict = match report.verdict {
+            Verdict::Pass => "pass",
+            Verdict::Fail => "fail",
+        };
+        let mut lines = vec![
+            ("verdict", verdict.to_owned()),
+            ("produced", report.produced.to_string()),
+            ("acknowledged", report.acked.to_string()),
+            ("lost", report.lost.to_string()),
+            ("kills", report.kills.to_string()),
+            (
+                "unavailable",
+                format!("{} ms at most", report.unavailable_ms_max),
+            ),
+        ];
+        for (name, group) in &report.groups {
+            let text = format!(
+                "{} received, {} missing, {} duplicates, {} out of order, {} effects, {} wrong",
+                group.received,
+                group.missing,
+                group.duplicates,
+                group.out_of_order,
+                group.effects,
+                group.effects_wrong
+            );
+            lines.push((*name, text));
+        }
+        lines
+    })
+}
+
+/// The live view on stderr: redrawn in place on a terminal, one line now and then elsewhere.
+struct Screen {
+    terminal: bool,
+    lines: usize,
+    last: Option<(Duration, u64)>,
+}
+
+/// Between two lines where there is no terminal.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
+
+impl Screen {
+    fn new() -> Self {
+        Self {
+            terminal: std::io::stderr().is_terminal(),
+            lines: 0,
+            last: None,
+        }
+    }
+
+    fn show(&mut self, snapshot: &Snapshot) {
+        let (at, acked) = self.last.unwrap_or_default();
+        let passed = snapshot.elapsed.saturating_sub(at);
+        if !self.terminal && self.last.is_some() && passed < LINE_INTERVAL {
+            return;
+        }
+        #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
+        let rate = match passed.as_secs_f64() {
+            0.0 => 0.0,
+            seconds => snapshot.acked.saturating_sub(acked) as f64 / seconds,
+        };
+        // Once, so that it can be copied: what is redrawn cannot.
+        if let (None, Some(node)) = (self.last, snapshot.nodes.first()) {
+            let server = &node.client_addr;
+            say(format_args!(
+                "break it, in another terminal:  floe chaos --server {server}"
+            ));
+        }
+        self.last = Some((snapshot.elapsed, snapshot.acked));
+        if self.terminal {
+            let text = snapshot.render(rate);
+            if self.lines > 0 {
+                draw(format_args!("\x1b[{}A\x1b[J", self.lines));
+            }
+            draw(&text);
+            self.lines = text.lines().count();
+        } else {
+            if at.is_zero() {
+                let nodes = snapshot.nodes.iter().map(|node| node.client_addr.as_str());
+                let nodes: Vec<_> = nodes.collect();
+                say(format_args!("nodes: {}", nodes.join(",")));
+                say(format_args!("map  {}", snapshot.map));
+            }
+            say(format_args!(
+                "{:>6.1} s  {} acknowledged  {rate:.0}/s",
+                snapshot.elapsed.as_secs_f64(),
+                snapshot.acked
+            ));
+        }
+    }
+}

@@ -1,0 +1,292 @@
+//! `floe group`: who reads what, and how far.
+
+mod lag;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::{Args, Subcommand};
+use floe_client::{ErrorKind, GroupList, GroupListing, Offset, PartitionIndex, TopicPartition};
+use floe_console::Place;
+use floe_console::documents::{GroupRow, SeekRow, phase_name};
+
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::connection::{Connection, topic_name};
+use crate::process::real_env;
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// Subcommands of `floe group`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum GroupCommand {
+    /// All groups
+    #[command(visible_alias = "ls")]
+    List(ListArgs),
+    /// Members, committed offsets and lag of a group
+    Describe(lag::DescribeArgs),
+    /// Move the committed offsets of a group without members
+    ///
+    /// An offset that a partition does not have becomes the nearest one that it has, with a warning. A
+    /// group that does not exist is made, so that its first member begins there.
+    Seek(SeekArgs),
+    /// Delete a group without members
+    #[command(visible_alias = "rm")]
+    Delete(DeleteArgs),
+}
+
+/// Arguments of `floe group list`.
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe group delete`.
+#[derive(Args, Debug)]
+pub(crate) struct DeleteArgs {
+    /// The group
+    group: String,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe group seek`.
+#[derive(Args, Debug)]
+pub(crate) struct SeekArgs {
+    /// The group
+    group: String,
+    /// The topic
+    #[arg(long)]
+    topic: String,
+    /// Only this partition [default: all]
+    #[arg(long, value_name = "N")]
+    partition: Option<u32>,
+    /// Where to: start, end, an offset, or @TIME (epoch ms, RFC 3339, or -10m)
+    #[arg(long, value_name = "PLACE", allow_hyphen_values = true)]
+    to: Place,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs `floe group`.
+pub(crate) async fn run(command: GroupCommand) -> Result<(), CommandError> {
+    match command {
+        GroupCommand::List(args) => list(args).await,
+        GroupCommand::Describe(args) => lag::describe(args).await,
+        GroupCommand::Seek(args) => seek(args).await,
+        GroupCommand::Delete(args) => delete(args).await,
+    }
+}
+
+async fn list(args: ListArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let list = connection.admin().groups().await;
+    let list = list.map_err(|error| connection.explain(&error))?;
+    let missing = match missing_groups(&list).map(|error| error.next(connection.see_status())) {
+        // An empty table would say that there are no groups.
+        Some(error) if error.status() == ExitStatus::Unavailable => return Err(error),
+        missing => missing,
+    };
+    let row = |listing: &GroupListing| GroupRow {
+        group: listing.group.to_string(),
+        phase: phase_name(listing.phase),
+        members: listing.members,
+    };
+    let rows: Vec<_> = list.groups.iter().map(row).collect();
+    let cells = |row: &GroupRow| {
+        vec![
+            row.group.clone(),
+            row.phase.to_owned(),
+            row.members.to_string(),
+        ]
+    };
+    let header = ["GROUP", "PHASE", "MEMBERS"];
+    Stdout::new().rows(args.output.output, &rows, &header, cells)?;
+    missing.map_or(Ok(()), Err)
+}
+
+/// What to say of coordinators that could not be asked.
+fn missing_groups(list: &GroupList) -> Option<CommandError> {
+    let GroupList {
+        coordinators,
+        silent,
+        ..
+    } = list;
+    let (status, whose) = match silent.len() {
+        0 => return None,
+        count if count == *coordinators => (ExitStatus::Unavailable, "no group can be listed"),
+        _ => (ExitStatus::Partial, "the list is not complete"),
+    };
+    let what = format!(
+        "{whose}: {} of {coordinators} coordinators cannot be asked",
+        silent.len()
+    );
+    let nodes: BTreeSet<_> = silent.iter().flatten().map(|node| node.0).collect();
+    let nodes: Vec<_> = nodes.iter().map(u32::to_string).collect();
+    let error = CommandError::new(status, what);
+    Some(match nodes.is_empty() {
+        true => error.at("no node has taken them over"),
+        false => error.at(format!("they were on node {}", nodes.join(", "))),
+    })
+}
+
+async fn seek(args: SeekArgs) -> Result<(), CommandError> {
+    let topic = topic_name(&args.topic, &args.connect.server)?;
+    let connection = Connection::open(&args.connect).await?;
+    let offsets = offsets_to_seek(&connection, &args).await?;
+    let group = args.group.as_str();
+    let is_new = match connection.admin().describe_group(group).await {
+        Ok(_) => false,
+        Err(error) if error.kind() == ErrorKind::NotFound => true,
+        Err(error) => return Err(connection.explain_group(&error, group).await),
+    };
+    let to_commit: Vec<_> = offsets
+        .iter()
+        .map(|(&partition, &offset)| {
+            let topic = topic.clone();
+            (TopicPartition { topic, partition }, offset)
+        })
+        .collect();
+    let admin = connection.working_admin();
+    if let Err(error) = admin.seek_group(group, &to_commit).await {
+        let shown = connection.explain_group(&error, group).await;
+        return Err(shown.unknown_if(error.is_outcome_unknown()));
+    }
+    if is_new {
+        match connection.similar_group(group).await {
+            Some(meant) => say(format_args!(
+                "group '{group}' is new; did you mean '{meant}'?"
+            )),
+            None => say(format_args!("group '{group}' is new")),
+        }
+    }
+    let rows: Vec<_> = offsets
+        .iter()
+        .map(|(partition, offset)| SeekRow {
+            topic: topic.to_string(),
+            partition: partition.0,
+            offset: offset.0,
+        })
+        .collect();
+    Stdout::new().rows(
+        args.output.output,
+        &rows,
+        &["TOPIC", "PARTITION", "OFFSET"],
+        |row| {
+            vec![
+                row.topic.clone(),
+                row.partition.to_string(),
+                row.offset.to_string(),
+            ]
+        },
+    )
+}
+
+/// Where the group goes in each partition that is asked for.
+async fn offsets_to_seek(
+    connection: &Connection,
+    args: &SeekArgs,
+) -> Result<BTreeMap<PartitionIndex, Offset>, CommandError> {
+    let topic = args.topic.as_str();
+    let place = args.to.at(real_env()?.clock.wall_ms());
+    let mut offsets = match find_offsets(connection, topic, place).await {
+        Ok(offsets) => offsets,
+        Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
+    };
+    if let Some(partition) = args.partition {
+        let partition_count = offsets.len();
+        offsets.retain(|index, _| index.0 == partition);
+        if offsets.is_empty() {
+            return Err(connection.no_such_partition(topic, partition_count));
+        }
+    }
+    if let Place::Offset(_) = place {
+        let kept = keep_in_log(connection, topic, &mut offsets).await;
+        kept.map_err(|error| connection.explain(&error))?;
+    }
+    Ok(offsets)
+}
+
+/// Clamps each offset to its partition's log and warns of the change. At an offset out of range a consumer
+/// would behave as if nothing were committed.
+async fn keep_in_log(
+    connection: &Connection,
+    topic: &str,
+    offsets: &mut BTreeMap<PartitionIndex, Offset>,
+) -> Result<(), floe_client::Error> {
+    let starts = find_offsets(connection, topic, Place::Start).await?;
+    let ends = find_offsets(connection, topic, Place::End).await?;
+    for (index, offset) in offsets {
+        let start = starts.get(index).copied().unwrap_or(Offset::ZERO);
+        let end = ends.get(index).copied().unwrap_or(start).max(start);
+        let nearest = (*offset).clamp(start, end);
+        if nearest != *offset {
+            say(format_args!(
+                "warning: partition {} goes from {} to {}; the group is set to {}, not {}",
+                index.0, start.0, end.0, nearest.0, offset.0
+            ));
+            *offset = nearest;
+        }
+    }
+    Ok(())
+}
+
+/// The offset of `place` in every partition; a time after the last record is the end.
+pub(crate) async fn find_offsets(
+    connection: &Connection,
+    topic: &str,
+    place: Place,
+) -> Result<BTreeMap<PartitionIndex, Offset>, floe_client::Error> {
+    floe_console::find_offsets(&connection.admin(), topic, place).await
+}
+
+async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    if let Err(error) = connection
+        .working_admin()
+        .delete_group(args.group.as_str())
+        .await
+    {
+        let shown = connection.explain_group(&error, &args.group).await;
+        return Err(shown.unknown_if(error.is_outcome_unknown()));
+    }
+    say(format_args!("group '{}' deleted", args.group));
+    let mut out = Stdout::new();
+    if args.output.output == OutputForm::Json {
+        out.json(&serde_json::json!({ "group": args.group, "deleted": true }))?;
+    }
+    out.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_client::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_list_without_some_coordinators_is_no_success() {
+        let said = |silent: &[Option<u32>]| {
+            let list = GroupList {
+                groups: Vec::new(),
+                coordinators: 3,
+                silent: silent.iter().map(|node| node.map(NodeId)).collect(),
+            };
+            let error = missing_groups(&list)?;
+            Some((error.status(), error.message().unwrap()))
+        };
+        assert!(said(&[]).is_none());
+        let (status, text) = said(&[Some(2), None]).unwrap();
+        assert_eq!(status, ExitStatus::Partial);
+        assert!(text.contains("2 of 3") && text.contains("node 2"), "{text}");
+        let (status, text) = said(&[Some(2), Some(1), Some(2)]).unwrap();
+        assert_eq!(status, ExitStatus::Unavailable);
+        assert!(text.contains("node 1, 2"), "{text}");
+    }
+}

@@ -1,0 +1,192 @@
+//! `floe group describe`: members, committed offsets, and how far they are behind.
+
+use std::collections::{BTreeSet, HashMap};
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use clap::Args;
+use floe_client::{GroupDescription, PartitionKey, Start, TopicInfo};
+use floe_console::documents::{GroupDocument, oldest_unread};
+
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::connection::Connection;
+use crate::process::{Signals, real_env};
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::{Stdout, reader_gone};
+use crate::ui::program::quoted;
+use crate::ui::stderr::say;
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// Moves to the first cell of a terminal and clears everything behind.
+const CLEAR: &[u8] = b"\x1b[H\x1b[J";
+
+/// Arguments of `floe group describe`.
+#[derive(Args, Debug)]
+pub(crate) struct DescribeArgs {
+    /// The group
+    group: String,
+    /// Show it again every second, with how its lag changes, until Ctrl-C
+    #[arg(long)]
+    watch: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs `floe group describe`.
+pub(super) async fn describe(args: DescribeArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    if args.watch {
+        let mut signals = Signals::install()?;
+        return tokio::select! {
+            ended = watch(&connection, &args) => ended,
+            () = signals.next() => Ok(()),
+            gone = reader_gone() => Err(CommandError::unwritten(&gone)),
+        };
+    }
+    let document = ask(&connection, &args.group).await?;
+    let mut out = Stdout::new();
+    match args.output.output {
+        OutputForm::Json => out.json(&document)?,
+        OutputForm::Table => print(&document, &mut out)?,
+    }
+    out.flush()
+}
+
+/// Shows the group again and again. Where the cluster does not answer for a while, as when a node dies, that
+/// is said and asked again.
+async fn watch(connection: &Connection, args: &DescribeArgs) -> Result<(), CommandError> {
+    let mut out = Stdout::stream();
+    let mut ticks = tokio::time::interval(WATCH_INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut lag_before, mut is_first) = (None, true);
+    loop {
+        ticks.tick().await;
+        let document = match ask(connection, &args.group).await {
+            Ok(document) => document,
+            Err(error) if !is_first && error.status() == ExitStatus::Unavailable => {
+                error.message().into_iter().for_each(say);
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        match args.output.output {
+            OutputForm::Json => out.json(&document)?,
+            OutputForm::Table => {
+                if io::stdout().is_terminal() {
+                    out.bytes(CLEAR)?;
+                } else if !is_first {
+                    out.line("")?;
+                }
+                if let Some(change) = document
+                    .lag
+                    .zip(lag_before)
+                    .map(|(now, before)| now - before)
+                {
+                    out.line(&format!("lag changed  by {change:+} since the last look"))?;
+                }
+                print(&document, &mut out)?;
+            }
+        }
+        lag_before = document.lag.or(lag_before);
+        is_first = false;
+        out.flush()?;
+    }
+}
+
+async fn ask(connection: &Connection, group: &str) -> Result<GroupDocument, CommandError> {
+    let admin = connection.admin();
+    let group = match admin.describe_group(group).await {
+        Ok(group) => group,
+        Err(error) => return Err(connection.explain_group(&error, group).await),
+    };
+    let asked = futures::try_join!(admin.topics(), admin.cluster());
+    let (topics, cluster) = asked.map_err(|error| connection.explain(&error))?;
+    let ends = ends(connection, &group, &topics).await?;
+    let mut document = GroupDocument::new(&group, &topics, &ends);
+    document.mark_offsets_beyond_end();
+    let now_ms = real_env()?.clock.wall_ms();
+    oldest_unread(&admin, &cluster.nodes, &topics, &mut document, now_ms).await;
+    Ok(document)
+}
+
+/// Where the topics end that the group reads or has read.
+async fn ends(
+    connection: &Connection,
+    group: &GroupDescription,
+    topics: &[TopicInfo],
+) -> Result<HashMap<PartitionKey, i64>, CommandError> {
+    let owned = group.members.iter().flat_map(|member| &member.partitions);
+    let committed = group.offsets.iter().map(|stored| &stored.key);
+    let read: BTreeSet<_> = owned.chain(committed).map(|key| key.topic_id).collect();
+    let mut ends = HashMap::new();
+    for topic in topics.iter().filter(|topic| read.contains(&topic.topic_id)) {
+        let name = topic.name.as_str();
+        let found = connection.admin().offsets(name, Start::End).await;
+        let found = found.map_err(|error| connection.explain(&error))?;
+        ends.extend(found.into_iter().filter_map(|(partition, end)| {
+            let topic_id = topic.topic_id;
+            let key = PartitionKey {
+                topic_id,
+                partition,
+            };
+            Some((key, end?.0))
+        }));
+    }
+    Ok(ends)
+}
+
+fn print(document: &GroupDocument, out: &mut Stdout) -> Result<(), CommandError> {
+    let shown = |figure: Option<i64>| figure.map_or_else(|| "-".to_owned(), |o| o.to_string());
+    out.line(&format!("group        {}", document.group))?;
+    out.line(&format!("phase        {}", document.phase))?;
+    out.line(&format!("generation   {}", document.generation))?;
+    out.line(&format!("coordinator  node {}", document.coordinator))?;
+    out.line(&format!("members      {}", document.members.len()))?;
+    out.line(&format!("lag          {}", shown(document.lag)))?;
+    out.line(&format!("behind       {}", age(document.lag_ms)))?;
+    if document.partitions.is_empty() {
+        return Ok(());
+    }
+    out.line("")?;
+    let rows = document.partitions.iter().map(|row| {
+        vec![
+            row.topic.clone(),
+            row.partition.to_string(),
+            shown(row.committed_offset),
+            shown(row.end_offset),
+            shown(row.lag),
+            row.member_id.clone().unwrap_or_else(|| "-".to_owned()),
+            age(row.lag_ms),
+        ]
+    });
+    let header = [
+        "TOPIC",
+        "PARTITION",
+        "COMMITTED",
+        "END",
+        "LAG",
+        "MEMBER",
+        "BEHIND",
+    ];
+    out.table(&header, rows)?;
+    for row in document.partitions.iter().filter(|row| row.beyond_end) {
+        let (topic, partition) = (&row.topic, row.partition);
+        let group = quoted(&document.group);
+        out.line(&format!(
+            "warning: the committed offset of {topic}-{partition} is beyond the end of the log, so the group may \
+             skip new records; reset it:  floe group seek {group} --topic {topic} --partition {partition} --to end"
+        ))?;
+    }
+    Ok(())
+}
+
+/// How long the oldest unread record has been waiting.
+fn age(lag_ms: Option<i64>) -> String {
+    match lag_ms {
+        None => "-".to_owned(),
+        #[expect(clippy::cast_precision_loss, reason = "a time for people")]
+        Some(lag_ms) => format!("{:.1} s", lag_ms as f64 / 1e3),
+    }
+}

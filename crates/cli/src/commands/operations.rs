@@ -1,0 +1,7 @@
+//! Commands that inspect, maintain and repair a cluster.
+
+pub(crate) mod cluster;
+pub(crate) mod doctor;
+pub(crate) mod log;
+pub(crate) mod moves;
+pub(crate) mod node;

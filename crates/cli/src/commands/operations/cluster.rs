@@ -1,0 +1,240 @@
+//! `floe cluster`: state of the cluster.
+
+mod balance;
+mod elect;
+mod upgrade;
+
+use clap::{Args, Subcommand};
+use floe_client::{AccessQuestion, StoreHealth, TopicInfo};
+use floe_console::documents::{Diagnosis, NodeRow, PartitionRow, StatusDocument, access_word};
+
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::commands::topic::{PARTITION_HEADER, add_offsets, partition_cells};
+use crate::connect::connection::{Connection, topic_name};
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// Subcommands of `floe cluster`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// The cluster at a glance
+    Status(StatusArgs),
+    /// Nodes with their addresses and counters
+    Nodes(StatusArgs),
+    /// Partitions with their leaders and replicas
+    Partitions(PartitionsArgs),
+    /// Move leadership to the preferred replicas, or to one node
+    Elect(elect::ElectArgs),
+    /// Let new features begin once all nodes are updated
+    Upgrade(upgrade::UpgradeArgs),
+    /// Even out replicas and leaders over racks, disks and nodes, once
+    ///
+    /// For a new node to get its share, or after nodes left. The command waits; the work goes on
+    /// without it.
+    Balance(balance::BalanceArgs),
+}
+
+/// Arguments of `floe cluster status` and `floe cluster nodes`.
+#[derive(Args, Debug)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe cluster partitions`.
+#[derive(Args, Debug)]
+pub(crate) struct PartitionsArgs {
+    /// Only of this topic
+    #[arg(long)]
+    topic: Option<String>,
+    /// Only those without a leader or with a replica that is not in sync
+    #[arg(long)]
+    unhealthy: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs `floe cluster`.
+pub(crate) async fn run(command: ClusterCommand) -> Result<(), CommandError> {
+    match command {
+        ClusterCommand::Status(args) => status(args).await,
+        ClusterCommand::Nodes(args) => nodes(args).await,
+        ClusterCommand::Partitions(args) => partitions(args).await,
+        ClusterCommand::Elect(args) => elect::elect(args).await,
+        ClusterCommand::Upgrade(args) => upgrade::upgrade(args).await,
+        ClusterCommand::Balance(args) => balance::balance(args).await,
+    }
+}
+
+async fn status(args: StatusArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let admin = connection.admin();
+    let (cluster, topics) = futures::try_join!(admin.cluster(), admin.topics())
+        .map_err(|error| connection.explain(&error))?;
+    let alive: Vec<_> = cluster
+        .nodes
+        .iter()
+        .filter(|node| node.alive)
+        .cloned()
+        .collect();
+    let here = connection.here();
+    let (nodes, diagnosis, access) = futures::join!(
+        NodeRow::ask(&admin, &cluster.nodes),
+        Diagnosis::ask(&admin, &alive, &here),
+        admin.access(AccessQuestion::default()),
+    );
+    let mut document = StatusDocument::new(&cluster, &topics, &nodes, &diagnosis);
+    // The phase is left out if the node's build is too old or the user may not see it.
+    document.access = access.ok().map(|report| access_word(report.phase));
+    Stdout::new().document(args.output.output, &document, |document| {
+        status_cells(document, &here)
+    })
+}
+
+fn status_cells(document: &StatusDocument, here: &str) -> Vec<(&'static str, String)> {
+    let healthy = match (document.healthy, document.is_degraded) {
+        (true, _) => "healthy",
+        (false, true) => "degraded",
+        (false, false) => "unknown",
+    };
+    let controller = document
+        .controller
+        .map_or_else(|| "none".to_owned(), |node| node.to_string());
+    let alive = format!("{} of {} alive", document.nodes_alive, document.nodes);
+    let mut cells = vec![
+        (
+            "cluster",
+            format!("{} ({})", document.name, document.cluster_id),
+        ),
+        ("state", healthy.to_owned()),
+        ("summary", document.summary.clone()),
+        ("nodes", alive),
+        ("controller", controller),
+        ("topics", document.topics.to_string()),
+        ("partitions", document.partitions.to_string()),
+        ("without leader", document.without_leader.to_string()),
+        ("under-replicated", document.under_replicated.to_string()),
+    ];
+    let mut trouble = |nodes: &[u32], what, next: &str| {
+        if !nodes.is_empty() {
+            let nodes: Vec<_> = nodes.iter().map(u32::to_string).collect();
+            cells.push((what, format!("node {}: {next}", nodes.join(", "))));
+        }
+    };
+    trouble(
+        &document.stores_full,
+        "disk full",
+        "free some space; produce goes on by itself",
+    );
+    trouble(
+        &document.stores_failed,
+        "disk failed",
+        "see its log, mend the disk, restart the node",
+    );
+    cells.extend(document.unknown.iter().map(|node| ("unknown", node.what())));
+    match document.access {
+        Some("open") => {
+            let open = format!("open to whoever reaches it:  floe access status{here}");
+            cells.push(("access", open));
+        }
+        Some(state) => cells.push(("access", state.to_owned())),
+        None => {}
+    }
+    if document.errors + document.warnings > 0 {
+        let (errors, warnings) = (document.errors, document.warnings);
+        let findings = format!("errors {errors}, warnings {warnings}:  floe doctor{here}");
+        cells.push(("findings", findings));
+    }
+    cells
+}
+
+async fn nodes(args: StatusArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let admin = connection.admin();
+    let cluster = admin.cluster().await;
+    let cluster = cluster.map_err(|error| connection.explain(&error))?;
+    let rows = NodeRow::ask(&admin, &cluster.nodes).await;
+    let header = [
+        "NODE", "ALIVE", "STORE", "CLIENTS", "HTTP", "RACK", "LEADERS", "REPLICAS", "SYNCS",
+        "MEMORY", "KAFKA",
+    ];
+    for row in rows.iter().filter(|row| row.alive && row.store.is_none()) {
+        say(format_args!(
+            "node {} did not report its store and counters; see why:  floe doctor{}",
+            row.id,
+            connection.here()
+        ));
+    }
+    Stdout::new().rows(args.output.output, &rows, &header, node_cells)
+}
+
+fn store_word(store: StoreHealth) -> &'static str {
+    match store {
+        StoreHealth::Healthy => "healthy",
+        StoreHealth::Full => "full",
+        StoreHealth::Failed => "failed",
+    }
+}
+
+fn node_cells(row: &NodeRow) -> Vec<String> {
+    let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
+    let mib = |bytes: u64| format!("{} MiB", bytes >> 20);
+    vec![
+        row.id.to_string(),
+        if row.alive { "yes" } else { "no" }.to_owned(),
+        row.store.map_or("-", store_word).to_owned(),
+        row.client_addr.clone(),
+        text(&row.http_addr),
+        text(&row.rack),
+        row.leaders.to_string(),
+        row.replicas.to_string(),
+        text(&row.journal_syncs.map(|syncs| syncs.to_string())),
+        text(&row.rss_bytes.map(mib)),
+        text(&row.kafka_addr),
+    ]
+}
+
+async fn partitions(args: PartitionsArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let topics = match &args.topic {
+        None => {
+            let topics = connection.admin().topics().await;
+            topics.map_err(|error| connection.explain(&error))?
+        }
+        Some(topic) => {
+            topic_name(topic, &connection.server)?;
+            match connection.admin().describe_topic(topic.as_str()).await {
+                Ok(info) => vec![info],
+                Err(error) => return Err(connection.explain_topic(&error, topic).await),
+            }
+        }
+    };
+    let mut rows = partition_rows(&topics);
+    if args.unhealthy {
+        rows.retain(|row| !row.is_healthy());
+    }
+    add_offsets(&connection, &mut rows).await;
+    Stdout::new().rows(
+        args.output.output,
+        &rows,
+        &PARTITION_HEADER,
+        partition_cells,
+    )
+}
+
+fn partition_rows(topics: &[TopicInfo]) -> Vec<PartitionRow> {
+    let of_topic = |topic: &TopicInfo| {
+        let name = topic.name.to_string();
+        let rows = topic
+            .partitions
+            .iter()
+            .map(move |info| PartitionRow::new(&name, info));
+        rows.collect::<Vec<_>>()
+    };
+    topics.iter().flat_map(of_topic).collect()
+}

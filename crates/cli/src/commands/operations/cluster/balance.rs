@@ -1,0 +1,44 @@
+//! `floe cluster balance`: evens out replicas and leaders over racks, disks and nodes.
+
+use clap::Args;
+use floe_client::MoveOrder;
+
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::commands::operations::moves::{self, Order};
+use crate::connect::connection::Connection;
+use crate::ui::failure::CommandError;
+
+/// Arguments of `floe cluster balance`.
+#[derive(Args, Debug)]
+pub(crate) struct BalanceArgs {
+    /// Begin no more moves; those under way end
+    #[arg(long, conflicts_with = "dry_run")]
+    cancel: bool,
+    /// Only tell what would move
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs `floe cluster balance`.
+pub(super) async fn balance(args: BalanceArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let what = |is_on| MoveOrder::Balance { is_on };
+    if args.cancel {
+        let done = "copies stay where they are";
+        return moves::take_back(&connection, what(false), &args.output, done).await;
+    }
+    let order = Order {
+        what: what(true),
+        aim: "balance the cluster".to_owned(),
+        done: "replicas and leaders are balanced".to_owned(),
+        cancel: format!("floe cluster balance --cancel{}", connection.here()),
+    };
+    match args.dry_run {
+        true => moves::show(&connection, &order, &args.output).await,
+        false => moves::carry_out(&connection, &order, &args.connect, &args.output).await,
+    }
+}

@@ -1,0 +1,180 @@
+//! `floe cluster elect`: moves leaders.
+
+use clap::Args;
+use floe_client::{ElectLeaders, NodeId, PartitionIndex};
+use floe_console::documents::PartitionRow;
+
+use super::partition_rows;
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::connection::{Connection, topic_name};
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// Arguments of `floe cluster elect`.
+#[derive(Args, Debug)]
+pub(crate) struct ElectArgs {
+    /// Only of this topic
+    #[arg(long)]
+    topic: Option<String>,
+    /// Only this partition of the topic
+    #[arg(long, value_name = "N", requires = "topic")]
+    partition: Option<u32>,
+    /// To this node [default: the preferred replica of each partition]
+    #[arg(long, value_name = "NODE")]
+    to: Option<u32>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs `floe cluster elect`.
+pub(super) async fn elect(args: ElectArgs) -> Result<(), CommandError> {
+    let server = &args.connect.server;
+    let topic = args.topic.as_deref().map(|name| topic_name(name, server));
+    let topic = topic.transpose()?;
+    let connection = Connection::open(&args.connect).await?;
+    check_targets(&connection, &args).await?;
+    let request = ElectLeaders {
+        topic,
+        partition: args.partition.map(PartitionIndex),
+        to: args.to.map(NodeId),
+    };
+    let moved = match connection.working_admin().elect_leaders(request).await {
+        Ok(moved) => moved,
+        Err(error) => {
+            let shown = match &args.topic {
+                Some(topic) => connection.explain_existing_topic(&error, topic).await,
+                None => connection.explain(&error),
+            };
+            return Err(shown.unknown_if(error.is_outcome_unknown()));
+        }
+    };
+    if moved == 0 {
+        let topics = connection.admin().topics().await;
+        let topics = topics.map_err(|error| connection.explain(&error))?;
+        if let Some(stuck) = without_leader(&partition_rows(&topics), &args) {
+            return Err(stuck.next(connection.see_status()));
+        }
+    }
+    say(format_args!("{moved} leaders are moving"));
+    let mut out = Stdout::new();
+    if args.output.output == OutputForm::Json {
+        out.json(&serde_json::json!({ "moved": moved }))?;
+    }
+    out.flush()
+}
+
+/// A partition without a leader has none to move: nothing was done, but not because all is well.
+fn without_leader(rows: &[PartitionRow], args: &ElectArgs) -> Option<CommandError> {
+    let is_chosen = |row: &&PartitionRow| {
+        let topic = args.topic.as_ref().is_none_or(|topic| *topic == row.topic);
+        topic && args.partition.is_none_or(|index| index == row.partition)
+    };
+    let chosen = rows.iter().filter(is_chosen);
+    let stuck = chosen.filter(|row| row.leader.is_none()).count();
+    let what = format!("no leader is moving; partitions without one: {stuck}");
+    (stuck > 0).then(|| CommandError::new(ExitStatus::Unavailable, what))
+}
+
+/// A node that cannot take over, or a partition that does not exist, would only look like nothing to
+/// do.
+async fn check_targets(connection: &Connection, args: &ElectArgs) -> Result<(), CommandError> {
+    if let Some(to) = args.to {
+        let cluster = connection.admin().cluster().await;
+        let cluster = cluster.map_err(|error| connection.explain(&error))?;
+        let failed = match cluster.nodes.iter().find(|node| node.node.0 == to) {
+            Some(node) if node.alive => None,
+            Some(_) => Some((ExitStatus::Unavailable, format!("node {to} is not alive"))),
+            None => {
+                let what = format!("no node {to} in cluster '{}'", cluster.name);
+                Some((ExitStatus::NotFound, what))
+            }
+        };
+        if let Some((status, what)) = failed {
+            let here = connection.here();
+            return Err(CommandError::new(status, what)
+                .next(format!("all nodes:  floe cluster nodes{here}")));
+        }
+    }
+    match &args.topic {
+        Some(topic) => check_topic(connection, args, topic).await,
+        None => Ok(()),
+    }
+}
+
+async fn check_topic(
+    connection: &Connection,
+    args: &ElectArgs,
+    topic: &str,
+) -> Result<(), CommandError> {
+    let mut info = match connection.admin().describe_topic(topic).await {
+        Ok(info) => info,
+        Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
+    };
+    let see_them = format!(
+        "see them:  floe topic describe {topic}{}",
+        connection.here()
+    );
+    let count = info.partitions.len();
+    let chosen = |index: PartitionIndex| args.partition.is_none_or(|chosen| chosen == index.0);
+    info.partitions.retain(|one| chosen(one.partition));
+    if info.partitions.is_empty() {
+        let what = format!("topic '{topic}' has partitions 0 to {}", count - 1);
+        return Err(CommandError::new(ExitStatus::NotFound, what).next(see_them));
+    }
+    if let Some(to) = args.to
+        && !info
+            .partitions
+            .iter()
+            .any(|one| one.replicas.contains(&NodeId(to)))
+    {
+        let what = match args.partition {
+            Some(partition) => {
+                format!("node {to} has no replica of partition {partition} of topic '{topic}'")
+            }
+            None => format!("node {to} has no replica of topic '{topic}'"),
+        };
+        return Err(CommandError::failed(what).next(see_them));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: ElectArgs,
+    }
+
+    #[test]
+    fn an_election_among_partitions_without_leaders_is_no_success() {
+        let row = |topic: &str, partition, leader| PartitionRow {
+            topic: topic.to_owned(),
+            partition,
+            leader,
+            leader_epoch: 1,
+            replicas: vec![1, 2, 3],
+            alive_replicas: vec![3],
+            log_start_offset: None,
+            high_watermark: None,
+        };
+        let rows = [row("t", 0, None), row("t", 1, Some(3)), row("u", 0, None)];
+        let said = |line: &[&str]| {
+            let line = Line::parse_from([&["elect"], line].concat());
+            let error = without_leader(&rows, &line.args)?;
+            Some((error.status(), error.message().unwrap()))
+        };
+        let (status, text) = said(&[]).unwrap();
+        assert_eq!(status, ExitStatus::Unavailable);
+        assert!(text.contains("without one: 2"), "{text}");
+        assert!(said(&["--topic", "t"]).unwrap().1.ends_with("one: 1"));
+        assert!(said(&["--topic", "t", "--partition", "1"]).is_none());
+    }
+}

@@ -1,0 +1,89 @@
+//! `floe cluster upgrade`: lets new features begin once all nodes are updated.
+
+use clap::Args;
+use floe_client::{ClusterLevel, NodeId, UpgradeCluster};
+use serde::Serialize;
+
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::connect::connection::Connection;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+
+/// Arguments of `floe cluster upgrade`.
+#[derive(Args, Debug)]
+pub(crate) struct UpgradeArgs {
+    /// Do not wait for this silent node; with an older build it can never come back
+    #[arg(long, value_name = "NODE")]
+    without: Vec<u32>,
+    /// Only tell how things stand
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Serialize)]
+struct LevelDocument {
+    level: u32,
+    newest: u32,
+    nodes: Vec<NodeDocument>,
+}
+
+#[derive(Serialize)]
+struct NodeDocument {
+    id: u32,
+    newest: Option<u32>,
+    build: String,
+}
+
+/// Runs `floe cluster upgrade`.
+pub(super) async fn upgrade(args: UpgradeArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let request = UpgradeCluster {
+        without: args.without.iter().copied().map(NodeId).collect(),
+        is_question: args.dry_run,
+    };
+    let upgraded = connection.working_admin().upgrade_cluster(request).await;
+    let found = upgraded.map_err(|error| {
+        let shown = connection.explain(&error);
+        let next = format!(
+            "see who:  floe cluster upgrade --dry-run{}",
+            connection.here()
+        );
+        shown.unknown_if(error.is_outcome_unknown()).or_next(&next)
+    })?;
+    let document = LevelDocument::from(found);
+    Stdout::new().document(args.output.output, &document, LevelDocument::cells)
+}
+
+impl From<ClusterLevel> for LevelDocument {
+    fn from(found: ClusterLevel) -> Self {
+        let nodes = found.nodes.into_iter().map(|node| NodeDocument {
+            id: node.node.0,
+            newest: node.newest.map(|level| level.0),
+            build: node.build,
+        });
+        Self {
+            level: found.level.0,
+            newest: found.newest.0,
+            nodes: nodes.collect(),
+        }
+    }
+}
+
+impl LevelDocument {
+    fn cells(&self) -> Vec<(&'static str, String)> {
+        let level = match self.level < self.newest {
+            true => format!("{}, and {} is possible", self.level, self.newest),
+            false => format!("{}, the newest", self.level),
+        };
+        let nodes = self.nodes.iter().map(|node| match node.newest {
+            Some(newest) => format!("node {} reads up to {newest} {}", node.id, node.build),
+            None => format!("node {} is silent", node.id),
+        });
+        let nodes: Vec<String> = nodes.map(|text| text.trim_end().to_owned()).collect();
+        vec![("level", level), ("nodes", nodes.join("; "))]
+    }
+}

@@ -1,0 +1,65 @@
+//! `floe doctor`: what is wrong with the cluster, worst first, and what to type next.
+
+use std::time::Duration;
+
+use clap::Args;
+use floe_console::documents::Diagnosis;
+
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm, here};
+use crate::connect::connection::{Connection, Unconnected};
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::Stdout;
+use crate::ui::program::typeable;
+
+/// How long to look for a cluster before asking the nodes whether they are still waiting to found one.
+const UNFORMED_AFTER: Duration = Duration::from_secs(1);
+
+/// Arguments of `floe doctor`.
+#[derive(Args, Debug)]
+pub(crate) struct DoctorArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs `floe doctor`.
+pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
+    let unconnected = Connection::prepare(&args.connect)?;
+    let diagnosis = tokio::select! {
+        diagnosis = Box::pin(diagnose(&args.connect, unconnected.clone())) => diagnosis?,
+        Some(diagnosis) = Box::pin(diagnose_unformed(unconnected)) => diagnosis,
+    };
+    let mut out = Stdout::new();
+    match args.output.output {
+        OutputForm::Json => out.json(&diagnosis)?,
+        OutputForm::Table => {
+            for line in diagnosis.lines() {
+                out.line(&typeable(&line))?;
+            }
+        }
+    }
+    out.flush()?;
+    // What was printed says it all.
+    match (diagnosis.errors, diagnosis.unknown.len()) {
+        (0, 0) => Ok(()),
+        (0, _) => Err(CommandError::silent(ExitStatus::Partial as i32)),
+        _ => Err(CommandError::silent(ExitStatus::Failed as i32)),
+    }
+}
+
+async fn diagnose(args: &ConnectArgs, unconnected: Unconnected) -> Result<Diagnosis, CommandError> {
+    let connection = Connection::connect(args, unconnected, Duration::MAX).await?;
+    let cluster = connection.admin().cluster().await;
+    let cluster = cluster.map_err(|error| connection.explain(&error))?;
+    Ok(Diagnosis::ask(&connection.admin(), &cluster.nodes, &connection.here()).await)
+}
+
+/// The findings of the named nodes, if they are waiting for a seed.
+async fn diagnose_unformed(unconnected: Unconnected) -> Option<Diagnosis> {
+    let Unconnected { client, server, .. } = unconnected;
+    tokio::time::sleep(UNFORMED_AFTER).await;
+    let admin = client.connect_lazily(&server).ok()?.admin();
+    let addrs: Vec<&str> = server.split(',').map(str::trim).collect();
+    Diagnosis::ask_unformed(&admin, &addrs, &here(&server)).await
+}

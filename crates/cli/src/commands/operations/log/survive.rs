@@ -1,0 +1,144 @@
+//! `floe log survive`: one disk goes on when most of the others are lost for ever.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use clap::Args;
+use floe_broker::{Survival, SurvivalError, survive as survive_on};
+use serde::Serialize;
+
+use super::explain;
+use crate::arguments::OutputArgs;
+use crate::process::real_env;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// Arguments of `floe log survive`.
+#[derive(Args, Debug)]
+pub(crate) struct SurviveArgs {
+    /// The data directory of the stopped node that is left
+    dir: PathBuf,
+    /// Agree to lose what only the other disks had
+    #[arg(long)]
+    accept_loss: bool,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Serialize)]
+struct PartitionRow {
+    topic: String,
+    partition: u32,
+    /// The first offset that is not there; `None` when the whole partition is lost.
+    end: Option<i64>,
+    last_append: Option<String>,
+    /// The committed offsets beyond `end`, which are reset to it.
+    reset_offsets: Vec<ResetRow>,
+}
+
+#[derive(Serialize)]
+struct ResetRow {
+    group: String,
+    committed: i64,
+}
+
+/// Runs `floe log survive`.
+pub(super) async fn survive(args: SurviveArgs) -> Result<(), CommandError> {
+    let dir = args.dir.display();
+    let survived = survive_on(&args.dir, &real_env()?, !args.accept_loss).await;
+    let survival = survived.map_err(|error| match error {
+        SurvivalError::Open(error) => explain(&error, &args.dir),
+        SurvivalError::WithoutMetadata => CommandError::failed(error.to_string())
+            .at("nobody knows which topics the rest belongs to: take another node's directory"),
+        SurvivalError::Log { .. } | SurvivalError::Store(_) => {
+            CommandError::failed(error.to_string())
+        }
+    })?;
+    let rows = rows(&survival);
+    let header = ["TOPIC", "PARTITION", "END", "LAST APPEND"];
+    Stdout::new().rows(args.output.output, &rows, &header, PartitionRow::cells)?;
+    report_losses(&survival);
+    if !args.accept_loss {
+        return Err(CommandError::usage("nothing was changed yet")
+            .at("only when the other disks never come back: they would be another cluster")
+            .next(format!("then:  floe log survive {dir} --accept-loss")));
+    }
+    say("stop all producers and consumers now, and restart them once the node is ready");
+    say(format_args!(
+        "start node {} again, then start the other nodes with empty disks",
+        survival.node_id
+    ));
+    Ok(())
+}
+
+fn report_losses(survival: &Survival) {
+    say("records that the other disks acknowledged beyond these log ends are lost");
+    if !survival.lost.is_empty() {
+        say(format_args!(
+            "partitions without a readable replica on this disk, which start again empty: {}",
+            survival.lost.len()
+        ));
+    }
+    if survival.coordinators_lost > 0 {
+        say(format_args!(
+            "offsets partitions without a readable replica on this disk, whose groups lose their offsets: {}",
+            survival.coordinators_lost
+        ));
+    }
+    for reset in &survival.reset_offsets {
+        say(format_args!(
+            "group {:?} had committed offset {} in {}/{} and continues at the log end, {}",
+            reset.group.as_str(),
+            reset.committed,
+            reset.topic,
+            reset.partition,
+            reset.end
+        ));
+    }
+}
+
+fn rows(survival: &Survival) -> Vec<PartitionRow> {
+    let mut resets: BTreeMap<_, Vec<ResetRow>> = BTreeMap::new();
+    for reset in &survival.reset_offsets {
+        let of_partition = resets.entry((reset.topic.to_string(), reset.partition.0));
+        of_partition.or_default().push(ResetRow {
+            group: reset.group.to_string(),
+            committed: reset.committed.0,
+        });
+    }
+    let kept = survival.kept.iter().map(|kept| {
+        let at = kept.last_appended_at_ms.filter(|&ms| ms > 0);
+        let at = at.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+        PartitionRow {
+            topic: kept.topic.to_string(),
+            partition: kept.partition.0,
+            end: Some(kept.end.0),
+            last_append: at.map(|at| at.to_string()),
+            reset_offsets: Vec::new(),
+        }
+    });
+    let lost = survival.lost.iter().map(|(topic, partition)| PartitionRow {
+        topic: topic.to_string(),
+        partition: partition.0,
+        end: None,
+        last_append: None,
+        reset_offsets: Vec::new(),
+    });
+    let mut rows: Vec<PartitionRow> = kept.chain(lost).collect();
+    for row in &mut rows {
+        let of_partition = resets.remove(&(row.topic.clone(), row.partition));
+        row.reset_offsets = of_partition.unwrap_or_default();
+    }
+    rows
+}
+
+impl PartitionRow {
+    fn cells(&self) -> Vec<String> {
+        let end = self
+            .end
+            .map_or_else(|| "lost".to_owned(), |end| end.to_string());
+        let last = self.last_append.clone().unwrap_or_else(|| "-".to_owned());
+        vec![self.topic.clone(), self.partition.to_string(), end, last]
+    }
+}

@@ -1,0 +1,335 @@
+//! Orders that move copies: what would move, and how far it is.
+//!
+//! The cluster carries an order out by itself. The command only watches, and may be interrupted.
+
+use std::time::Duration;
+
+use floe_client::{
+    CopyOf, MoveOrder, MovePlan, NodeId, NodeOrder, NodeState, PartitionInfo, PlannedMove,
+};
+use indicatif::{HumanBytes, HumanDuration};
+use serde::Serialize;
+
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::connection::Connection;
+use crate::process::Signals;
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::Stdout;
+use crate::ui::progress;
+use crate::ui::stderr::say;
+
+/// Between two looks at an order under way.
+const LOOK: Duration = Duration::from_secs(1);
+/// Without a terminal a line tells the progress.
+const LOOKS_PER_LINE: u64 = 5;
+/// Looks for which a balance waits until the new preferred leaders have taken over.
+const LEADER_LOOKS_MAX: u32 = 10;
+/// What a node is taken to send or receive while it serves clients, bytes a second.
+const COPY_RATE: u64 = 64 << 20;
+/// Moves that finish in a second, however small they are: each takes several commits, and few run at once.
+const MOVES_PER_S: u64 = 4;
+
+/// An order, in the words of its command.
+pub(crate) struct Order {
+    pub(crate) what: MoveOrder,
+    /// As in "cannot ...".
+    pub(crate) aim: String,
+    /// What to say at the end.
+    pub(crate) done: String,
+    /// The command that takes it back.
+    pub(crate) cancel: String,
+}
+
+/// What moves.
+#[derive(Serialize)]
+struct PlanDocument {
+    moves: Vec<MoveRow>,
+    moves_total: u32,
+    bytes: u64,
+    /// An estimate.
+    seconds: u64,
+}
+
+#[derive(Serialize)]
+struct MoveRow {
+    topic: Option<String>,
+    partition: Option<u32>,
+    coordinator: Option<u32>,
+    from: Vec<u32>,
+    to: Vec<u32>,
+    bytes: u64,
+}
+
+/// Tells what an order would move.
+pub(crate) async fn show(
+    connection: &Connection,
+    order: &Order,
+    output: &OutputArgs,
+) -> Result<(), CommandError> {
+    let plan = connection.working_admin().planned_moves(order.what).await;
+    let plan = plan.map_err(|error| connection.explain(&error))?;
+    refuse_stuck(connection, order, &plan)?;
+    say(summary(&plan));
+    let document = PlanDocument {
+        moves: plan.moves.iter().map(MoveRow::new).collect(),
+        moves_total: plan.moves_total,
+        bytes: plan.bytes,
+        seconds: seconds(&plan),
+    };
+    let mut out = Stdout::new();
+    match output.output {
+        OutputForm::Json => out.json(&document)?,
+        OutputForm::Table => {
+            let header = ["COPY", "FROM", "TO", "SIZE"];
+            out.table(&header, document.moves.iter().map(MoveRow::cells))?;
+        }
+    }
+    out.flush()
+}
+
+/// Gives an order and looks on until it is carried out.
+pub(crate) async fn carry_out(
+    connection: &Connection,
+    order: &Order,
+    connect: &ConnectArgs,
+    output: &OutputArgs,
+) -> Result<(), CommandError> {
+    let plan = connection.working_admin().order_moves(order.what).await;
+    let plan = plan.map_err(|error| {
+        let is_unknown = error.is_outcome_unknown();
+        connection.explain(&error).unknown_if(is_unknown)
+    })?;
+    refuse_stuck(connection, order, &plan)?;
+    say(summary(&plan));
+    let left = |what: &str| {
+        CommandError::new(ExitStatus::Partial, what)
+            .at("the cluster goes on with it")
+            .next(format!("take it back:  {}", order.cancel))
+    };
+    let mut signals = Signals::install()?;
+    tokio::select! {
+        waited = wait(connection, order, plan.bytes) => waited?,
+        () = signals.next() => return Err(left("not waited for the end")),
+        () = patience(connect.timeout) => return Err(left("not finished in time")),
+    }
+    say(&order.done);
+    let mut out = Stdout::new();
+    if output.output == OutputForm::Json {
+        out.json(&serde_json::json!({ "moved": plan.moves_total, "bytes": plan.bytes }))?;
+    }
+    out.flush()
+}
+
+/// Takes an order back.
+pub(crate) async fn take_back(
+    connection: &Connection,
+    what: MoveOrder,
+    output: &OutputArgs,
+    done: &str,
+) -> Result<(), CommandError> {
+    if let Err(error) = connection.working_admin().order_moves(what).await {
+        let is_unknown = error.is_outcome_unknown();
+        return Err(connection.explain(&error).unknown_if(is_unknown));
+    }
+    say(done);
+    let mut out = Stdout::new();
+    if output.output == OutputForm::Json {
+        out.json(&serde_json::json!({ "cancelled": true }))?;
+    }
+    out.flush()
+}
+
+async fn patience(limit: Option<Duration>) {
+    match limit {
+        Some(limit) => tokio::time::sleep(limit).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Shows how far an order is until nothing is left of it.
+async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), CommandError> {
+    let bar = progress::bar("copied bytes", Some(bytes));
+    let mut said = String::new();
+    for look in 1_u64.. {
+        let nodes = connection.working_admin().node_states().await;
+        let nodes = nodes.map_err(|error| connection.explain(&error))?;
+        if is_over(order.what, &nodes)? {
+            break;
+        }
+        let plan = connection.working_admin().planned_moves(order.what).await;
+        match plan {
+            Ok(plan) => {
+                if matches!(order.what, MoveOrder::Balance { .. }) && plan.moves_total == 0 {
+                    wait_for_leaders(connection).await;
+                    break;
+                }
+                bar.set_length(bytes.max(plan.bytes));
+                bar.set_position(bytes.saturating_sub(plan.bytes));
+                // The bar shows bytes only, and stands still once they are copied.
+                if (bar.is_hidden() || plan.bytes == 0) && look.is_multiple_of(LOOKS_PER_LINE) {
+                    bar.suspend(|| say(remaining(order.what, &plan, &nodes)));
+                }
+                let waits = plan.stuck.first().map(|stuck| {
+                    format!(
+                        "{} waits on node {}: {}",
+                        name(&stuck.copy),
+                        stuck.node,
+                        stuck.why
+                    )
+                });
+                let waits = waits.unwrap_or_default();
+                if waits != said && !waits.is_empty() {
+                    bar.suspend(|| say(&waits));
+                }
+                said = waits;
+            }
+            // It may have been removed since the look above.
+            Err(error) if error.kind() == floe_client::ErrorKind::InvalidInput => {}
+            Err(error) => return Err(connection.explain(&error)),
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+    bar.finish_and_clear();
+    Ok(())
+}
+
+/// What an order is still waiting for.
+fn remaining(what: MoveOrder, plan: &MovePlan, nodes: &[NodeState]) -> String {
+    if plan.moves_total > 0 {
+        return format!("left: {}", summary(plan));
+    }
+    let is_meant =
+        |one: &&NodeState| matches!(what, MoveOrder::Node { node, .. } if node == one.node);
+    match nodes.iter().find(is_meant) {
+        Some(state) if state.votes => format!(
+            "waiting for another node to take over the metadata vote of node {}",
+            state.node
+        ),
+        _ => "waiting for the controller to finish".to_owned(),
+    }
+}
+
+/// Waits a limited time for preferred leader election. A leader that was chosen by hand stays where it is.
+async fn wait_for_leaders(connection: &Connection) {
+    let is_elsewhere = |info: &&PartitionInfo| info.leader.as_ref() != info.replicas.first();
+    let mut elsewhere = 0;
+    for _ in 0..LEADER_LOOKS_MAX {
+        if let Ok(topics) = connection.admin().topics().await {
+            let partitions = topics.iter().flat_map(|topic| &topic.partitions);
+            elsewhere = partitions.filter(is_elsewhere).count();
+            if elsewhere == 0 {
+                return;
+            }
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+    if elsewhere > 0 {
+        say(format_args!(
+            "{elsewhere} partitions are not led by their preferred replica yet:  floe cluster elect{}",
+            connection.here()
+        ));
+    }
+}
+
+/// Whether the order about a node is carried out. An order about no node is over when it has no moves left,
+/// which is not checked here.
+fn is_over(what: MoveOrder, nodes: &[NodeState]) -> Result<bool, CommandError> {
+    let MoveOrder::Node { node, order } = what else {
+        return Ok(false);
+    };
+    let Some(state) = nodes.iter().find(|one| one.node == node) else {
+        return Ok(true);
+    };
+    if state.order != order {
+        let what = format!("somebody else decided otherwise about node {node}");
+        return Err(CommandError::new(ExitStatus::Partial, what));
+    }
+    let is_drained = state.copies == 0 && !state.votes;
+    Ok(order == NodeOrder::Drain && is_drained)
+}
+
+fn refuse_stuck(
+    connection: &Connection,
+    order: &Order,
+    plan: &MovePlan,
+) -> Result<(), CommandError> {
+    let Some(stuck) = plan.stuck.first() else {
+        return Ok(());
+    };
+    let what = format!("cannot {}: {}: {}", order.aim, name(&stuck.copy), stuck.why);
+    let failed = CommandError::failed(what);
+    let failed = match plan.stuck_total {
+        1 => failed,
+        total => {
+            let others = plan
+                .stuck
+                .iter()
+                .skip(1)
+                .take(9)
+                .map(|stuck| name(&stuck.copy));
+            let others: Vec<_> = others.collect();
+            failed.at(format!("and {} more: {}", total - 1, others.join(", ")))
+        }
+    };
+    Err(failed.next(format!("all nodes:  floe node list{}", connection.here())))
+}
+
+fn summary(plan: &MovePlan) -> String {
+    match plan.moves_total {
+        0 => "nothing has to move".to_owned(),
+        moves => format!(
+            "{moves} moves, {}, about {}",
+            HumanBytes(plan.bytes),
+            HumanDuration(Duration::from_secs(seconds(plan)))
+        ),
+    }
+}
+
+/// Estimates the duration from the node that has the most to copy, and from the number of moves.
+fn seconds(plan: &MovePlan) -> u64 {
+    plan.bytes_of_busiest.div_ceil(COPY_RATE) + u64::from(plan.moves_total).div_ceil(MOVES_PER_S)
+}
+
+fn name(copy: &CopyOf) -> String {
+    match copy {
+        CopyOf::Partition(topic, partition) => format!("{topic}/{partition}"),
+        CopyOf::Coordinator(index) => format!("group coordinator {index}"),
+    }
+}
+
+impl MoveRow {
+    fn new(planned: &PlannedMove) -> Self {
+        let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+        let (topic, partition, coordinator) = match &planned.copy {
+            CopyOf::Partition(topic, partition) => {
+                (Some(topic.to_string()), Some(partition.0), None)
+            }
+            CopyOf::Coordinator(index) => (None, None, Some(*index)),
+        };
+        Self {
+            topic,
+            partition,
+            coordinator,
+            from: ids(&planned.from),
+            to: ids(&planned.to),
+            bytes: planned.bytes,
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let nodes = |nodes: &[u32]| {
+            let nodes: Vec<_> = nodes.iter().map(u32::to_string).collect();
+            nodes.join(",")
+        };
+        let copy = match (&self.topic, self.partition, self.coordinator) {
+            (Some(topic), Some(partition), _) => format!("{topic}/{partition}"),
+            (_, _, index) => format!("group coordinator {}", index.unwrap_or(0)),
+        };
+        vec![
+            copy,
+            nodes(&self.from),
+            nodes(&self.to),
+            HumanBytes(self.bytes).to_string(),
+        ]
+    }
+}

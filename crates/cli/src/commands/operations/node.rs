@@ -1,0 +1,275 @@
+//! `floe node`: nodes that come and go.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use floe_client::{MoveOrder, NodeId, NodeOrder, NodeState};
+use indicatif::{HumanBytes, HumanDuration};
+use serde::Serialize;
+
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::commands::operations::moves::{self, Order};
+use crate::connect::connection::Connection;
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::Stdout;
+
+/// Subcommands of `floe node`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum NodeCommand {
+    /// State, build, disk and clock of each node, and what it has
+    #[command(visible_alias = "ls")]
+    List(ListArgs),
+    /// Move everything off a node, which stays in the cluster
+    ///
+    /// Its leaders go first, then its copies, and it gets no new ones. To restart a node takes no drain.
+    /// The command waits; the work goes on without it.
+    Drain(DrainArgs),
+    /// Move everything off a node and forget it, also a dead one
+    ///
+    /// Its disk may not return. The number may: a node with that node.id and an empty disk is a new node.
+    /// To replace a dead node, start it with its node.id and an empty disk instead.
+    Remove(RemoveArgs),
+}
+
+/// Arguments of `floe node list`.
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe node drain`.
+#[derive(Args, Debug)]
+pub(crate) struct DrainArgs {
+    /// The node
+    #[arg(value_name = "NODE")]
+    node: u32,
+    /// Keep the node: what is on its way elsewhere comes back
+    #[arg(long, conflicts_with = "dry_run")]
+    cancel: bool,
+    /// Only tell what would move
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe node remove`.
+#[derive(Args, Debug)]
+pub(crate) struct RemoveArgs {
+    /// The node
+    #[arg(value_name = "NODE")]
+    node: u32,
+    /// Only tell what would move
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// A node.
+#[derive(Serialize)]
+struct NodeRow {
+    id: u32,
+    state: String,
+    alive: bool,
+    silent_s: u64,
+    order: NodeOrder,
+    build: Option<String>,
+    disk_size_bytes: Option<u64>,
+    disk_free_bytes: Option<u64>,
+    clock_offset_ms: Option<i64>,
+    leaders: u32,
+    copies: u32,
+    votes: bool,
+    rack: Option<String>,
+    kafka_addr: Option<String>,
+}
+
+/// Runs `floe node`.
+pub(crate) async fn run(command: NodeCommand) -> Result<(), CommandError> {
+    match command {
+        NodeCommand::List(args) => list(args).await,
+        NodeCommand::Drain(args) => drain(args).await,
+        NodeCommand::Remove(args) => remove(args).await,
+    }
+}
+
+async fn list(args: ListArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let admin = connection.admin();
+    let nodes = admin.node_states().await;
+    let nodes = nodes.map_err(|error| connection.explain(&error))?;
+    let cluster = admin.cluster().await;
+    let cluster = cluster.map_err(|error| connection.explain(&error))?;
+    let row = |node: NodeState| {
+        let info = cluster.nodes.iter().find(|info| info.node == node.node);
+        NodeRow::new(node, info.and_then(|info| info.kafka_addr.clone()))
+    };
+    let rows: Vec<_> = nodes.into_iter().map(row).collect();
+    let header = [
+        "NODE", "STATE", "BUILD", "DISK", "CLOCK", "LEADERS", "COPIES", "VOTE", "RACK", "KAFKA",
+    ];
+    Stdout::new().rows(args.output.output, &rows, &header, NodeRow::cells)
+}
+
+async fn drain(args: DrainArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let node = args.node;
+    check_node(&connection, node).await?;
+    let here = connection.here();
+    let order = |order| MoveOrder::Node {
+        node: NodeId(node),
+        order,
+    };
+    if args.cancel {
+        let done = format!("node {node} keeps what it has");
+        return moves::take_back(&connection, order(NodeOrder::Stay), &args.output, &done).await;
+    }
+    let order = Order {
+        what: order(NodeOrder::Drain),
+        aim: format!("drain node {node}"),
+        done: format!("node {node} is drained"),
+        cancel: format!("floe node drain {node} --cancel{here}"),
+    };
+    match args.dry_run {
+        true => moves::show(&connection, &order, &args.output).await,
+        false => moves::carry_out(&connection, &order, &args.connect, &args.output).await,
+    }
+}
+
+async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let node = args.node;
+    check_node(&connection, node).await?;
+    let order = Order {
+        what: MoveOrder::Node {
+            node: NodeId(node),
+            order: NodeOrder::Remove,
+        },
+        aim: format!("remove node {node}"),
+        done: format!("node {node} is removed; its disk may not return"),
+        cancel: format!("floe node drain {node} --cancel{}", connection.here()),
+    };
+    match args.dry_run {
+        true => moves::show(&connection, &order, &args.output).await,
+        false => moves::carry_out(&connection, &order, &args.connect, &args.output).await,
+    }
+}
+
+async fn check_node(connection: &Connection, node: u32) -> Result<(), CommandError> {
+    let nodes = connection.admin().node_states().await;
+    let nodes = nodes.map_err(|error| connection.explain(&error))?;
+    if nodes.iter().any(|one| one.node.0 == node) {
+        return Ok(());
+    }
+    let what = format!("the cluster has no node {node}");
+    let next = format!("all nodes:  floe node list{}", connection.here());
+    Err(CommandError::new(ExitStatus::NotFound, what).next(next))
+}
+
+impl NodeRow {
+    fn new(node: NodeState, kafka_addr: Option<String>) -> Self {
+        Self {
+            id: node.node.0,
+            state: state_of(&node),
+            alive: node.alive,
+            silent_s: node.silent_ms / 1000,
+            order: node.order,
+            build: node.build,
+            disk_size_bytes: node.disk_size_bytes,
+            disk_free_bytes: node.disk_free_bytes,
+            clock_offset_ms: node.clock_offset_ms,
+            leaders: node.leaders,
+            copies: node.copies,
+            votes: node.votes,
+            rack: node.rack,
+            kafka_addr,
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
+        let disk = self.disk_size_bytes.zip(self.disk_free_bytes);
+        let disk = disk.map(|(size, free)| {
+            let used = u128::from(size.saturating_sub(free)) * 100 / u128::from(size.max(1));
+            format!("{used}% of {}", HumanBytes(size))
+        });
+        let clock = self
+            .clock_offset_ms
+            .map(|ms| format!("{:+.1}s", ms as f64 / 1000.0));
+        vec![
+            self.id.to_string(),
+            self.state.clone(),
+            text(&self.build),
+            text(&disk),
+            text(&clock),
+            self.leaders.to_string(),
+            self.copies.to_string(),
+            if self.votes { "yes" } else { "no" }.to_owned(),
+            text(&self.rack),
+            text(&self.kafka_addr),
+        ]
+    }
+}
+
+fn state_of(node: &NodeState) -> String {
+    let order = match (node.order, node.copies) {
+        (NodeOrder::Stay, _) => None,
+        (NodeOrder::Drain, 0) => Some("drained"),
+        (NodeOrder::Drain, _) => Some("draining"),
+        (NodeOrder::Remove, _) => Some("leaving"),
+    };
+    let silent = (!node.alive).then(|| {
+        let silence = Duration::from_millis(node.silent_ms);
+        format!("silent for {}", HumanDuration(silence))
+    });
+    match (silent, order) {
+        (None, None) => "ok".to_owned(),
+        (None, Some(order)) => order.to_owned(),
+        (Some(silent), None) => silent,
+        (Some(silent), Some(order)) => format!("{order}, {silent}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(order: NodeOrder, copies: u32, silent_ms: u64) -> NodeState {
+        NodeState {
+            node: NodeId(4),
+            rack: None,
+            alive: silent_ms == 0,
+            silent_ms,
+            order,
+            build: Some("0.1.0".to_owned()),
+            disk_size_bytes: Some(1 << 40),
+            disk_free_bytes: Some(1 << 38),
+            clock_offset_ms: Some(-1250),
+            leaders: 0,
+            copies,
+            votes: false,
+        }
+    }
+
+    #[test]
+    fn a_node_says_what_becomes_of_it() {
+        let state = |order, copies, silent_ms| state_of(&node(order, copies, silent_ms));
+        assert_eq!(state(NodeOrder::Stay, 3, 0), "ok");
+        assert_eq!(state(NodeOrder::Drain, 3, 0), "draining");
+        assert_eq!(state(NodeOrder::Drain, 0, 0), "drained");
+        assert_eq!(
+            state(NodeOrder::Remove, 3, 120_000),
+            "leaving, silent for 2 minutes"
+        );
+        let cells = NodeRow::new(node(NodeOrder::Stay, 3, 0), None).cells();
+        assert_eq!(cells[3..5], ["75% of 1.00 TiB", "-1.2s"]);
+    }
+}

@@ -1,0 +1,353 @@
+//! `floe produce`: records from stdin, one a line.
+
+mod input;
+mod json;
+mod template;
+
+use std::io::{self, IsTerminal as _};
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use floe_client::{
+    Ack, Acks, Compression, Error, ErrorCode, ErrorKind, FailureDetail, Header, PartitionIndex,
+    Producer, Record,
+};
+use floe_model::limits::BATCH_BYTES_MAX;
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::FuturesOrdered;
+use serde::Serialize;
+
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::connection::{Connection, status_of, topic_name};
+use crate::process::real_env;
+use crate::server::config::value::parse_duration;
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::Stdout;
+use crate::ui::progress;
+use crate::ui::stderr::say;
+use input::RecordEnd;
+use template::{Separator, Template, parse_header};
+
+/// Arguments of `floe produce`.
+#[derive(Args, Debug)]
+pub(crate) struct ProduceArgs {
+    /// The topic
+    topic: String,
+    /// The format of stdin
+    #[arg(long, value_enum, default_value_t = InputForm::Text, value_name = "FORM")]
+    input: InputForm,
+    /// Key of every record
+    #[arg(long, value_name = "KEY", conflicts_with = "key_separator")]
+    key: Option<String>,
+    /// Split each line at the first SEP into key and value; \t, \n and \xNN are understood
+    #[arg(long, value_parser = Separator::parse, value_name = "SEP")]
+    key_separator: Option<Separator>,
+    /// A header of every record; can be repeated
+    #[arg(long = "header", value_parser = parse_header, value_name = "NAME=VALUE")]
+    headers: Vec<Header>,
+    /// Write to this partition, whatever the keys [default: by key; without one, in turn]
+    #[arg(long, value_name = "N")]
+    partition: Option<u32>,
+    /// Write a tombstone, a record without value: for --key, else for each line, which is a key
+    #[arg(long, conflicts_with = "key_separator")]
+    tombstone: bool,
+    /// What ends a record, byte for byte; \t, \n and \xNN are understood, and '' takes all of stdin as
+    /// one value [default: the end of a line, also as Windows writes it]
+    #[arg(long, value_parser = RecordEnd::parse, value_name = "SEP")]
+    separator: Option<RecordEnd>,
+    /// When a record counts as written. Only quorum never loses an acknowledged record
+    #[arg(long, value_enum, default_value_t = AcksChoice::Quorum)]
+    acks: AcksChoice,
+    /// none, gzip, snappy, lz4 or zstd
+    #[arg(long, default_value = "none", value_parser = parse_compression, value_name = "CODEC")]
+    compression: Compression,
+    /// Give up on a record that is not acknowledged for this long, and on a cluster that cannot take
+    /// any
+    #[arg(long, default_value = "2m", value_parser = parse_duration, value_name = "TIME")]
+    delivery_timeout: Duration,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// The formats of stdin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum InputForm {
+    /// Each line is the value of a record
+    Text,
+    /// Each line is a record as floe consume -o json prints it, with its partition, timestamp, key and headers
+    Json,
+}
+
+impl ProduceArgs {
+    /// Refuses options that would contradict the records in JSON input.
+    fn check_input(&self) -> Result<(), CommandError> {
+        let options = [
+            ("--key", self.key.is_some()),
+            ("--key-separator", self.key_separator.is_some()),
+            ("--tombstone", self.tombstone),
+            ("--separator", self.separator.is_some()),
+        ];
+        match options.iter().find(|(_, is_given)| *is_given) {
+            Some((option, _)) if self.input == InputForm::Json => Err(CommandError::usage(
+                format!("{option} cannot be used with --input json"),
+            )
+            .at("each line of JSON input has its own key and value")),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+/// Levels of acknowledgement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum AcksChoice {
+    /// On the disks of a majority
+    Quorum,
+    /// On the leader's disk; lost when the leader fails before a majority has it
+    Leader,
+    /// Not confirmed at all
+    None,
+}
+
+impl From<AcksChoice> for Acks {
+    fn from(choice: AcksChoice) -> Self {
+        match choice {
+            AcksChoice::Quorum => Self::Quorum,
+            AcksChoice::Leader => Self::Leader,
+            AcksChoice::None => Self::None,
+        }
+    }
+}
+
+/// Reads the name of a compression.
+pub(crate) fn parse_compression(name: &str) -> Result<Compression, String> {
+    name.parse()
+        .map_err(|_| "expected none, gzip, snappy, lz4 or zstd".to_owned())
+}
+
+#[derive(Serialize)]
+struct AckRow<'a> {
+    topic: &'a str,
+    partition: u32,
+    offset: i64,
+}
+
+/// Runs `floe produce`.
+pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
+    topic_name(&args.topic, &args.connect.server)?;
+    args.check_input()?;
+    let env = real_env()?;
+    let connection = Connection::open_within(&args.connect, args.delivery_timeout).await?;
+    let building = connection
+        .client
+        .producer(args.topic.as_str())
+        .acks(args.acks.into())
+        .compression(args.compression)
+        .delivery_timeout(args.delivery_timeout)
+        .build();
+    let producer = match building.await {
+        Ok(producer) => producer,
+        Err(error) => return Err(connection.explain_topic(&error, &args.topic).await),
+    };
+    let wanted: Vec<u32> = args.partition.into_iter().collect();
+    connection.check_partitions(&args.topic, &wanted).await?;
+    let key = args.key.map(Bytes::from);
+    let lines = match &key {
+        Some(key) if args.tombstone => input::only(key.clone()),
+        _ => {
+            if io::stdin().is_terminal() {
+                say("each line is a record; ctrl-d ends");
+            }
+            let line_bytes_max = match args.input {
+                InputForm::Text => BATCH_BYTES_MAX,
+                InputForm::Json => json::LINE_BYTES_MAX,
+            };
+            input::read_stdin(
+                &env,
+                args.separator.unwrap_or(RecordEnd::Line),
+                line_bytes_max,
+            )
+        }
+    };
+    let mut sending = ProduceRun {
+        template: Template {
+            key,
+            key_separator: args.key_separator,
+            is_tombstone: args.tombstone,
+            headers: args.headers,
+            partition: args.partition.map(PartitionIndex),
+        },
+        input: args.input,
+        producer,
+        in_flight: FuturesOrdered::new(),
+        sent: 0,
+        acked: 0,
+        failure: None,
+        unwritten: None,
+        out: Stdout::new(),
+        form: args.output.output,
+        progress: progress::bar("acknowledged", None),
+    };
+    let fault = sending.send_all(lines).await;
+    sending.finish(fault.err(), &connection).await
+}
+
+/// Records on their way. Acknowledgements are reported in the order of the lines.
+struct ProduceRun {
+    template: Template,
+    input: InputForm,
+    producer: Producer,
+    in_flight: FuturesOrdered<BoxFuture<'static, Result<Ack, Error>>>,
+    sent: u64,
+    acked: u64,
+    /// The first line that was not acknowledged, and why.
+    failure: Option<(u64, Error)>,
+    /// Why acknowledgements could not be printed.
+    unwritten: Option<CommandError>,
+    out: Stdout,
+    form: OutputForm,
+    progress: indicatif::ProgressBar,
+}
+
+impl ProduceRun {
+    /// Sends lines until they end, one is bad, or a record fails.
+    async fn send_all(&mut self, mut lines: input::Lines) -> Result<(), CommandError> {
+        loop {
+            tokio::select! {
+                biased;
+                Some(outcome) = self.in_flight.next() => self.settle(outcome),
+                chunk = lines.recv() => match chunk {
+                    None => return Ok(()),
+                    Some(chunk) => {
+                        for line in chunk? {
+                            self.send(line).await?;
+                        }
+                    }
+                },
+            }
+            if self.failure.is_some() || self.unwritten.is_some() {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn send(&mut self, line: Bytes) -> Result<(), CommandError> {
+        let number = self.sent + 1;
+        let record = self.record(line, number)?;
+        let accepting = self.producer.enqueue(record);
+        match accepting.await {
+            Ok(delivery) => {
+                self.sent = number;
+                self.in_flight.push_back(Box::pin(delivery));
+                Ok(())
+            }
+            Err(error) => {
+                let status = status_of(error.kind(), ExitStatus::Failed);
+                let what = format!("line {number}: {error}");
+                Err(CommandError::new(status, what))
+            }
+        }
+    }
+
+    fn record(&self, line: Bytes, number: u64) -> Result<Record, CommandError> {
+        if self.input == InputForm::Text {
+            return self.template.record(line).ok_or_else(|| {
+                CommandError::usage(format!("line {number} has no key separator"))
+                    .next("without keys:  leave --key-separator out")
+            });
+        }
+        let mut record = json::record(&line).map_err(|invalid| {
+            CommandError::usage(format!("line {number} is not a record: {invalid}"))
+                .next("the format is the output of:  floe consume TOPIC -o json")
+        })?;
+        record.partition = self.template.partition.or(record.partition);
+        record.headers.extend_from_slice(&self.template.headers);
+        Ok(record)
+    }
+
+    fn settle(&mut self, outcome: Result<Ack, Error>) {
+        match outcome {
+            Ok(ack) => {
+                self.acked += 1;
+                self.progress.inc(1);
+                if self.form == OutputForm::Json {
+                    let row = AckRow {
+                        topic: self.producer.topic().as_str(),
+                        partition: ack.partition.0,
+                        offset: ack.offset.0,
+                    };
+                    let mut printed = self.out.json(&row);
+                    if self.in_flight.is_empty() {
+                        printed = printed.and_then(|()| self.out.flush());
+                    }
+                    self.unwritten = self.unwritten.take().or(printed.err());
+                }
+            }
+            Err(error) => {
+                let line = self.acked + 1;
+                self.failure.get_or_insert((line, error));
+            }
+        }
+    }
+
+    /// Waits for everything that was sent, then says how it went.
+    async fn finish(
+        mut self,
+        fault: Option<CommandError>,
+        connection: &Connection,
+    ) -> Result<(), CommandError> {
+        while let Some(outcome) = self.in_flight.next().await {
+            self.settle(outcome);
+        }
+        self.progress.finish_and_clear();
+        let unwritten = self.unwritten.take().or(self.out.flush().err());
+        let topic = self.producer.topic().as_str().to_owned();
+        // Every delivery was awaited above: nothing can be left undelivered unnoticed.
+        drop(self.producer.close().await);
+        if let Some((line, error)) = self.failure {
+            let what = format!(
+                "{} of {} records were acknowledged; line {line}: {error}",
+                self.acked, self.sent
+            );
+            let unsure = error.kind() == ErrorKind::TimedOut || self.acked > 0;
+            let is_keyless = lacks_key(&error);
+            let status = match unsure {
+                true => ExitStatus::Partial,
+                false if is_keyless => ExitStatus::Usage,
+                false => status_of(error.kind(), ExitStatus::Failed),
+            };
+            let shown = connection.explain_topic(&error, &topic).await;
+            let shown = shown.replace(status, what);
+            return Err(match is_keyless {
+                true => shown.next("give every record a key:  --key KEY,  or each line its own:  --key-separator SEP"),
+                false => shown,
+            });
+        }
+        match (fault, unwritten) {
+            (None, None) => Ok(()),
+            (None, Some(unwritten)) => {
+                Err(unwritten.at(format!("{} records were acknowledged", self.acked)))
+            }
+            (Some(fault), _) => Err(fault.at(written_before(self.acked))),
+        }
+    }
+}
+
+/// Whether a topic that requires keys refused a record without one. This command's records cannot be refused
+/// individually for any other reason.
+fn lacks_key(error: &Error) -> bool {
+    let is_of_records = matches!(error.detail(), Some(FailureDetail::Records { .. }));
+    is_of_records && error.code() == Some(ErrorCode::InvalidRecord)
+}
+
+/// What became of the lines around one that could not be sent.
+fn written_before(lines: u64) -> String {
+    match lines {
+        0 => "nothing was written".to_owned(),
+        1 => "the line before it was written, nothing after it".to_owned(),
+        lines => format!("the {lines} lines before it were written, nothing after it"),
+    }
+}

@@ -1,0 +1,327 @@
+//! `floe access`: whether logins are needed and rules hold.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead as _, IsTerminal as _};
+
+use clap::{Args, Subcommand, ValueEnum};
+use floe_broker::WITHOUT_TLS;
+use floe_client::{AccessEdit, AccessQuestion, AccessReport};
+use floe_console::documents::access_word;
+use futures::future::join_all;
+use serde::Serialize;
+
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::commands::security::user::change;
+use crate::connect::connection::Connection;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::program::typeable;
+use crate::ui::stderr::{draw, say};
+
+/// The operation of a row that reports a connection without TLS.
+const CONNECT: &str = "Connect";
+
+/// Subcommands of `floe access`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AccessCommand {
+    /// How far the cluster has come, and who would be refused if it were closed
+    Status(StatusArgs),
+    /// Serve only users who log in, and hold them to the rules
+    ///
+    /// Shows who will be cut off, and asks. Log in as a superuser. `floe access open` takes it back.
+    Close(CloseArgs),
+    /// Refuse nobody any more; users and rules stay
+    Open(OpenArgs),
+    /// Say what counts where there is no rule
+    Set(SetArgs),
+}
+
+/// Arguments of `floe access status`.
+#[derive(Args, Debug)]
+pub(crate) struct StatusArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe access close`.
+#[derive(Args, Debug)]
+pub(crate) struct CloseArgs {
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Arguments of `floe access open`.
+#[derive(Args, Debug)]
+pub(crate) struct OpenArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Arguments of `floe access set`.
+#[derive(Args, Debug)]
+pub(crate) struct SetArgs {
+    /// Whether every user may do everything with topics, groups and the cluster that no rule is about
+    #[arg(long, value_enum, value_name = "WHAT")]
+    without_rules: WithoutRules,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// What counts where no rule is about something.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum WithoutRules {
+    /// Every user may
+    Allow,
+    /// Only superusers may
+    Deny,
+}
+
+/// Who may do what, at a glance.
+#[derive(Serialize)]
+struct AccessDocument {
+    state: &'static str,
+    superusers: Vec<String>,
+    users: usize,
+    without_rules: &'static str,
+    /// Nodes that accept any connection to their peer port as a node.
+    unguarded_nodes: Vec<u32>,
+    /// What a closed cluster would have refused.
+    would_refuse: Vec<RefusalRow>,
+    /// Nodes that did not tell.
+    silent_nodes: Vec<u32>,
+}
+
+#[derive(Serialize)]
+struct RefusalRow {
+    who: String,
+    operation: &'static str,
+    resource: String,
+    count: u64,
+    last: Option<String>,
+}
+
+/// Runs `floe access`.
+pub(crate) async fn run(command: AccessCommand) -> Result<(), CommandError> {
+    match command {
+        AccessCommand::Status(args) => status(args).await,
+        AccessCommand::Close(args) => close(args).await,
+        AccessCommand::Open(args) => {
+            set(&args.connect, AccessEdit::SetClosed { is_closed: false }).await
+        }
+        AccessCommand::Set(args) => {
+            let is_allowed = args.without_rules == WithoutRules::Allow;
+            set(&args.connect, AccessEdit::SetWithoutRules { is_allowed }).await
+        }
+    }
+}
+
+async fn set(connect: &ConnectArgs, edit: AccessEdit) -> Result<(), CommandError> {
+    let connection = Connection::open(connect).await?;
+    change(&connection, vec![edit]).await
+}
+
+async fn status(args: StatusArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let document = ask(&connection).await?;
+    let mut out = Stdout::new();
+    match args.output.output {
+        OutputForm::Json => out.json(&document)?,
+        OutputForm::Table => {
+            for line in document.lines(&connection.here()) {
+                out.line(&typeable(&line))?;
+            }
+            document.print_refusals(&mut out)?;
+        }
+    }
+    out.flush()
+}
+
+async fn close(args: CloseArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let document = ask(&connection).await?;
+    let here = connection.here();
+    if document.state == "closed" {
+        say("the cluster is closed already");
+        return Ok(());
+    }
+    if args.yes {
+        document.plaintext_warning().into_iter().for_each(say);
+    } else {
+        for line in document.lines(&here) {
+            say(line);
+        }
+        for row in &document.would_refuse {
+            let RefusalRow {
+                who,
+                operation,
+                resource,
+                count,
+                ..
+            } = row;
+            say(format_args!(
+                "will be refused: {who}, {operation} on {resource} ({count} times so far)"
+            ));
+        }
+        if !io::stdin().is_terminal() {
+            return Err(CommandError::usage(
+                "closing a cluster wants an answer, and nobody can give one here",
+            )
+            .next(format!("floe access close --yes{here}")));
+        }
+        draw("close the cluster? [y/N] ");
+        let mut answer = String::new();
+        let read = io::stdin().lock().read_line(&mut answer);
+        if read.is_err() || !matches!(answer.trim(), "y" | "Y" | "yes") {
+            return Err(CommandError::failed("the cluster was left as it is"));
+        }
+    }
+    change(&connection, vec![AccessEdit::SetClosed { is_closed: true }]).await?;
+    say(format_args!(
+        "the cluster is closed; take it back:  floe access open{here}"
+    ));
+    Ok(())
+}
+
+/// Asks every live node, since each knows only what it let through itself.
+async fn ask(connection: &Connection) -> Result<AccessDocument, CommandError> {
+    let admin = connection.admin();
+    let question = AccessQuestion::default();
+    let report = admin.access(question).await;
+    let report = report.map_err(|error| connection.explain(&error))?;
+    let cluster = admin.cluster().await;
+    let nodes = cluster.map_err(|error| connection.explain(&error))?.nodes;
+    let answered_by = report.answered_by;
+    let others = nodes
+        .iter()
+        .filter(|node| node.alive && node.node != answered_by);
+    let asked = others.map(|node| async {
+        (
+            node.node.0,
+            admin.access_at(&node.client_addr, question).await,
+        )
+    });
+    let (mut reports, mut silent_nodes) = (vec![report], Vec::new());
+    for (node, answer) in join_all(asked).await {
+        match answer {
+            Ok(report) => reports.push(report),
+            Err(_) => silent_nodes.push(node),
+        }
+    }
+    Ok(AccessDocument::new(&reports, silent_nodes))
+}
+
+impl AccessDocument {
+    fn new(reports: &[AccessReport], silent_nodes: Vec<u32>) -> Self {
+        let first = &reports[0];
+        let mut refused: BTreeMap<_, (u64, i64)> = BTreeMap::new();
+        for one in reports.iter().flat_map(|report| &report.let_through) {
+            let operation = match one.resource.ends_with(WITHOUT_TLS) {
+                true => CONNECT,
+                false => one.operation.name(),
+            };
+            let key = (one.asker.clone(), operation, one.resource.clone());
+            let (count, last_ms) = refused.entry(key).or_default();
+            *count += one.count;
+            *last_ms = one.last_ms.max(*last_ms);
+        }
+        let row = |((who, operation, resource), (count, last_ms))| RefusalRow {
+            who,
+            operation,
+            resource,
+            count,
+            last: jiff::Timestamp::from_millisecond(last_ms)
+                .ok()
+                .map(|at| at.to_string()),
+        };
+        let superusers = first.users.iter().filter(|user| user.is_superuser);
+        Self {
+            state: access_word(first.phase),
+            superusers: superusers.map(|user| user.name.to_string()).collect(),
+            users: first.users.len(),
+            without_rules: if first.allows_without_rules {
+                "allow"
+            } else {
+                "deny"
+            },
+            unguarded_nodes: first.unguarded.iter().map(|node| node.0).collect(),
+            would_refuse: refused.into_iter().map(row).collect(),
+            silent_nodes,
+        }
+    }
+
+    fn lines(&self, here: &str) -> Vec<String> {
+        let numbers = |nodes: &[u32]| {
+            let nodes: Vec<_> = nodes.iter().map(u32::to_string).collect();
+            nodes.join(", ")
+        };
+        let mut lines = vec![match self.state {
+            "open" => "open: everybody may do everything. Make the first superuser on the machine of a node:  floe user create NAME --superuser --local DATA_DIR".to_owned(),
+            "prepared" => {
+                format!("prepared: nothing is refused yet; close it:  floe access close{here}")
+            }
+            _ => format!(
+                "closed: only users are served, as far as rules allow:  floe acl list{here}"
+            ),
+        }];
+        if !self.superusers.is_empty() {
+            lines.push(format!(
+                "superusers: {}; users: {}",
+                self.superusers.join(", "),
+                self.users
+            ));
+            lines.push(match self.without_rules {
+                "allow" => "where there is no rule every user may do everything".to_owned(),
+                _ => "where there is no rule only superusers may do anything".to_owned(),
+            });
+        }
+        if !self.unguarded_nodes.is_empty() {
+            lines.push(format!(
+                "whoever reaches the port for nodes of node {} passes for a node; before the cluster can be closed it needs tls.cert, tls.key and tls.ca, or tls.peer = 'off'",
+                numbers(&self.unguarded_nodes)
+            ));
+        }
+        lines.extend(self.plaintext_warning());
+        if !self.silent_nodes.is_empty() {
+            lines.push(format!(
+                "node {} did not tell what it let through",
+                numbers(&self.silent_nodes)
+            ));
+        }
+        lines
+    }
+
+    /// Names the users whom closing the cluster disconnects because they do not use TLS.
+    fn plaintext_warning(&self) -> Option<String> {
+        let rows = self.would_refuse.iter();
+        let rows = rows.filter(|row| row.operation == CONNECT);
+        let users: BTreeSet<_> = rows.map(|row| row.who.as_str()).collect();
+        (!users.is_empty()).then(|| {
+            format!(
+                "authenticated without TLS, which a closed cluster refuses: {}. Move these clients to TLS, or set tls.kafka and tls.client to 'optional'",
+                Vec::from_iter(users).join(", ")
+            )
+        })
+    }
+
+    fn print_refusals(&self, out: &mut Stdout) -> Result<(), CommandError> {
+        if self.would_refuse.is_empty() {
+            return Ok(());
+        }
+        out.line("what a closed cluster would have refused:")?;
+        let cells = self.would_refuse.iter().map(|row| {
+            vec![
+                row.who.clone(),
+                row.operation.to_owned(),
+                row.resource.clone(),
+                row.count.to_string(),
+                row.last.clone().unwrap_or_else(|| "-".to_owned()),
+            ]
+        });
+        out.table(&["WHO", "OPERATION", "ON", "TIMES", "LAST"], cells)
+    }
+}

@@ -1,0 +1,421 @@
+//! `floe acl`: rules, with the words of Kafka's.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use clap::{ArgGroup, Args, Subcommand};
+use floe_client::{
+    AccessEdit, AccessQuestion, Grant, NamePattern, Operation, Permission, ResourceKind, Rule,
+};
+use serde::Serialize;
+
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::commands::security::user::{change, user_name};
+use crate::connect::connection::Connection;
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::Stdout;
+use crate::ui::program::quoted;
+use crate::ui::stderr::say;
+
+/// Subcommands of `floe acl`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AclCommand {
+    /// Add rules
+    ///
+    /// A user may do what some rule allows and none denies; superusers may do everything. Rules count once the
+    /// cluster is closed.
+    #[command(
+        after_help = "Examples:\n  floe acl add --allow billing --producer --topic invoices\n  \
+                            floe acl add --allow reports --consumer --topic-prefix orders. --group reports"
+    )]
+    Add(RuleArgs),
+    /// Remove rules, named as they were added
+    #[command(visible_alias = "rm")]
+    Remove(RuleArgs),
+    /// All rules, or those about a user or a resource
+    #[command(visible_alias = "ls")]
+    List(ListArgs),
+}
+
+/// Arguments of `floe acl add` and `floe acl remove`.
+#[derive(Args, Debug)]
+#[command(group = ArgGroup::new("who").required(true).args(["allow", "deny"]))]
+#[command(group = ArgGroup::new("what").required(true).multiple(true).args(["operation", "producer", "consumer"]))]
+#[command(group = ArgGroup::new("resources").required(true).multiple(true)
+    .args(["topic", "topic_prefix", "group", "group_prefix", "cluster", "transactional_id"]))]
+pub(crate) struct RuleArgs {
+    /// Allow it to this user; '*' is every user; can be repeated
+    #[arg(long, value_name = "USER")]
+    allow: Vec<String>,
+    /// Deny it to this user, whatever other rules allow; '*' is every user; can be repeated
+    #[arg(long, value_name = "USER")]
+    deny: Vec<String>,
+    /// What: all, read, write, create, delete, alter, describe, cluster-action, describe-configs,
+    /// alter-configs, idempotent-write; with commas
+    #[arg(long, value_delimiter = ',', value_name = "WHAT,...")]
+    operation: Vec<String>,
+    /// What writing into topics takes
+    #[arg(long)]
+    producer: bool,
+    /// What reading topics in groups takes
+    #[arg(long)]
+    consumer: bool,
+    /// With this topic; '*' is every topic; can be repeated
+    #[arg(long, value_name = "NAME")]
+    topic: Vec<String>,
+    /// With topics whose names begin so; can be repeated
+    #[arg(long, value_name = "PREFIX")]
+    topic_prefix: Vec<String>,
+    /// With this consumer group; '*' is every group; can be repeated
+    #[arg(long, value_name = "NAME")]
+    group: Vec<String>,
+    /// With groups whose names begin so; can be repeated
+    #[arg(long, value_name = "PREFIX")]
+    group_prefix: Vec<String>,
+    /// With the cluster as a whole
+    #[arg(long)]
+    cluster: bool,
+    /// With this transactional id; '*' is every one; can be repeated
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// Only for connections from this IP address
+    #[arg(long, value_name = "IP")]
+    from: Option<IpAddr>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Arguments of `floe acl list`.
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    /// Only rules that count for this user
+    #[arg(long, value_name = "USER")]
+    of: Option<String>,
+    /// Only rules that count for this topic
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    /// Only rules that count for this consumer group
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Serialize)]
+struct RuleRow {
+    user: String,
+    permission: &'static str,
+    operation: &'static str,
+    resource: &'static str,
+    /// `literal` or `prefixed`, as in Kafka.
+    pattern: &'static str,
+    name: String,
+    from: String,
+}
+
+/// Runs `floe acl`.
+pub(crate) async fn run(command: AclCommand) -> Result<(), CommandError> {
+    match command {
+        AclCommand::Add(args) => edit(args, AccessEdit::AddRule).await,
+        AclCommand::Remove(args) => edit(args, AccessEdit::RemoveRule).await,
+        AclCommand::List(args) => list(args).await,
+    }
+}
+
+async fn edit(args: RuleArgs, edit: fn(Rule) -> AccessEdit) -> Result<(), CommandError> {
+    let rules = args.rules()?;
+    let is_removal = matches!(edit(rules[0].clone()), AccessEdit::RemoveRule(_));
+    if !is_removal {
+        check_wildcards(&rules)?;
+    }
+    let connection = Connection::open(&args.connect).await?;
+    if is_removal {
+        let known = all_rules(&connection).await?;
+        if let Some(unknown) = rules.iter().find(|rule| !known.contains(rule)) {
+            let RuleRow {
+                user,
+                permission,
+                operation,
+                resource,
+                name,
+                ..
+            } = RuleRow::new(unknown);
+            let what =
+                format!("no rule says: {permission} {user} {operation} on {resource} {name}");
+            return Err(CommandError::new(ExitStatus::NotFound, what)
+                .next(format!("all rules:  floe acl list{}", connection.here())));
+        }
+    }
+    let count = rules.len();
+    change(&connection, rules.into_iter().map(edit).collect()).await?;
+    let plural = if count == 1 { "" } else { "s" };
+    say(format_args!("{count} rule{plural} changed"));
+    Ok(())
+}
+
+/// Refuses topic patterns that use `*` like a glob. Other names can contain `*`, so they get only a warning.
+fn check_wildcards(rules: &[Rule]) -> Result<(), CommandError> {
+    let mut literal = BTreeSet::new();
+    for rule in rules {
+        rule.check_wildcard().map_err(|error| {
+            CommandError::usage(error.to_string())
+                .next("all topics:  --topic '*',  or those with a prefix:  --topic-prefix orders")
+        })?;
+        if let NamePattern::Exactly(name) | NamePattern::Prefix(name) = &rule.name
+            && name.contains('*')
+        {
+            literal.insert(name);
+        }
+    }
+    for name in literal {
+        say(format_args!(
+            "warning: the '*' in '{name}' matches only a literal '*'; it is a wildcard only as a whole name"
+        ));
+    }
+    Ok(())
+}
+
+impl RuleArgs {
+    /// Every combination of users, operations and resources.
+    fn rules(&self) -> Result<Vec<Rule>, CommandError> {
+        let (permission, users) = match self.deny.is_empty() {
+            true => (Permission::Allow, &self.allow),
+            false => (Permission::Deny, &self.deny),
+        };
+        let mut rules = Vec::new();
+        for user in users {
+            // As rules are written elsewhere.
+            let user = match user.strip_prefix("User:").unwrap_or(user) {
+                "*" => None,
+                name => Some(user_name(name)?),
+            };
+            for (kind, name, operation) in self.subjects()? {
+                rules.push(Rule {
+                    kind,
+                    name,
+                    user: user.clone(),
+                    grant: Grant {
+                        permission,
+                        operation,
+                        address: self.from.map(|ip| ip.to_canonical()),
+                    },
+                });
+            }
+        }
+        Ok(rules)
+    }
+
+    fn subjects(
+        &self,
+    ) -> Result<Vec<(ResourceKind, NamePattern, Option<Operation>)>, CommandError> {
+        use Operation::{Create, Describe, Read, Write};
+        let operations = self.operation.iter().map(|word| operation_of(word));
+        let operations = operations.collect::<Result<Vec<_>, _>>()?;
+        let mut subjects = Vec::new();
+        for (kind, name) in self.resources() {
+            let mut wanted = operations.clone();
+            // Names of Kafka's own shortcuts, and what they mean there.
+            match kind {
+                ResourceKind::Topic if self.producer => {
+                    wanted.extend([Some(Write), Some(Describe), Some(Create)]);
+                }
+                ResourceKind::TransactionalId if self.producer => {
+                    wanted.extend([Some(Write), Some(Describe)]);
+                }
+                _ => {}
+            }
+            match kind {
+                ResourceKind::Topic if self.consumer => wanted.extend([Some(Read), Some(Describe)]),
+                ResourceKind::Group if self.consumer => wanted.push(Some(Read)),
+                _ => {}
+            }
+            subjects.extend(
+                wanted
+                    .into_iter()
+                    .map(|operation| (kind, name.clone(), operation)),
+            );
+        }
+        let has = |wanted| subjects.iter().any(|(kind, _, _)| *kind == wanted);
+        if self.consumer && !(has(ResourceKind::Topic) && has(ResourceKind::Group)) {
+            return Err(CommandError::usage("who reads needs a topic and a group")
+                .next("floe acl add --allow USER --consumer --topic NAME --group NAME"));
+        }
+        match subjects.is_empty() {
+            true => Err(CommandError::usage("a producer writes into topics")
+                .next("floe acl add --allow USER --producer --topic NAME")),
+            false => Ok(subjects),
+        }
+    }
+
+    fn resources(&self) -> Vec<(ResourceKind, NamePattern)> {
+        let exactly = |name: &String| match name.as_str() {
+            "*" => NamePattern::Any,
+            name => NamePattern::Exactly(name.to_owned()),
+        };
+        let prefix = |name: &String| NamePattern::Prefix(name.clone());
+        let of = |kind, names: Vec<NamePattern>| names.into_iter().map(move |name| (kind, name));
+        let cluster = self
+            .cluster
+            .then(|| NamePattern::Exactly("kafka-cluster".to_owned()));
+        of(
+            ResourceKind::Topic,
+            self.topic.iter().map(exactly).collect(),
+        )
+        .chain(of(
+            ResourceKind::Topic,
+            self.topic_prefix.iter().map(prefix).collect(),
+        ))
+        .chain(of(
+            ResourceKind::Group,
+            self.group.iter().map(exactly).collect(),
+        ))
+        .chain(of(
+            ResourceKind::Group,
+            self.group_prefix.iter().map(prefix).collect(),
+        ))
+        .chain(of(ResourceKind::Cluster, cluster.into_iter().collect()))
+        .chain(of(
+            ResourceKind::TransactionalId,
+            self.transactional_id.iter().map(exactly).collect(),
+        ))
+        .collect()
+    }
+}
+
+/// An operation by Kafka's name, however it is written; `None` is all of them.
+fn operation_of(word: &str) -> Result<Option<Operation>, CommandError> {
+    let plain = |text: &str| text.replace(['-', '_'], "").to_lowercase();
+    if plain(word) == "all" {
+        return Ok(None);
+    }
+    let found = Operation::ALL
+        .into_iter()
+        .find(|one| plain(one.name()) == plain(word));
+    found.map(Some).ok_or_else(|| {
+        CommandError::usage(format!("'{word}' is nothing that a rule can allow"))
+            .next("what is:  floe acl add --help")
+    })
+}
+
+/// The flag of `floe acl add` for a resource as a refusal names it.
+pub(crate) fn flag_of(resource: &str) -> String {
+    let name = resource
+        .split_once('\'')
+        .and_then(|(_, rest)| rest.strip_suffix('\''));
+    let kind = resource.split(' ').next().unwrap_or_default();
+    match (kind, name) {
+        ("topic", Some(name)) => format!("--topic {}", quoted(name)),
+        ("group", Some(name)) => format!("--group {}", quoted(name)),
+        ("transactional", Some(id)) => format!("--transactional-id {}", quoted(id)),
+        ("any", _) => "--topic NAME".to_owned(),
+        _ => "--cluster".to_owned(),
+    }
+}
+
+async fn all_rules(connection: &Connection) -> Result<Vec<Rule>, CommandError> {
+    let report = connection
+        .admin()
+        .access(AccessQuestion { wants_rules: true })
+        .await;
+    Ok(report.map_err(|error| connection.explain(&error))?.rules)
+}
+
+async fn list(args: ListArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let mut rules = all_rules(&connection).await?;
+    let is_about = |rule: &Rule, kind, name: &Option<String>| {
+        name.as_ref()
+            .is_none_or(|name| rule.kind == kind && rule.name.fits(name))
+    };
+    rules.retain(|rule| {
+        let user = rule.user.as_ref().map(|user| user.as_str());
+        let is_of = args
+            .of
+            .as_deref()
+            .is_none_or(|of| user.is_none_or(|user| user == of));
+        is_of
+            && (args.topic.is_none() && args.group.is_none()
+                || args.topic.is_some() && is_about(rule, ResourceKind::Topic, &args.topic)
+                || args.group.is_some() && is_about(rule, ResourceKind::Group, &args.group))
+    });
+    let rows: Vec<_> = rules.iter().map(RuleRow::new).collect();
+    if rows.is_empty() {
+        say(format_args!(
+            "no such rules; add some:  floe acl add --help"
+        ));
+    }
+    let header = ["USER", "RULE", "OPERATION", "ON", "NAME", "FROM"];
+    Stdout::new().rows(args.output.output, &rows, &header, |row| {
+        let name = match row.pattern {
+            "prefixed" => format!("{}...", row.name),
+            _ => row.name.clone(),
+        };
+        vec![
+            row.user.clone(),
+            row.permission.to_owned(),
+            row.operation.to_owned(),
+            row.resource.to_owned(),
+            name,
+            row.from.clone(),
+        ]
+    })
+}
+
+impl RuleRow {
+    fn new(rule: &Rule) -> Self {
+        let (pattern, name) = match &rule.name {
+            NamePattern::Any => ("literal", "*"),
+            NamePattern::Exactly(name) => ("literal", name.as_str()),
+            NamePattern::Prefix(prefix) => ("prefixed", prefix.as_str()),
+        };
+        let user = rule.user.as_ref();
+        let from = rule.grant.address;
+        Self {
+            user: user.map_or_else(|| "*".to_owned(), ToString::to_string),
+            permission: match rule.grant.permission {
+                Permission::Allow => "allow",
+                Permission::Deny => "deny",
+            },
+            operation: rule.grant.operation.map_or("All", Operation::name),
+            resource: match rule.kind {
+                ResourceKind::Topic => "topic",
+                ResourceKind::Group => "group",
+                ResourceKind::Cluster => "cluster",
+                ResourceKind::TransactionalId => "transactional-id",
+            },
+            pattern,
+            name: name.to_owned(),
+            from: from.map_or_else(|| "*".to_owned(), |ip| ip.to_string()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operations_are_known_by_kafkas_names_however_they_are_written() {
+        let known = |word| operation_of(word).ok();
+        assert_eq!(known("All"), Some(None));
+        assert_eq!(
+            known("DescribeConfigs"),
+            Some(Some(Operation::DescribeConfigs))
+        );
+        assert_eq!(
+            known("describe-configs"),
+            Some(Some(Operation::DescribeConfigs))
+        );
+        assert_eq!(known("READ"), Some(Some(Operation::Read)));
+        assert_eq!(known("reed"), None);
+    }
+
+    #[test]
+    fn a_refusal_names_the_flag_that_allows_it() {
+        assert_eq!(flag_of("topic 'orders'"), "--topic orders");
+        assert_eq!(flag_of("group 'a b'"), "--group 'a b'");
+        assert_eq!(flag_of("the cluster"), "--cluster");
+    }
+}

@@ -1,0 +1,265 @@
+//! `floe cert`: an authority, and the certificates that it signs for nodes and clients.
+//!
+//! All files are in one directory. A certificate is renewed by the command that made it; nodes take the new
+//! one up while they run.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use floe_model::NodeId;
+use floe_tls::{Authority, IssueError, IssuedCertificate, Validity};
+
+use crate::process::real_env;
+use crate::server::config::value::split_address;
+use crate::server::config::{SettingArgs, Settings, keys, load};
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::output::Stdout;
+use crate::ui::program::quoted;
+use crate::ui::stderr::say;
+use crate::whole_file::replace;
+
+/// Names by which a node is reached from its own machine.
+const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+
+/// Subcommands of `floe cert`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum CertCommand {
+    /// Make the authority that signs all others, once for a cluster
+    ///
+    /// Whoever has its key, ca.key, can pass for any node: keep it off the nodes.
+    Ca(CaArgs),
+    /// Make or renew the certificate of a node, and print the settings for its file
+    Node(NodeArgs),
+    /// Make or renew the certificate of a client
+    ///
+    /// Clients need none. A node that has tls.ca refuses one that is wrong.
+    Client(ClientArgs),
+}
+
+/// Where the files are.
+#[derive(Args, Debug)]
+struct Place {
+    /// The directory with the authority, where new files are put
+    #[arg(long, default_value = "floe-certs", value_name = "DIR")]
+    dir: PathBuf,
+}
+
+/// Arguments of `floe cert ca`.
+#[derive(Args, Debug)]
+pub(crate) struct CaArgs {
+    /// Name of the authority
+    #[arg(long, default_value = "Floe", value_name = "NAME")]
+    name: String,
+    /// For how long it is good
+    #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
+    days: u32,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// Arguments of `floe cert node`.
+#[derive(Args, Debug)]
+pub(crate) struct NodeArgs {
+    /// The node's configuration file, which tells its number, cluster and hosts
+    #[arg(
+        short = 'c',
+        long,
+        env = "FLOE_CONFIG",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
+    config: Option<PathBuf>,
+    /// Number of the node, or of several that share the certificate [default: node.id of the file]
+    #[arg(long, value_delimiter = ',', value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(i32::MAX)))]
+    id: Vec<u32>,
+    /// Name of the cluster [default: cluster.name of the file]
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Names and addresses where clients reach it, besides those in the file and localhost
+    #[arg(long, value_delimiter = ',', value_name = "HOST")]
+    host: Vec<String>,
+    /// For how long it is good
+    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
+    days: u32,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// Arguments of `floe cert client`.
+#[derive(Args, Debug)]
+pub(crate) struct ClientArgs {
+    /// Name of the client: letters, digits, '.', '_' and '-'
+    name: String,
+    /// For how long it is good
+    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
+    days: u32,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// Runs `floe cert`.
+pub(crate) fn run(command: &CertCommand) -> Result<(), CommandError> {
+    match command {
+        CertCommand::Ca(args) => make_authority(args),
+        CertCommand::Node(args) => sign_node(args),
+        CertCommand::Client(args) => sign_client(args),
+    }
+}
+
+fn make_authority(args: &CaArgs) -> Result<(), CommandError> {
+    let dir = &args.place.dir;
+    if ["ca.pem", "ca.key"]
+        .iter()
+        .any(|name| dir.join(name).exists())
+    {
+        let what = format!("there is an authority in {} already", dir.display());
+        return Err(CommandError::failed(what)
+            .at("with another, what this one has signed would be worth nothing")
+            .next(format!("use it:  floe cert node{}", args.place.flag())));
+    }
+    let issued = Authority::make(&args.name, validity(args.days)?).map_err(|e| refused(&e))?;
+    write_pair(dir, "ca", &issued)?;
+    say(format_args!(
+        "next, for each node:  floe cert node --config FILE{}",
+        args.place.flag()
+    ));
+    Ok(())
+}
+
+fn sign_node(args: &NodeArgs) -> Result<(), CommandError> {
+    let settings = load(&SettingArgs {
+        config: args.config.clone(),
+        ..SettingArgs::default()
+    })?;
+    let ids = match &args.id[..] {
+        [] => vec![u32::try_from(settings.number(&keys::NODE_ID)).expect("the key's range fits")],
+        ids => ids.to_vec(),
+    };
+    let cluster = args.cluster.as_deref();
+    let cluster = cluster.unwrap_or_else(|| settings.text(&keys::CLUSTER_NAME));
+    let hosts = hosts(&settings, &args.host);
+    let nodes: Vec<_> = ids.iter().copied().map(NodeId).collect();
+    let dir = &args.place.dir;
+    let authority = authority(&args.place)?;
+    let issued = authority.sign_nodes(cluster, &nodes, &hosts, validity(args.days)?);
+    let numbers: Vec<_> = ids.iter().map(u32::to_string).collect();
+    let name = format!("node-{}", numbers.join("-"));
+    write_pair(dir, &name, &issued.map_err(|e| refused(&e))?)?;
+    let (numbers, hosts) = (numbers.join(", "), hosts.join(", "));
+    say(format_args!(
+        "for node {numbers} of cluster '{cluster}', reached at {hosts}"
+    ));
+    let path = |file: &str| -> Result<String, CommandError> {
+        let path = std::path::absolute(dir.join(file));
+        let path = path.map_err(|error| cannot_write(&dir.join(file), &error))?;
+        Ok(toml::Value::from(path.display().to_string()).to_string())
+    };
+    let mut out = Stdout::new();
+    out.line("[tls]")?;
+    out.line(&format!("cert = {}", path(&format!("{name}.pem"))?))?;
+    out.line(&format!("key = {}", path(&format!("{name}.key"))?))?;
+    out.line(&format!("ca = {}", path("ca.pem")?))?;
+    out.flush()
+}
+
+fn sign_client(args: &ClientArgs) -> Result<(), CommandError> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    if args.name.is_empty() || !args.name.chars().all(is_plain) {
+        let what = format!("'{}' is no name for a client", args.name);
+        return Err(CommandError::usage(what)
+            .at("letters, digits, '.', '_' and '-' are")
+            .next("floe cert client NAME"));
+    }
+    let issued = authority(&args.place)?.sign_client(&args.name, validity(args.days)?);
+    let name = format!("client-{}", args.name);
+    write_pair(&args.place.dir, &name, &issued.map_err(|e| refused(&e))?)
+}
+
+impl Place {
+    fn flag(&self) -> String {
+        match self.dir.to_str() {
+            Some("floe-certs") => String::new(),
+            _ => format!(" --dir {}", quoted(&self.dir.to_string_lossy())),
+        }
+    }
+}
+
+/// Where clients are told to connect, and what was named.
+fn hosts(settings: &Settings, named: &[String]) -> Vec<String> {
+    let told = [
+        [&keys::KAFKA_ADVERTISED, &keys::KAFKA],
+        [&keys::CLIENT_ADVERTISED, &keys::CLIENT],
+        [&keys::HTTP_ADVERTISED, &keys::HTTP],
+    ];
+    let host = |key: &&keys::Key| split_address(settings.text(key)).map(|(host, _)| host);
+    let told = told.iter().filter_map(|keys| keys.iter().find_map(host));
+    let named = named.iter().map(String::as_str);
+    let mut hosts: Vec<String> = Vec::new();
+    for host in named.chain(told).chain(LOCAL_HOSTS) {
+        let host = host.trim_matches(['[', ']']);
+        // A wildcard without an advertised address is refused when the node starts.
+        let is_wildcard = matches!(host, "0.0.0.0" | "::" | "*");
+        if !is_wildcard && !hosts.iter().any(|known| known == host) {
+            hosts.push(host.to_owned());
+        }
+    }
+    hosts
+}
+
+fn validity(days: u32) -> Result<Validity, CommandError> {
+    let now_s = real_env()?.clock.wall_ms() / 1000;
+    Ok(Validity { now_s, days })
+}
+
+fn authority(place: &Place) -> Result<Authority, CommandError> {
+    let read = |name: &str| {
+        let path = place.dir.join(name);
+        fs::read_to_string(&path).map_err(|error| {
+            let status = match error.kind() {
+                io::ErrorKind::NotFound => ExitStatus::NotFound,
+                _ => ExitStatus::Failed,
+            };
+            let what = format!("cannot read {}: {error}", path.display());
+            CommandError::new(status, what)
+                .at("an authority signs the certificates of nodes and clients")
+                .next(format!("make one:  floe cert ca{}", place.flag()))
+        })
+    };
+    let (certificate, key) = (read("ca.pem")?, read("ca.key")?);
+    Authority::read(&certificate, &key).map_err(|error| {
+        CommandError::failed(format!(
+            "ca.pem and ca.key in {}: {error}",
+            place.dir.display()
+        ))
+        .next("name the directory of the authority:  --dir DIR")
+    })
+}
+
+fn refused(error: &IssueError) -> CommandError {
+    CommandError::usage(error.to_string()).next("see what is needed:  floe cert --help")
+}
+
+fn write_pair(dir: &Path, name: &str, issued: &IssuedCertificate) -> Result<(), CommandError> {
+    fs::create_dir_all(dir).map_err(|error| cannot_write(dir, &error))?;
+    // A node that looks between the two finds a pair that does not fit, and looks again.
+    for (end, bytes, mode) in [
+        ("key", issued.key.as_bytes(), 0o600),
+        ("pem", issued.certificate.as_bytes(), 0o644),
+    ] {
+        let path = dir.join(format!("{name}.{end}"));
+        replace(&path, bytes, mode).map_err(|error| cannot_write(&path, &error))?;
+    }
+    let pair = dir.join(name);
+    let (pair, ends_on) = (pair.display(), &issued.ends_on);
+    say(format_args!(
+        "made {pair}.pem and {pair}.key, good until {ends_on}"
+    ));
+    Ok(())
+}
+
+fn cannot_write(path: &Path, error: &io::Error) -> CommandError {
+    CommandError::failed(format!("cannot write {}: {error}", path.display()))
+        .next("use another directory:  --dir DIR")
+}

@@ -1,0 +1,232 @@
+//! `floe quota`: how much clients may take of each node. Names and levels are Kafka's.
+
+use std::net::IpAddr;
+
+use clap::{Args, Subcommand};
+use floe_client::{
+    AccessEdit, AccessQuestion, QuotaEntity, QuotaInfo, QuotaKey, QuotaName, QuotaRate,
+};
+use serde::Serialize;
+
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::commands::security::user::change;
+use crate::connect::connection::Connection;
+use crate::ui::failure::CommandError;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// Subcommands of `floe quota`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum QuotaCommand {
+    /// Limit clients
+    #[command(after_help = "Quotas, each for one node:\n  \
+        producer_byte_rate        bytes a second that are written\n  \
+        consumer_byte_rate        bytes a second that are read\n  \
+        request_percentage        time on a processor, in percent of one\n  \
+        connection_creation_rate  new connections a second, for addresses only")]
+    Set(SetArgs),
+    /// Take limits away
+    #[command(visible_alias = "rm")]
+    Remove(RemoveArgs),
+    /// All quotas
+    #[command(visible_alias = "ls")]
+    List(ListArgs),
+}
+
+/// Whose quota it is.
+#[derive(Args, Debug)]
+#[group(required = true, multiple = true)]
+struct EntityArgs {
+    /// This user, or 'default' for every other
+    #[arg(long, value_name = "USER")]
+    for_user: Option<String>,
+    /// Clients that call themselves so, or 'default' for all others
+    #[arg(long, value_name = "ID")]
+    for_client_id: Option<String>,
+    /// This IP address, or 'default' for every other
+    #[arg(long, value_name = "IP", conflicts_with_all = ["for_user", "for_client_id"])]
+    for_address: Option<String>,
+}
+
+/// Arguments of `floe quota set`.
+#[derive(Args, Debug)]
+pub(crate) struct SetArgs {
+    /// What, and how much of it
+    #[arg(required = true, value_name = "QUOTA=NUMBER")]
+    limits: Vec<String>,
+    #[command(flatten)]
+    entity: EntityArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Arguments of `floe quota remove`.
+#[derive(Args, Debug)]
+pub(crate) struct RemoveArgs {
+    /// Which [default: all]
+    #[arg(value_name = "QUOTA")]
+    quotas: Vec<String>,
+    #[command(flatten)]
+    entity: EntityArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Arguments of `floe quota list`.
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Serialize)]
+struct QuotaRow {
+    user: Option<String>,
+    client_id: Option<String>,
+    address: Option<String>,
+    quota: &'static str,
+    limit: f64,
+}
+
+/// Runs `floe quota`.
+pub(crate) async fn run(command: QuotaCommand) -> Result<(), CommandError> {
+    match command {
+        QuotaCommand::Set(args) => set(args).await,
+        QuotaCommand::Remove(args) => remove(args).await,
+        QuotaCommand::List(args) => list(args).await,
+    }
+}
+
+async fn set(args: SetArgs) -> Result<(), CommandError> {
+    let entity = args.entity.entity()?;
+    let edit = |pair: &String| {
+        let (name, number) = pair.split_once('=').ok_or_else(|| {
+            CommandError::usage(format!("'{pair}': expected QUOTA=NUMBER"))
+                .next("all quotas:  floe quota set --help")
+        })?;
+        let rate = number
+            .parse()
+            .ok()
+            .and_then(QuotaRate::new)
+            .ok_or_else(|| {
+                CommandError::usage(format!("'{number}' is no limit: it is a number above 0"))
+                    .next("take a limit away:  floe quota remove --help")
+            })?;
+        Ok(AccessEdit::SetQuota {
+            entity: entity.clone(),
+            key: key_of(name)?,
+            rate: Some(rate),
+        })
+    };
+    let edits = args.limits.iter().map(edit).collect::<Result<_, _>>()?;
+    let connection = Connection::open(&args.connect).await?;
+    change(&connection, edits).await
+}
+
+async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
+    let entity = args.entity.entity()?;
+    let keys = match args.quotas.is_empty() {
+        true => {
+            let all = QuotaKey::ALL.into_iter();
+            all.filter(|&key| entity.takes(key)).collect()
+        }
+        false => args
+            .quotas
+            .iter()
+            .map(|name| key_of(name))
+            .collect::<Result<Vec<_>, _>>()?,
+    };
+    let edit = |key| AccessEdit::SetQuota {
+        entity: entity.clone(),
+        key,
+        rate: None,
+    };
+    let connection = Connection::open(&args.connect).await?;
+    change(&connection, keys.into_iter().map(edit).collect()).await
+}
+
+async fn list(args: ListArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let report = connection
+        .admin()
+        .access(AccessQuestion { wants_rules: true })
+        .await;
+    let report = report.map_err(|error| connection.explain(&error))?;
+    let rows: Vec<_> = report.quotas.iter().map(QuotaRow::new).collect();
+    if rows.is_empty() {
+        say("no quotas: clients take what they can. Set one:  floe quota set --help");
+    }
+    let header = ["USER", "CLIENT ID", "ADDRESS", "QUOTA", "LIMIT"];
+    Stdout::new().rows(args.output.output, &rows, &header, |row| {
+        let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
+        vec![
+            text(&row.user),
+            text(&row.client_id),
+            text(&row.address),
+            row.quota.to_owned(),
+            row.limit.to_string(),
+        ]
+    })
+}
+
+impl EntityArgs {
+    fn entity(&self) -> Result<QuotaEntity, CommandError> {
+        let name = |name: &Option<String>| {
+            name.as_ref().map(|name| match name.as_str() {
+                "default" => QuotaName::Default,
+                name => QuotaName::Named(name.to_owned()),
+            })
+        };
+        match self.for_address.as_deref() {
+            None => Ok(QuotaEntity::Client {
+                user: name(&self.for_user),
+                client_id: name(&self.for_client_id),
+            }),
+            Some("default") => Ok(QuotaEntity::Address(None)),
+            Some(text) => {
+                let address: IpAddr = text.parse().map_err(|_| {
+                    CommandError::usage(format!("'{text}' is no IP address"))
+                        .next("for every other address:  --for-address default")
+                })?;
+                Ok(QuotaEntity::Address(Some(address.to_canonical())))
+            }
+        }
+    }
+}
+
+fn key_of(name: &str) -> Result<QuotaKey, CommandError> {
+    let found = QuotaKey::ALL.into_iter().find(|key| key.name() == name);
+    found.ok_or_else(|| {
+        CommandError::usage(format!("there is no quota '{name}'"))
+            .next("all quotas:  floe quota set --help")
+    })
+}
+
+impl QuotaRow {
+    fn new(quota: &QuotaInfo) -> Self {
+        let name = |name: &Option<QuotaName>| {
+            name.as_ref().map(|name| match name {
+                QuotaName::Named(name) => name.clone(),
+                QuotaName::Default => "default".to_owned(),
+            })
+        };
+        let default = || "default".to_owned();
+        let (user, client_id, address) = match &quota.entity {
+            QuotaEntity::Client { user, client_id } => (name(user), name(client_id), None),
+            QuotaEntity::Address(ip) => (
+                None,
+                None,
+                Some(ip.map_or_else(default, |ip| ip.to_string())),
+            ),
+        };
+        Self {
+            user,
+            client_id,
+            address,
+            quota: quota.key.name(),
+            limit: quota.rate.get(),
+        }
+    }
+}

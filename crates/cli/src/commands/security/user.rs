@@ -1,0 +1,337 @@
+//! `floe user`: who can log in.
+
+use clap::{Args, Subcommand};
+use floe_access::Secret;
+use floe_client::{
+    AccessEdit, AccessFault, AccessQuestion, AccessReport, Mechanism, Phase, UserInfo, UserName,
+};
+use floe_model::to_hex;
+use serde::Serialize;
+use std::path::PathBuf;
+
+use crate::arguments::{ConnectArgs, OutputArgs};
+use crate::connect::connection::Connection;
+use crate::connect::target::read_password;
+use crate::process::real_env;
+use crate::ui::failure::{CommandError, ExitStatus};
+use crate::ui::nearest::nearest;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+/// Subcommands of `floe user`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum UserCommand {
+    /// Make a user, with a password that is printed once
+    ///
+    /// The first one is a superuser and made on the machine of a node: --superuser --local DATA_DIR.
+    Create(CreateArgs),
+    /// Give a user a new password
+    ///
+    /// Users can change their own password. Existing connections stay open, so that it can be rolled out.
+    Passwd(PasswdArgs),
+    /// Say whether a user may do everything
+    Alter(AlterArgs),
+    /// Delete a user, end all of its sessions, and remove the ACLs that allow it something
+    #[command(visible_alias = "rm")]
+    Delete(DeleteArgs),
+    /// All users
+    #[command(visible_alias = "ls")]
+    List(ListArgs),
+}
+
+/// Arguments of `floe user create`.
+#[derive(Args, Debug)]
+pub(crate) struct CreateArgs {
+    /// The name, with any characters
+    name: String,
+    /// Let the user do everything
+    #[arg(long)]
+    superuser: bool,
+    #[command(flatten)]
+    password: PasswordArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe user passwd`.
+#[derive(Args, Debug)]
+pub(crate) struct PasswdArgs {
+    /// The user
+    name: String,
+    #[command(flatten)]
+    password: PasswordArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Where a new password is from.
+#[derive(Args, Debug)]
+struct PasswordArgs {
+    /// File with the new password, or - for stdin [default: a random one, which is printed]
+    #[arg(long, value_name = "FILE")]
+    new_password_file: Option<PathBuf>,
+}
+
+/// Arguments of `floe user alter`.
+#[derive(Args, Debug)]
+pub(crate) struct AlterArgs {
+    /// The user
+    name: String,
+    /// Whether the user may do everything
+    #[arg(long, value_name = "BOOL")]
+    superuser: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Arguments of `floe user delete`.
+#[derive(Args, Debug)]
+pub(crate) struct DeleteArgs {
+    /// The user
+    name: String,
+    /// Succeed when there is no such user
+    #[arg(long)]
+    if_exists: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Arguments of `floe user list`.
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Serialize)]
+struct MadeUser {
+    user: String,
+    superuser: bool,
+    /// Only where it was made up here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    password: Option<String>,
+}
+
+#[derive(Serialize)]
+struct UserRow {
+    user: String,
+    superuser: bool,
+    mechanisms: Vec<&'static str>,
+}
+
+/// Runs `floe user`.
+pub(crate) async fn run(command: UserCommand) -> Result<(), CommandError> {
+    match command {
+        UserCommand::Create(args) => create(args).await,
+        UserCommand::Passwd(args) => passwd(args).await,
+        UserCommand::Alter(args) => alter(args).await,
+        UserCommand::Delete(args) => delete(args).await,
+        UserCommand::List(args) => list(args).await,
+    }
+}
+
+async fn create(args: CreateArgs) -> Result<(), CommandError> {
+    let name = user_name(&args.name)?;
+    let (password, shown) = args.password.get()?;
+    let connection = Connection::open(&args.connect).await?;
+    let before = access_of(&connection, &name).await?;
+    if find(&before, &args.name).is_some() {
+        let here = connection.here();
+        return Err(
+            CommandError::failed(format!("user '{name}' exists already")).next(format!(
+                "give a new password:  floe user passwd {name}{here}"
+            )),
+        );
+    }
+    let mut edits = password_edits(&connection, &args.name, &password).await?;
+    if args.superuser {
+        edits.push(AccessEdit::SetSuperuser {
+            user: name.clone(),
+            is_superuser: true,
+        });
+    }
+    change(&connection, edits).await?;
+    if before.phase == Phase::Open && args.superuser {
+        say(format_args!(
+            "nothing is refused yet. Who would be refused in a closed cluster:  floe access status{}",
+            connection.here()
+        ));
+    }
+    show(&args.output, &name, args.superuser, shown)
+}
+
+async fn passwd(args: PasswdArgs) -> Result<(), CommandError> {
+    let name = user_name(&args.name)?;
+    let (password, shown) = args.password.get()?;
+    let connection = Connection::open(&args.connect).await?;
+    let is_superuser = match connection.admin().access_of(&name).await {
+        Ok(report) => {
+            existing_in(&report, &connection, &args.name)
+                .await?
+                .is_superuser
+        }
+        // A user who may not list users can still change their own password. The cluster refuses any other.
+        Err(error) if error.access() == Some(AccessFault::Denied) => false,
+        Err(error) => return Err(connection.explain(&error)),
+    };
+    let edits = password_edits(&connection, &args.name, &password).await?;
+    change(&connection, edits).await?;
+    show(&args.output, &name, is_superuser, shown)
+}
+
+async fn alter(args: AlterArgs) -> Result<(), CommandError> {
+    let user = user_name(&args.name)?;
+    let connection = Connection::open(&args.connect).await?;
+    existing(&connection, &args.name).await?;
+    let is_superuser = args.superuser;
+    let edit = AccessEdit::SetSuperuser { user, is_superuser };
+    change(&connection, vec![edit]).await
+}
+
+async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
+    let user = user_name(&args.name)?;
+    let connection = Connection::open(&args.connect).await?;
+    match existing(&connection, &args.name).await {
+        Err(error) if error.status() == ExitStatus::NotFound && args.if_exists => return Ok(()),
+        found => found?,
+    };
+    change(&connection, vec![AccessEdit::RemoveUser { user }]).await
+}
+
+async fn list(args: ListArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let report = access(&connection).await?;
+    let row = |user: &UserInfo| UserRow {
+        user: user.name.to_string(),
+        superuser: user.is_superuser,
+        mechanisms: user
+            .mechanisms
+            .iter()
+            .copied()
+            .map(Mechanism::name)
+            .collect(),
+    };
+    let rows: Vec<_> = report.users.iter().map(row).collect();
+    if rows.is_empty() {
+        say(
+            "no users: everybody may do everything. Make the first on the machine of a node:  floe user create NAME --superuser --local DATA_DIR",
+        );
+    }
+    let header = ["USER", "SUPERUSER", "LOGS IN BY"];
+    Stdout::new().rows(args.output.output, &rows, &header, |row| {
+        let superuser = if row.superuser { "yes" } else { "no" };
+        vec![
+            row.user.clone(),
+            superuser.to_owned(),
+            row.mechanisms.join(", "),
+        ]
+    })
+}
+
+impl PasswordArgs {
+    /// The new password; as text where nobody knows it yet.
+    fn get(&self) -> Result<(Secret, Option<String>), CommandError> {
+        match &self.new_password_file {
+            Some(file) => Ok((read_password(file)?, None)),
+            None => {
+                let made_up = to_hex(&real_env()?.rng.bytes16());
+                Ok((Secret::new(made_up.as_str()), Some(made_up)))
+            }
+        }
+    }
+}
+
+fn show(
+    output: &OutputArgs,
+    name: &UserName,
+    superuser: bool,
+    password: Option<String>,
+) -> Result<(), CommandError> {
+    let made = MadeUser {
+        user: name.to_string(),
+        superuser,
+        password,
+    };
+    Stdout::new().document(output.output, &made, |made| {
+        let password = made.password.iter().map(|text| ("password", text.clone()));
+        std::iter::once(("user", made.user.clone()))
+            .chain(password)
+            .collect()
+    })
+}
+
+async fn password_edits(
+    connection: &Connection,
+    name: &str,
+    password: &Secret,
+) -> Result<Vec<AccessEdit>, CommandError> {
+    let admin = connection.admin();
+    let edits = admin.password_edits(name, password.expose());
+    edits.await.map_err(|error| connection.explain(&error))
+}
+
+/// A name, before anything is sent.
+pub(crate) fn user_name(name: &str) -> Result<UserName, CommandError> {
+    UserName::new(name)
+        .map_err(|fault| CommandError::usage(fault.to_string()).next("all users:  floe user list"))
+}
+
+/// Users, and how far the cluster has come with them.
+async fn access(connection: &Connection) -> Result<AccessReport, CommandError> {
+    let report = connection.admin().access(AccessQuestion::default()).await;
+    report.map_err(|error| connection.explain(&error))
+}
+
+/// The same with only one user.
+async fn access_of(connection: &Connection, name: &UserName) -> Result<AccessReport, CommandError> {
+    let report = connection.admin().access_of(name).await;
+    report.map_err(|error| connection.explain(&error))
+}
+
+fn find(report: &AccessReport, name: &str) -> Option<UserInfo> {
+    let mut users = report.users.iter();
+    users.find(|user| user.name.as_str() == name).cloned()
+}
+
+async fn existing(connection: &Connection, name: &str) -> Result<UserInfo, CommandError> {
+    let report = match UserName::new(name) {
+        Ok(valid) => access_of(connection, &valid).await?,
+        Err(_) => access(connection).await?,
+    };
+    existing_in(&report, connection, name).await
+}
+
+async fn existing_in(
+    report: &AccessReport,
+    connection: &Connection,
+    name: &str,
+) -> Result<UserInfo, CommandError> {
+    if let Some(user) = find(report, name) {
+        return Ok(user);
+    }
+    let missing = CommandError::new(ExitStatus::NotFound, format!("user '{name}' not found"));
+    let all = access(connection).await?;
+    let names = all.users.iter().map(|user| user.name.as_str());
+    Err(match nearest(name, names) {
+        Some(meant) => missing.at(format!("did you mean '{meant}'?")),
+        None => missing.next(format!("all users:  floe user list{}", connection.here())),
+    })
+}
+
+/// Makes changes, all or none.
+pub(crate) async fn change(
+    connection: &Connection,
+    edits: Vec<AccessEdit>,
+) -> Result<(), CommandError> {
+    let changed = connection.working_admin().alter_access(edits).await;
+    changed.map_err(|error| {
+        let unknown = error.is_outcome_unknown();
+        connection.explain(&error).unknown_if(unknown)
+    })
+}

@@ -1,0 +1,409 @@
+//! `floe topic`: create, list, describe, alter and delete.
+
+mod row;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use floe_client::{Error, ErrorKind, Start, TopicInfo};
+use floe_console::documents::{PartitionRow, TopicDocument, TopicRow};
+use floe_metadata::Effect;
+use futures::StreamExt as _;
+
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
+use crate::connect::connection::{Connection, topic_name};
+use crate::ui::failure::CommandError;
+use crate::ui::nearest::nearest;
+use crate::ui::output::Stdout;
+use crate::ui::stderr::say;
+
+pub(crate) use row::{PARTITION_HEADER, partition_cells};
+
+/// For offsets that are asked of leaders, one of which may be away.
+const OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Topics whose leaders are asked side by side.
+const TOPICS_AT_ONCE: usize = 16;
+
+/// Subcommands of `floe topic`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum TopicCommand {
+    /// Make a topic; returns when each partition can be written
+    Create(CreateArgs),
+    /// All topics
+    #[command(visible_alias = "ls")]
+    List(ListArgs),
+    /// Partitions, leaders, offsets and settings of a topic
+    Describe(DescribeArgs),
+    /// Change settings or add partitions
+    Alter(AlterArgs),
+    /// Delete a topic and its records
+    #[command(visible_alias = "rm")]
+    Delete(DeleteArgs),
+}
+
+/// Arguments of `floe topic create`.
+#[derive(Args, Debug)]
+#[command(after_help = list_settings())]
+pub(crate) struct CreateArgs {
+    /// Name: letters, digits, '.', '_' and '-'
+    topic: String,
+    /// Number of partitions
+    #[arg(long, default_value_t = 1, value_name = "N")]
+    partitions: u32,
+    /// Copies of each partition [default: 3, or the number of nodes if that is less]
+    #[arg(long, value_name = "N")]
+    replication: Option<u32>,
+    /// A setting by Kafka's name, as retention.ms=3600000; can be repeated
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Succeed when the topic exists already
+    #[arg(long)]
+    if_not_exists: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe topic list`.
+#[derive(Args, Debug)]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe topic describe`.
+#[derive(Args, Debug)]
+pub(crate) struct DescribeArgs {
+    /// The topic
+    topic: String,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe topic alter`.
+#[derive(Args, Debug)]
+pub(crate) struct AlterArgs {
+    /// The topic
+    topic: String,
+    /// New total number of partitions; it can only grow
+    #[arg(long, value_name = "N")]
+    partitions: Option<u32>,
+    /// New number of replicas of each partition
+    #[arg(long, value_name = "N")]
+    replication: Option<u32>,
+    /// Set a setting by Kafka's name; can be repeated
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Put a setting back to its default; can be repeated
+    #[arg(long = "unset", value_name = "KEY")]
+    unset: Vec<String>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Arguments of `floe topic delete`.
+#[derive(Args, Debug)]
+pub(crate) struct DeleteArgs {
+    /// The topic
+    topic: String,
+    /// Succeed when there is no such topic
+    #[arg(long)]
+    if_exists: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Runs `floe topic`.
+pub(crate) async fn run(command: TopicCommand) -> Result<(), CommandError> {
+    match command {
+        TopicCommand::Create(args) => create(args).await,
+        TopicCommand::List(args) => list(args).await,
+        TopicCommand::Describe(args) => describe(args).await,
+        TopicCommand::Alter(args) => alter(args).await,
+        TopicCommand::Delete(args) => delete(args).await,
+    }
+}
+
+async fn create(args: CreateArgs) -> Result<(), CommandError> {
+    topic_name(&args.topic, &args.connect.server)?;
+    let settings = pairs(&args.set)?;
+    let connection = Connection::open(&args.connect).await?;
+    let mut request = connection
+        .working_admin()
+        .create_topic(args.topic.as_str())
+        .partitions(args.partitions);
+    if let Some(replication) = args.replication {
+        request = request.replication(replication);
+    }
+    if args.if_not_exists {
+        request = request.if_not_exists();
+    }
+    for (key, value) in settings {
+        request = request.config(key, value);
+    }
+    let made = request.send().await.map_err(|error| {
+        let shown = connection
+            .explain(&error)
+            .unknown_if(error.is_outcome_unknown());
+        match error.kind() {
+            ErrorKind::AlreadyExists => {
+                let here = connection.here();
+                shown.next(format!("see it:  floe topic describe {}{here}", args.topic))
+            }
+            ErrorKind::InvalidInput => shown.or_next("what it takes:  floe topic create --help"),
+            _ => shown,
+        }
+    })?;
+    let row = TopicRow::new(&made);
+    say(format_args!(
+        "topic '{}' has {} with {} each",
+        row.name,
+        counted(row.partitions, "partition"),
+        counted(row.replication, "replica")
+    ));
+    let mut out = Stdout::new();
+    match args.output.output {
+        OutputForm::Json => out.json(&row)?,
+        OutputForm::Table => {}
+    }
+    out.flush()
+}
+
+fn counted(count: usize, what: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {what}{plural}")
+}
+
+async fn list(args: ListArgs) -> Result<(), CommandError> {
+    let connection = Connection::open(&args.connect).await?;
+    let topics = connection.admin().topics().await;
+    let topics = topics.map_err(|error| connection.explain(&error))?;
+    let rows: Vec<_> = topics.iter().map(TopicRow::new).collect();
+    if rows.is_empty() {
+        say(format_args!(
+            "no topics yet; make one:  floe topic create NAME{}",
+            connection.here()
+        ));
+    }
+    let header = row::TOPIC_HEADER;
+    Stdout::new().rows(args.output.output, &rows, &header, row::topic_cells)
+}
+
+async fn describe(args: DescribeArgs) -> Result<(), CommandError> {
+    topic_name(&args.topic, &args.connect.server)?;
+    let connection = Connection::open(&args.connect).await?;
+    let info = match connection.admin().describe_topic(args.topic.as_str()).await {
+        Ok(info) => info,
+        Err(error) => return Err(connection.explain_topic(&error, &args.topic).await),
+    };
+    show(&connection, &info, args.output.output).await
+}
+
+async fn show(
+    connection: &Connection,
+    info: &TopicInfo,
+    form: OutputForm,
+) -> Result<(), CommandError> {
+    let mut document = TopicDocument::new(info);
+    add_offsets(connection, &mut document.partitions).await;
+    let mut out = Stdout::new();
+    match form {
+        OutputForm::Json => out.json(&document)?,
+        OutputForm::Table => row::print(&document, &mut out)?,
+    }
+    out.flush()
+}
+
+/// Replaces offsets by what the leaders say: a node knows only those of its own replicas, and not the
+/// newest. What no leader says in time stays. Rows of a topic stand together.
+pub(crate) async fn add_offsets(connection: &Connection, rows: &mut [PartitionRow]) {
+    let admin = connection.client.admin().timeout(OFFSETS_TIMEOUT);
+    let topics = rows.chunk_by_mut(|row, next| row.topic == next.topic);
+    let asking = futures::stream::iter(topics).for_each_concurrent(TOPICS_AT_ONCE, |rows| {
+        let (admin, topic) = (&admin, rows[0].topic.clone());
+        async move {
+            let (starts, ends) = futures::join!(
+                admin.offsets(topic.as_str(), Start::Start),
+                admin.offsets(topic.as_str(), Start::End)
+            );
+            if let (Ok(starts), Ok(ends)) = (starts, ends) {
+                for row in rows {
+                    row.set_offsets(&starts, &ends);
+                }
+            }
+        }
+    });
+    // One timeout covers all topics, because each topic without a leader would use up its own.
+    drop(tokio::time::timeout(OFFSETS_TIMEOUT, asking).await);
+}
+
+async fn alter(args: AlterArgs) -> Result<(), CommandError> {
+    topic_name(&args.topic, &args.connect.server)?;
+    let changes_settings =
+        args.partitions.is_some() || !args.set.is_empty() || !args.unset.is_empty();
+    if !changes_settings && args.replication.is_none() {
+        return Err(CommandError::usage("nothing to change").next(format!(
+            "floe topic alter {} --set retention.ms=3600000{}",
+            args.topic,
+            args.connect.here()
+        )));
+    }
+    let settings = pairs(&args.set)?;
+    if let Some(key) = args.unset.iter().find(|key| !is_setting(key)) {
+        return Err(unknown_setting(key));
+    }
+    if let Some((key, _)) = settings.iter().find(|(key, _)| args.unset.contains(key)) {
+        let what = format!("'{key}' is both in --set and in --unset");
+        return Err(CommandError::usage(what).next("name it once:  floe topic alter --help"));
+    }
+    let connection = Connection::open(&args.connect).await?;
+    if let Some(replication) = args.replication {
+        set_replication(&connection, &args.topic, replication).await?;
+        if !changes_settings {
+            let info = connection.admin().describe_topic(args.topic.as_str()).await;
+            let info = info.map_err(|error| connection.explain(&error))?;
+            return show(&connection, &info, args.output.output).await;
+        }
+    }
+    let mut request = connection.working_admin().alter_topic(args.topic.as_str());
+    if let Some(partitions) = args.partitions {
+        request = request.partitions(partitions);
+    }
+    for (key, value) in settings {
+        request = request.config(key, value);
+    }
+    for key in args.unset {
+        request = request.reset_config(key);
+    }
+    let info = match request.send().await {
+        Ok(info) => info,
+        Err(error) => {
+            return Err(explain_alter(&connection, &error, &args.topic, args.partitions).await);
+        }
+    };
+    show(&connection, &info, args.output.output).await
+}
+
+async fn set_replication(
+    connection: &Connection,
+    topic: &str,
+    replication: u32,
+) -> Result<(), CommandError> {
+    let admin = connection.working_admin();
+    match admin.set_replication(topic, replication).await {
+        Ok(changed) => {
+            say(format_args!(
+                "replicas of {changed} partitions are on their way"
+            ));
+            Ok(())
+        }
+        Err(error) => {
+            let shown = connection.explain_existing_topic(&error, topic).await;
+            Err(shown.unknown_if(error.is_outcome_unknown()))
+        }
+    }
+}
+
+/// A number of partitions that does not grow is the only one that is refused for its value.
+async fn explain_alter(
+    connection: &Connection,
+    error: &Error,
+    topic: &str,
+    partitions: Option<u32>,
+) -> CommandError {
+    let shown = connection.explain_existing_topic(error, topic).await;
+    let shown = shown.unknown_if(error.is_outcome_unknown());
+    if error.kind() != ErrorKind::InvalidInput {
+        return shown;
+    }
+    let see_it = format!("see it:  floe topic describe {topic}{}", connection.here());
+    let Some(wanted) = partitions else {
+        return shown.or_next(&see_it);
+    };
+    match connection.admin().describe_topic(topic).await {
+        Ok(info) if info.partitions.len() > wanted as usize => {
+            let what = format!(
+                "topic '{topic}' has {} partitions; the number can only grow",
+                info.partitions.len()
+            );
+            CommandError::usage(what).next(see_it)
+        }
+        _ => shown.or_next(&see_it),
+    }
+}
+
+async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
+    topic_name(&args.topic, &args.connect.server)?;
+    let connection = Connection::open(&args.connect).await?;
+    let deleted = connection
+        .working_admin()
+        .delete_topic(args.topic.as_str())
+        .await;
+    let (topic_id, was_there) = match deleted {
+        Ok(topic_id) => (Some(topic_id.to_string()), true),
+        Err(error) if args.if_exists && error.kind() == ErrorKind::NotFound => (None, false),
+        Err(error) => {
+            let shown = connection.explain_existing_topic(&error, &args.topic).await;
+            return Err(shown.unknown_if(error.is_outcome_unknown()));
+        }
+    };
+    let verb = if was_there {
+        "deleted"
+    } else {
+        "did not exist"
+    };
+    say(format_args!("topic '{}' {verb}", args.topic));
+    let mut out = Stdout::new();
+    if args.output.output == OutputForm::Json {
+        out.json(&serde_json::json!({
+            "name": args.topic, "deleted": was_there, "topic_id": topic_id,
+        }))?;
+    }
+    out.flush()
+}
+
+fn is_setting(key: &str) -> bool {
+    floe_metadata::setting(key).is_some()
+}
+
+fn unknown_setting(key: &str) -> CommandError {
+    let keys = floe_metadata::SETTINGS.iter().map(|setting| setting.key);
+    let error = CommandError::usage(format!("unknown topic setting '{key}'"));
+    let error = match nearest(key, keys) {
+        Some(meant) => error.at(format!("did you mean '{meant}'?")),
+        None => error,
+    };
+    error.next("all settings:  floe topic create --help")
+}
+
+/// The settings that do something. Kafka has three times as many.
+fn list_settings() -> String {
+    let mut text = "Settings and their defaults:\n".to_owned();
+    let honoured = floe_metadata::SETTINGS
+        .iter()
+        .filter(|setting| setting.effect == Effect::Honoured);
+    for setting in honoured {
+        text.push_str(&format!("  {}={}\n", setting.key, setting.default));
+    }
+    text + "What they do, and those that are taken without effect: docs/kafka-compatibility.md"
+}
+
+/// Splits `KEY=VALUE`.
+fn pairs(texts: &[String]) -> Result<Vec<(String, String)>, CommandError> {
+    let split = |text: &String| match text.split_once('=') {
+        Some((key, value)) if is_setting(key) => Ok((key.to_owned(), value.to_owned())),
+        Some((key, _)) if !key.is_empty() => Err(unknown_setting(key)),
+        _ => Err(CommandError::usage(format!("'{text}' is not KEY=VALUE"))
+            .next("for example:  --set retention.ms=3600000")),
+    };
+    texts.iter().map(split).collect()
+}

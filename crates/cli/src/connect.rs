@@ -1,0 +1,4 @@
+//! Selects the cluster that a command works on, and connects to it.
+
+pub(crate) mod connection;
+pub(crate) mod target;

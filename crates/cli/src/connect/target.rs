@@ -1,0 +1,270 @@
+//! Which cluster a command means, and whom it logs in as.
+//!
+//! `--local` names a node of this machine, `--profile` a section of a file, and flags and environment the rest.
+//! Invariants: no flag takes a password, since others see command lines and shells remember them; the user of a
+//! profile goes to the servers of that profile only.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use floe_access::Secret;
+use serde::Deserialize;
+
+use crate::arguments::{ConnectArgs, typed};
+use crate::server::local_key::LocalKey;
+use crate::ui::failure::CommandError;
+use crate::ui::nearest::nearest;
+use crate::ui::program::quoted;
+use crate::ui::stderr::say;
+
+const PASSWORD: &str = "FLOE_PASSWORD";
+
+/// A cluster, and how to get in.
+pub(crate) struct Target {
+    /// The nodes to ask first.
+    pub(crate) server: String,
+    /// What makes a server's certificate good, where there is to be TLS.
+    pub(crate) trust: Option<Trust>,
+    /// Whom to log in as.
+    pub(crate) login: Option<Login>,
+}
+
+/// What makes a server's certificate good.
+pub(crate) enum Trust {
+    /// An authority in this file signed it. The client may show a certificate of its own.
+    Authority { ca: PathBuf, own: Option<PathBuf> },
+    /// It is this one, in DER.
+    Certificate(Vec<u8>),
+}
+
+/// Whom to log in as.
+pub(crate) enum Login {
+    /// A user of the cluster.
+    User(String, Secret),
+    /// The owner of a node's machine.
+    Local(Secret),
+}
+
+/// A section of the file of profiles.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Profile {
+    server: String,
+    ca: Option<PathBuf>,
+    cert: Option<PathBuf>,
+    user: Option<String>,
+    password_file: Option<PathBuf>,
+    password: Option<String>,
+}
+
+/// Puts flags, environment and files together.
+pub(crate) fn find(args: &ConnectArgs) -> Result<Target, CommandError> {
+    if let Some(dir) = &args.local {
+        let key = LocalKey::read(dir)?;
+        return Ok(Target {
+            server: key.address,
+            trust: key.certificate.map(Trust::Certificate),
+            login: Some(Login::Local(key.password)),
+        });
+    }
+    if let Some(name) = &args.profile {
+        return of_profile(name, args);
+    }
+    let login = match &args.user {
+        Some(user) => Some(Login::User(user.clone(), password(user, args)?)),
+        None => None,
+    };
+    Ok(Target {
+        server: args.server.clone(),
+        trust: trust(args.ca.clone(), args.cert.clone())?,
+        login,
+    })
+}
+
+fn of_profile(name: &str, args: &ConnectArgs) -> Result<Target, CommandError> {
+    let path = profiles_path()?;
+    let profile = read_profile(&path, name)?;
+    if let Some(server) = typed("--server") {
+        let known: Vec<_> = profile.server.split(',').map(str::trim).collect();
+        if !server.split(',').all(|one| known.contains(&one.trim())) {
+            let what = format!(
+                "profile '{name}' is for {}, not for {server}",
+                profile.server
+            );
+            return Err(CommandError::usage(what)
+                .at("a password goes to the servers that it is for, and to no others")
+                .next("name the user, too:  --user NAME --password-file FILE"));
+        }
+    }
+    // What was typed counts more than the file, and the file more than the environment.
+    let login = match (typed("--user"), profile.user) {
+        (Some(user), _) => Some((password(&user, args)?, user)),
+        (None, Some(user)) => {
+            let password = match (&profile.password_file, profile.password) {
+                (Some(file), _) => read_password(file)?,
+                (None, Some(password)) => Secret::new(password),
+                (None, None) => password(&user, args)?,
+            };
+            Some((password, user))
+        }
+        (None, None) => None,
+    };
+    let ca = typed("--ca").map(PathBuf::from).or(profile.ca);
+    let cert = typed("--cert").map(PathBuf::from).or(profile.cert);
+    Ok(Target {
+        server: typed("--server").unwrap_or(profile.server),
+        trust: trust(ca.or_else(|| args.ca.clone()), cert)?,
+        login: login.map(|(password, user)| Login::User(user, password)),
+    })
+}
+
+fn trust(ca: Option<PathBuf>, own: Option<PathBuf>) -> Result<Option<Trust>, CommandError> {
+    match (ca, own) {
+        (Some(ca), own) => Ok(Some(Trust::Authority { ca, own })),
+        (None, None) => Ok(None),
+        (None, Some(own)) => {
+            let what = format!("{} is shown over TLS only", own.display());
+            Err(CommandError::usage(what).next(
+                "name the certificate of the authority that signed the nodes', too:  --ca FILE",
+            ))
+        }
+    }
+}
+
+fn profiles_path() -> Result<PathBuf, CommandError> {
+    let set = |name| std::env::var_os(name).filter(|dir| !dir.is_empty());
+    let config = set("XDG_CONFIG_HOME").map(PathBuf::from);
+    let config = config.or_else(|| Some(PathBuf::from(set("HOME")?).join(".config")));
+    let config = config.ok_or_else(|| {
+        CommandError::usage("no home directory to look for profiles in: HOME is not set")
+    })?;
+    Ok(config.join("floe/profiles.toml"))
+}
+
+fn read_profile(path: &Path, name: &str) -> Result<Profile, CommandError> {
+    let shown = path.display();
+    let example = format!(
+        "write one:  printf '[{name}]\\nserver = \"HOST:9192\"\\nuser = \"NAME\"\\npassword_file = \"FILE\"\\n' >> {}",
+        quoted(&path.to_string_lossy())
+    );
+    let text = fs::read_to_string(path).map_err(|error| {
+        let what = format!("cannot read the profiles in {shown}: {error}");
+        CommandError::usage(what).next(example.clone())
+    })?;
+    let mut profiles: BTreeMap<String, Profile> = toml::from_str(&text).map_err(|error| {
+        // Not the line itself: there may be a password in it.
+        let what = format!("{shown} is no file of profiles: {}", error.message());
+        CommandError::usage(what).next(example.clone())
+    })?;
+    if let Some(profile) = profiles.remove(name) {
+        if profile.password.is_some() {
+            warn_if_open(path);
+        }
+        return Ok(profile);
+    }
+    let known = profiles.keys().map(String::as_str);
+    let missing = CommandError::usage(format!("no profile '{name}' in {shown}"));
+    Err(match nearest(name, known) {
+        Some(meant) => missing.at(format!("did you mean '{meant}'?")),
+        None => missing.next(example),
+    })
+}
+
+/// The password of a user who was named without one.
+fn password(user: &str, args: &ConnectArgs) -> Result<Secret, CommandError> {
+    if let Some(file) = &args.password_file {
+        return read_password(file);
+    }
+    match std::env::var_os(PASSWORD) {
+        Some(password) => Ok(Secret::new(password.into_encoded_bytes())),
+        None => Err(
+            CommandError::usage(format!("no password for user '{user}'"))
+                .at("no flag takes it, since others on this machine would see it")
+                .next(format!(
+                    "name a file with it:  --password-file FILE,  or set {PASSWORD}"
+                )),
+        ),
+    }
+}
+
+/// The password in a file, without the end of its line.
+pub(crate) fn read_password(path: &Path) -> Result<Secret, CommandError> {
+    let read = match path.to_str() {
+        Some("-") => {
+            let mut bytes = Vec::new();
+            io::Read::read_to_end(&mut io::stdin(), &mut bytes).map(|_| bytes)
+        }
+        _ => fs::read(path),
+    };
+    let mut bytes = read.map_err(|error| {
+        let what = format!("cannot read the password in {}: {error}", path.display());
+        CommandError::usage(what).next("name a file with it:  --password-file FILE")
+    })?;
+    warn_if_open(path);
+    for end in [b'\n', b'\r'] {
+        if bytes.last() == Some(&end) {
+            bytes.pop();
+        }
+    }
+    match bytes.is_empty() {
+        true => {
+            let what = format!("there is no password in {}", path.display());
+            Err(CommandError::usage(what).next("name a file with it:  --password-file FILE"))
+        }
+        false => Ok(Secret::new(bytes)),
+    }
+}
+
+/// Orchestrators mount files so that others can read them: nothing is refused.
+pub(crate) fn warn_if_open(path: &Path) {
+    let metadata = fs::metadata(path);
+    let is_open =
+        metadata.is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o077 != 0);
+    if is_open {
+        let path = quoted(&path.to_string_lossy());
+        say(format_args!(
+            "warning: others on this machine can read the password in {path}:  chmod 600 {path}"
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_ends_where_its_line_does() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("password");
+        for (written, expected) in [
+            ("pencil\n", "pencil"),
+            ("pencil\r\n", "pencil"),
+            (" a b ", " a b "),
+            ("a\n\n", "a\n"),
+        ] {
+            fs::write(&path, written).unwrap();
+            let read = read_password(&path).unwrap_or_else(|error| panic!("{error:?}"));
+            assert_eq!(read.expose(), expected.as_bytes());
+        }
+        fs::write(&path, "\n").unwrap();
+        let refused = read_password(&path).err().unwrap().message().unwrap();
+        assert!(refused.contains("no password in"), "{refused}");
+    }
+
+    #[test]
+    fn a_broken_file_of_profiles_is_explained_without_its_passwords() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("profiles.toml");
+        let refused = |text: &str, name| {
+            fs::write(&path, text).unwrap();
+            read_profile(&path, name).err().unwrap().message().unwrap()
+        };
+        let said = refused("[prod]\nserver = 'a:1'\npassword = 'hush\n", "prod");
+        assert!(!said.contains("hush"), "{said}");
+        let said = refused("[prod]\nserver = 'a:1'\n", "prd");
+        assert!(said.contains("did you mean 'prod'?"), "{said}");
+    }
+}

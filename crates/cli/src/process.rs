@@ -1,0 +1,51 @@
+//! The environment and the signals of this process, which most commands need.
+
+use floe_env::{Env, is_hangup_ignored};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::ui::failure::CommandError;
+
+/// The machine.
+pub(crate) fn real_env() -> Result<Env, CommandError> {
+    Env::real().map_err(|error| CommandError::failed(format!("no random numbers: {error}")))
+}
+
+/// SIGTERM, SIGINT and SIGHUP, one at a time.
+pub(crate) struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+    /// Unless it is ignored, as under `nohup`.
+    hangup: Option<Signal>,
+}
+
+impl Signals {
+    /// From here on the signals no longer end the process by themselves.
+    pub(crate) fn install() -> Result<Self, CommandError> {
+        let install = |kind| {
+            signal(kind).map_err(|error| CommandError::failed(format!("no signals: {error}")))
+        };
+        Ok(Self {
+            terminate: install(SignalKind::terminate())?,
+            interrupt: install(SignalKind::interrupt())?,
+            hangup: match is_hangup_ignored() {
+                true => None,
+                false => Some(install(SignalKind::hangup())?),
+            },
+        })
+    }
+
+    /// The next signal that came or comes.
+    pub(crate) async fn next(&mut self) {
+        let hangup = async {
+            match &mut self.hangup {
+                Some(hangup) => hangup.recv().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            _ = hangup => {}
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Configures, starts and supervises a node.
+
+pub(crate) mod closed_ports;
+pub(crate) mod config;
+pub(crate) mod local_key;
+pub(crate) mod logging;
+pub(crate) mod node;
+pub(crate) mod refusal;
+pub(crate) mod supervisor;

@@ -1,0 +1,80 @@
+//! The first superuser, for installers without a shell: a file with `NAME:PASSWORD`.
+//!
+//! It counts once, when the cluster never had a user. So a file that is missing or wrong by then is no reason not
+//! to start: whoever installs may have removed it.
+
+use std::fs;
+use std::path::Path;
+
+use floe_access::{AccessEdit, Secret, UserName, password_edits};
+use floe_env::Env;
+
+use super::{Settings, keys};
+use crate::connect::target::warn_if_open;
+use crate::ui::failure::CommandError;
+use crate::ui::stderr::say;
+
+/// What makes the first superuser, if one is configured.
+pub(crate) fn first_user(settings: &Settings, env: &Env) -> Result<Vec<AccessEdit>, CommandError> {
+    let Some(path) = settings.optional(&keys::FIRST_USER_FILE) else {
+        return Ok(Vec::new());
+    };
+    let path = Path::new(&path);
+    let is_new = !Path::new(settings.text(&keys::DATA_DIR))
+        .join("node.meta")
+        .exists();
+    match read(path) {
+        Ok((name, password)) => {
+            warn_if_open(path);
+            let salts = [env.rng.bytes16(), env.rng.bytes16()];
+            let mut edits = password_edits(&name, &password, salts);
+            edits.push(AccessEdit::SetSuperuser {
+                user: name,
+                is_superuser: true,
+            });
+            Ok(edits)
+        }
+        Err(what) if is_new => Err(CommandError::usage(what)
+            .at("access.first_user_file has one line: NAME:PASSWORD")
+            .next("make the first superuser later instead:  floe user create --help")),
+        Err(what) => {
+            say(format_args!(
+                "warning: {what}; it counts only until there is a user"
+            ));
+            Ok(Vec::new())
+        }
+    }
+}
+
+fn read(path: &Path) -> Result<(UserName, Secret), String> {
+    let shown = path.display();
+    let text = fs::read_to_string(path).map_err(|error| format!("cannot read {shown}: {error}"))?;
+    let line = text.lines().next().unwrap_or_default();
+    match line.split_once(':') {
+        Some((name, password)) if !password.is_empty() => {
+            let name = UserName::new(name).map_err(|fault| format!("{shown}: {fault}"))?;
+            Ok((name, Secret::new(password)))
+        }
+        _ => Err(format!("{shown} has no name with a password behind a ':'")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_password_is_what_stands_behind_the_first_colon() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("first");
+        let read_of = |text: &str| {
+            fs::write(&path, text).unwrap();
+            read(&path)
+        };
+        let (name, password) = read_of("admin:a:b c\n").unwrap_or_else(|what| panic!("{what}"));
+        assert_eq!((name.as_str(), password.expose()), ("admin", &b"a:b c"[..]));
+        for wrong in ["", "admin", "admin:", ":x", "a\tb:x"] {
+            assert!(read_of(wrong).is_err(), "{wrong}");
+        }
+    }
+}

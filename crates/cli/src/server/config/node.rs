@@ -1,0 +1,172 @@
+//! Turns settings into what the broker starts with.
+
+use std::time::Duration;
+
+use floe_broker::{
+    ClassicGroupLimits, ConsumerGroupLimits, NodeConfig, RaftTimings, Seed, StewardTimings,
+};
+use floe_journal::JournalConfig;
+use floe_model::{Level, NodeId};
+
+use super::keys::{self, Key};
+use super::{Settings, combinations, tls};
+use crate::commands::version;
+use crate::ui::failure::CommandError;
+
+/// The configuration of a node.
+pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandError> {
+    combinations::check(settings)?;
+    let node_id = NodeId(small(settings, &keys::NODE_ID));
+    let seeds: Vec<_> = settings
+        .seeds(&keys::CLUSTER_SEEDS)
+        .iter()
+        .map(|(id, addr)| Seed {
+            node_id: NodeId(*id),
+            peer_addr: addr.clone(),
+        })
+        .collect();
+    let http = settings.optional(&keys::HTTP_ADVERTISED);
+    let kafka = settings.optional(&keys::KAFKA_ADVERTISED);
+    Ok(NodeConfig {
+        is_console_exposed: false,
+        node_id,
+        cluster_name: settings.text(&keys::CLUSTER_NAME).to_owned(),
+        data_dir: settings.text(&keys::DATA_DIR).into(),
+        client_listen: settings.text(&keys::CLIENT).to_owned(),
+        client_advertised: settings.optional(&keys::CLIENT_ADVERTISED),
+        peer_listen: settings.text(&keys::PEER).to_owned(),
+        peer_advertised: settings.optional(&keys::PEER_ADVERTISED),
+        kafka_advertised: kafka.or_else(|| settings.optional(&keys::KAFKA)),
+        http_advertised: http.or_else(|| settings.optional(&keys::HTTP)),
+        seeds,
+        commit: version::COMMIT,
+        rack: settings.optional(&keys::NODE_RACK),
+        auto_create_topics: settings.optional_flag(&keys::AUTO_CREATE),
+        default_partitions: small(settings, &keys::DEFAULT_PARTITIONS),
+        journal: journal_config(settings),
+        raft: RaftTimings {
+            beat_interval: time(settings, &keys::BEAT_INTERVAL),
+            suspect_after: time(settings, &keys::SUSPECT_AFTER),
+            fence_after: time(settings, &keys::FENCE_AFTER),
+            ..RaftTimings::default()
+        },
+        classic_groups: ClassicGroupLimits {
+            initial_rebalance_delay_ms: small(settings, &keys::INITIAL_REBALANCE_DELAY),
+            session_timeout_ms_min: small(settings, &keys::SESSION_TIMEOUT_MIN),
+            session_timeout_ms_max: small(settings, &keys::SESSION_TIMEOUT_MAX),
+        },
+        consumer_groups: ConsumerGroupLimits {
+            heartbeat_interval_ms: small(settings, &keys::CONSUMER_HEARTBEAT),
+            session_timeout_ms: small(settings, &keys::CONSUMER_SESSION),
+        },
+        retention_check: time(settings, &keys::RETENTION_CHECK),
+        offsets_retention: time(settings, &keys::OFFSETS_RETENTION),
+        produce_bytes_max: settings.number(&keys::PRODUCE_MEMORY) as usize,
+        answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,
+        client_connections_max: NodeConfig::CLIENT_CONNECTIONS_MAX,
+        connections_per_address: match settings.number(&keys::CONNECTIONS_PER_ADDRESS) {
+            0 => None,
+            max => Some(max as usize),
+        },
+        steward: StewardTimings::default(),
+        level_newest: Level::NEWEST,
+        is_upgrade_manual: settings.text(&keys::UPGRADE) == "manual",
+        peer_guard: tls::peer_guard(settings)?,
+        starts_closed: settings.flag(&keys::ACCESS_CLOSED),
+        // Hashing its password takes random numbers.
+        first_user: Vec::new(),
+        session_lifetime: Some(time(settings, &keys::SESSION_LIFETIME))
+            .filter(|lifetime| !lifetime.is_zero()),
+        faults: None,
+    })
+}
+
+fn journal_config(settings: &Settings) -> JournalConfig {
+    let segment_age_ms = settings.number(&keys::PARTITION_SEGMENT_AGE);
+    JournalConfig {
+        dir: settings.text(&keys::DATA_DIR).into(),
+        journal_bytes: settings.number(&keys::JOURNAL_SIZE),
+        journal_segment_bytes: settings.number(&keys::JOURNAL_SEGMENT_SIZE),
+        partition_segment_bytes: settings.number(&keys::PARTITION_SEGMENT_SIZE),
+        partition_segment_ms: i64::try_from(segment_age_ms).expect("the key is at most a year"),
+        tail_bytes: settings.number(&keys::TAIL_MEMORY),
+        uncommitted_group_bytes: settings.number(&keys::UNCOMMITTED),
+        disk_reserve_bytes: settings.number(&keys::DISK_RESERVE),
+        checkpoint_interval_ms: settings.number(&keys::CHECKPOINT_INTERVAL),
+        ..JournalConfig::default()
+    }
+}
+
+fn small(settings: &Settings, key: &Key) -> u32 {
+    u32::try_from(settings.number(key)).expect("the key's range fits")
+}
+
+fn time(settings: &Settings, key: &Key) -> Duration {
+    Duration::from_millis(settings.number(key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{SettingArgs, load};
+    use super::*;
+
+    fn config(set: &[&str]) -> Result<NodeConfig, CommandError> {
+        let set = set.iter().map(|&pair| pair.to_owned()).collect();
+        let args = SettingArgs {
+            set,
+            ..SettingArgs::default()
+        };
+        node_config(&load(&args)?)
+    }
+
+    #[test]
+    fn defaults_are_those_of_the_broker_and_the_journal() {
+        let ours = config(&[]).unwrap();
+        let theirs = NodeConfig::single(NodeId(1), ours.data_dir.clone());
+        let journal = JournalConfig::new(ours.data_dir.clone());
+        assert_eq!(ours.journal, journal);
+        assert_eq!(ours.raft, theirs.raft);
+        assert_eq!(ours.classic_groups, theirs.classic_groups);
+        assert_eq!(ours.consumer_groups, theirs.consumer_groups);
+        assert_eq!(ours.auto_create_topics, theirs.auto_create_topics);
+        assert_eq!(ours.retention_check, theirs.retention_check);
+        assert_eq!(ours.offsets_retention, theirs.offsets_retention);
+        assert_eq!(ours.produce_bytes_max, theirs.produce_bytes_max);
+        assert_eq!(ours.default_partitions, theirs.default_partitions);
+        assert_eq!(ours.cluster_name, theirs.cluster_name);
+        assert_eq!(ours.http_advertised.as_deref(), Some("127.0.0.1:9392"));
+        assert_eq!(ours.kafka_advertised.as_deref(), Some("127.0.0.1:9092"));
+    }
+
+    #[test]
+    fn the_bounds_of_session_timeouts_are_those_that_somebody_set() {
+        let set = [
+            "groups.session_timeout_min=3s",
+            "groups.session_timeout_max=1m",
+        ];
+        let limits = config(&set).unwrap().classic_groups;
+        let bounds = (limits.session_timeout_ms_min, limits.session_timeout_ms_max);
+        assert_eq!(bounds, (3_000, 60_000));
+    }
+
+    #[test]
+    fn whether_asking_makes_a_topic_may_be_left_open() {
+        let made = |set: &[&str]| config(set).unwrap().auto_create_topics;
+        assert_eq!(made(&[]), None);
+        assert_eq!(made(&["topics.auto_create="]), None);
+        assert_eq!(made(&["topics.auto_create=false"]), Some(false));
+        assert!(config(&["topics.auto_create=perhaps"]).is_err());
+    }
+
+    #[test]
+    fn seeds_become_nodes_with_addresses() {
+        let set = ["cluster.seeds=2@a:1,1@b:1", "storage.data_dir=/data"];
+        let config = config(&set).unwrap();
+        let seeds: Vec<_> = config
+            .seeds
+            .iter()
+            .map(|s| (s.node_id.0, &*s.peer_addr))
+            .collect();
+        assert_eq!(seeds, [(2, "a:1"), (1, "b:1")]);
+    }
+}

@@ -1,0 +1,251 @@
+//! Turns the settings of TLS into what the ports of a node use, and refuses those that cannot work.
+
+use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use floe_broker::PeerGuard;
+use floe_env::{Env, Port, node_uri};
+use floe_model::NodeId;
+use floe_tls::{
+    ClientPorts, FileFault, Mode, NodeTls, NodeTlsSettings, PeerPort, PrincipalRules, TlsFiles,
+};
+
+use super::Settings;
+use super::keys::{self, Key};
+use super::value::split_address;
+use crate::ui::failure::CommandError;
+
+/// The ports for clients: what says whether they have TLS, and where clients are told to connect.
+const CLIENT_PORTS: [(Port, &Key, [&Key; 2]); 3] = [
+    (
+        Port::Kafka,
+        &keys::TLS_KAFKA,
+        [&keys::KAFKA_ADVERTISED, &keys::KAFKA],
+    ),
+    (
+        Port::Client,
+        &keys::TLS_CLIENT,
+        [&keys::CLIENT_ADVERTISED, &keys::CLIENT],
+    ),
+    (
+        Port::Http,
+        &keys::TLS_HTTP,
+        [&keys::HTTP_ADVERTISED, &keys::HTTP],
+    ),
+];
+
+/// TLS as it is configured, and what whoever starts the node should know of it.
+pub(crate) struct ConfiguredTls {
+    pub(crate) tls: NodeTls,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Reads the settings and the files; nothing where all ports are without TLS.
+pub(crate) fn node_tls(
+    settings: &Settings,
+    env: &Env,
+) -> Result<Option<ConfiguredTls>, CommandError> {
+    let clients = client_ports(settings)?;
+    let peers = peer_port(settings)?;
+    if clients.is_none() && peers.is_none() {
+        return Ok(None);
+    }
+    let files = [
+        clients.as_ref().map(|clients| &clients.files),
+        peers.as_ref().map(|peers| &peers.files),
+    ];
+    let mut warnings = open_keys(files.into_iter().flatten());
+    let tls = NodeTls::load(&NodeTlsSettings { clients, peers }, env);
+    let tls = tls.map_err(|fault| explain(&fault))?;
+    warnings.extend(tls.warnings());
+    Ok(Some(ConfiguredTls { tls, warnings }))
+}
+
+fn client_ports(settings: &Settings) -> Result<Option<ClientPorts>, CommandError> {
+    let files = files(settings, &keys::TLS_CERT, &keys::TLS_KEY)?;
+    let files = files.map(|files| TlsFiles {
+        ca: settings.optional(&keys::TLS_CA).map(Into::into),
+        ..files
+    });
+    let (mut ports, mut hosts) = (Vec::new(), Vec::new());
+    for (port, key, told) in CLIENT_PORTS {
+        let needs = "tls.cert and tls.key";
+        if let Some(mode) = mode(settings, key, files.is_some(), needs)? {
+            ports.push((port, mode));
+            hosts.extend(told.iter().find_map(|key| host(settings, key)));
+        }
+    }
+    hosts.sort();
+    hosts.dedup();
+    let rules = settings.setting(&keys::TLS_PRINCIPAL);
+    let principals = PrincipalRules::parse(&rules.text).map_err(|fault| {
+        CommandError::usage(format!("{}: {fault}", keys::TLS_PRINCIPAL.path))
+            .at(format!("set by {}", rules.source))
+            .next("see every value:  floe config show")
+    })?;
+    Ok(files
+        .filter(|_| !ports.is_empty())
+        .map(|files| ClientPorts {
+            files,
+            ports,
+            hosts,
+            principals,
+        }))
+}
+
+fn peer_port(settings: &Settings) -> Result<Option<PeerPort>, CommandError> {
+    let files = match files(settings, &keys::TLS_PEER_CERT, &keys::TLS_PEER_KEY)? {
+        Some(files) => Some(files),
+        None => files(settings, &keys::TLS_CERT, &keys::TLS_KEY)?,
+    };
+    let ca = settings.optional(&keys::TLS_PEER_CA);
+    let ca = ca.or_else(|| settings.optional(&keys::TLS_CA));
+    // Nodes know each other by their certificates only.
+    let files = files.zip(ca).map(|(files, ca)| TlsFiles {
+        ca: Some(ca.into()),
+        ..files
+    });
+    let needs = "tls.cert, tls.key and tls.ca";
+    let mode = mode(settings, &keys::TLS_PEER, files.is_some(), needs)?;
+    let node = u32::try_from(settings.number(&keys::NODE_ID)).expect("the key's range fits");
+    Ok(files.zip(mode).map(|(files, mode)| PeerPort {
+        files,
+        mode,
+        node_uri: node_uri(settings.text(&keys::CLUSTER_NAME), NodeId(node)),
+    }))
+}
+
+/// What protects the peer port from outsiders: certificates, or an address that they cannot reach.
+pub(crate) fn peer_guard(settings: &Settings) -> Result<PeerGuard, CommandError> {
+    let is_loopback = |host: &str| {
+        let host = host.trim_matches(['[', ']']);
+        host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    };
+    let host = split_address(settings.text(&keys::PEER)).map(|(host, _)| host);
+    let is_off = settings.text(&keys::TLS_PEER) == "off";
+    Ok(match peer_port(settings)? {
+        Some(_) => PeerGuard::Certificates,
+        None if is_off || host.is_some_and(is_loopback) => PeerGuard::Network,
+        None => PeerGuard::Nothing,
+    })
+}
+
+fn files(settings: &Settings, cert: &Key, key: &Key) -> Result<Option<TlsFiles>, CommandError> {
+    let half = |there: &Key, missing: &Key| {
+        let what = format!("{} is set and {} is not", there.path, missing.path);
+        Err(CommandError::usage(what)
+            .at("a certificate and its private key are of use only together")
+            .next("make both:  floe cert node --help"))
+    };
+    match (settings.optional(cert), settings.optional(key)) {
+        (None, None) => Ok(None),
+        (Some(_), None) => half(cert, key),
+        (None, Some(_)) => half(key, cert),
+        (Some(cert), Some(key)) => Ok(Some(TlsFiles {
+            cert: cert.into(),
+            key: key.into(),
+            ca: None,
+        })),
+    }
+}
+
+fn mode(
+    settings: &Settings,
+    key: &Key,
+    has_files: bool,
+    needs: &str,
+) -> Result<Option<Mode>, CommandError> {
+    let mode = match settings.text(key) {
+        "off" => return Ok(None),
+        "required" => Mode::Required,
+        // Nodes may do everything: a cluster that takes them without a certificate would not be closed.
+        "optional" if key == &keys::TLS_PEER => Mode::UntilClosed,
+        "optional" => Mode::Optional,
+        // Probes speak plain HTTP.
+        _ if key == &keys::TLS_HTTP => return Ok(has_files.then_some(Mode::Optional)),
+        _ => return Ok(has_files.then_some(Mode::UntilClosed)),
+    };
+    if has_files {
+        return Ok(Some(mode));
+    }
+    let setting = settings.setting(key);
+    let what = format!("{} = '{}' needs {needs}", key.path, setting.text);
+    Err(CommandError::usage(what)
+        .at(format!("set by {}", setting.source))
+        .next("make a certificate:  floe cert node --help"))
+}
+
+/// The host of an address that others are told; nobody is told a wildcard.
+fn host(settings: &Settings, key: &Key) -> Option<String> {
+    let (host, _) = split_address(settings.text(key))?;
+    Some(host.trim_matches(['[', ']']).to_owned())
+}
+
+/// Private keys that everybody on the machine can read.
+fn open_keys<'a>(files: impl Iterator<Item = &'a TlsFiles>) -> Vec<String> {
+    let is_open = |key: &Path| {
+        let metadata = std::fs::metadata(key);
+        metadata.is_ok_and(|metadata| metadata.permissions().mode() & 0o004 != 0)
+    };
+    let mut keys: Vec<_> = files.map(|files| &files.key).collect();
+    keys.dedup();
+    let open = keys.into_iter().filter(|key| is_open(key));
+    open.map(|key| {
+        let key = key.display();
+        format!("everybody on this machine can read the private key {key}:  chmod 600 {key}")
+    })
+    .collect()
+}
+
+fn explain(fault: &FileFault) -> CommandError {
+    let failed = CommandError::failed(fault.to_string());
+    match fault {
+        FileFault::NotOfNode { .. } => failed
+            .at("tls.peer = 'required': the other nodes would refuse it")
+            .next("make one for this node:  floe cert node --config FILE"),
+        FileFault::Unreadable { .. }
+        | FileFault::NoCertificate { .. }
+        | FileFault::NoKey { .. }
+        | FileFault::ForeignKey { .. }
+        | FileFault::Unusable { .. } => failed.next(
+            "see what is set:  floe config show,  or make a new pair:  floe cert node --help",
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::config::{SettingArgs, load};
+
+    fn refusal(set: &[&str]) -> Option<String> {
+        let args = SettingArgs {
+            set: set.iter().map(|&pair| pair.to_owned()).collect(),
+            ..SettingArgs::default()
+        };
+        let env = Env::real().unwrap();
+        node_tls(&load(&args).unwrap(), &env).err()?.message()
+    }
+
+    #[test]
+    fn half_of_what_tls_needs_is_refused_with_the_other_half() {
+        for (set, words) in [
+            (&["tls.cert=a.pem"][..], ["tls.cert", "tls.key"]),
+            (&["tls.peer_key=a.key"], ["tls.peer_key", "tls.peer_cert"]),
+            (&["tls.kafka=required"], ["tls.kafka", "tls.cert"]),
+            (
+                &["tls.peer=optional", "tls.cert=a", "tls.key=b"],
+                ["tls.peer", "tls.ca"],
+            ),
+            (
+                &["tls.cert=nowhere.pem", "tls.key=nowhere.key"],
+                ["nowhere.pem", "floe cert node"],
+            ),
+        ] {
+            let said = refusal(set).unwrap();
+            assert!(words.iter().all(|word| said.contains(word)), "{said}");
+        }
+        assert_eq!(refusal(&["tls.client=off"]), None);
+    }
+}

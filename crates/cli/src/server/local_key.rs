@@ -1,0 +1,145 @@
+//! `local.key` in a node's data directory: how whoever owns the machine gets into the cluster.
+//!
+//! It makes the first superuser, and new ones when all passwords are lost; so there is no default password.
+//! Invariant: the password in it is random and good for one process only, and the file is for its owner alone.
+
+use std::fs;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use floe_access::Secret;
+use floe_env::Env;
+use floe_model::to_hex;
+use floe_tls::NodeTls;
+use serde::Deserialize;
+
+use crate::ui::failure::CommandError;
+use crate::ui::program::quoted;
+use crate::whole_file::replace;
+
+const NAME: &str = "local.key";
+/// Between two looks at the certificate.
+const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How to get in at one node.
+pub(crate) struct LocalKey {
+    /// Where it listens.
+    pub(crate) address: String,
+    /// What it takes.
+    pub(crate) password: Secret,
+    /// What it shows, in DER, where clients have TLS.
+    pub(crate) certificate: Option<Vec<u8>>,
+}
+
+#[derive(Deserialize)]
+struct KeyFileContents {
+    address: String,
+    password: String,
+    certificate: Option<String>,
+}
+
+impl LocalKey {
+    /// A new one for a node that listens at `listener`.
+    pub(crate) fn new(env: &Env, listener: SocketAddr, certificate: Option<Vec<u8>>) -> Self {
+        let ip = match listener.ip() {
+            IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
+            ip => ip,
+        };
+        Self {
+            address: SocketAddr::new(ip, listener.port()).to_string(),
+            password: Secret::new(to_hex(&env.rng.bytes16())),
+            certificate,
+        }
+    }
+
+    /// Writes it for whoever owns the data directory `dir`.
+    pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
+        let password = String::from_utf8_lossy(self.password.expose());
+        let mut text = format!(
+            "# Made by the node at each start. Whoever reads this can do everything in the cluster:\n\
+             #   floe user create NAME --superuser --local {}\n\
+             address = \"{}\"\npassword = \"{password}\"\n",
+            quoted(&dir.to_string_lossy()),
+            self.address,
+        );
+        if let Some(certificate) = &self.certificate {
+            text.push_str(&format!("certificate = \"{}\"\n", to_hex(certificate)));
+        }
+        replace(&dir.join(NAME), text.as_bytes(), 0o600)
+    }
+
+    /// Writes it again whenever the node shows another certificate. Runs until it is dropped.
+    pub(crate) async fn follow(mut self, tls: NodeTls, dir: PathBuf) {
+        loop {
+            tokio::time::sleep(LOOK_INTERVAL).await;
+            let shown = tls.shown_to_clients();
+            if shown != self.certificate {
+                self.certificate = shown;
+                if let Err(error) = self.write(&dir) {
+                    tracing::warn!(%error, dir = %dir.display(), "local.key not written");
+                }
+            }
+        }
+    }
+
+    /// That of the node that runs with the data directory `dir`.
+    pub(crate) fn read(dir: &Path) -> Result<Self, CommandError> {
+        let path = dir.join(NAME);
+        let shown = path.display();
+        let text = fs::read_to_string(&path).map_err(|error| {
+            let failed = CommandError::usage(format!("cannot read {shown}: {error}"));
+            match error.kind() {
+                io::ErrorKind::PermissionDenied => failed
+                    .at("it is for the user whom the node runs as, and for root")
+                    .next("try it as that user:  sudo -u USER floe ..."),
+                _ => failed
+                    .at("a node writes it at its start into its storage.data_dir")
+                    .next("see where that is:  floe config show --config FILE"),
+            }
+        })?;
+        let damaged = || {
+            CommandError::failed(format!("{shown} is damaged"))
+                .next("restart the node: it writes a new one")
+        };
+        let written: KeyFileContents = toml::from_str(&text).map_err(|_| damaged())?;
+        let certificate = written
+            .certificate
+            .map(|hex| from_hex(&hex).ok_or_else(damaged));
+        Ok(Self {
+            address: written.address,
+            password: Secret::new(written.password),
+            certificate: certificate.transpose()?,
+        })
+    }
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let pairs = text.as_bytes().chunks(2);
+    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+    pairs.map(byte).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn it_reads_back_and_is_for_its_owner_alone() {
+        let (dir, env) = (tempfile::tempdir().unwrap(), Env::real().unwrap());
+        let listener = "0.0.0.0:9192".parse().unwrap();
+        let key = LocalKey::new(&env, listener, Some(vec![0, 17, 255]));
+        key.write(dir.path()).unwrap();
+        let mode = fs::metadata(dir.path().join(NAME)).unwrap().permissions();
+        assert_eq!(mode.mode() & 0o777, 0o600);
+        let read = LocalKey::read(dir.path()).unwrap_or_else(|error| panic!("{error:?}"));
+        assert_eq!(read.address, "127.0.0.1:9192");
+        assert_eq!(read.certificate, Some(vec![0, 17, 255]));
+        assert!(read.password.is_same(&key.password));
+        assert_eq!(read.password.len(), 32);
+    }
+}

@@ -1,0 +1,241 @@
+//! A running node with its Kafka gateway and web console, shared by `floe serve` and `floe dev`.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use floe_access::{AccessEdit, Phase};
+use floe_broker::{Broker, Node, NodeConfig, start_node};
+use floe_console::{Console, ConsoleOptions};
+use floe_env::{Env, Listener, lift_open_files_limit, open_files_limit};
+use floe_kafka::{Gateway, GatewayLimits};
+use floe_tls::NodeTls;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::closed_ports::ClosedPorts;
+use super::config::first_user::first_user;
+use super::config::tls::{ConfiguredTls, node_tls};
+use super::config::{Settings, keys};
+use super::local_key::LocalKey;
+use super::refusal::{self, Home};
+use crate::commands::version;
+use crate::ui::failure::CommandError;
+
+/// Leaders are handed over and everything is on disk within this; a service manager kills at ten.
+pub(crate) const DRAIN_LIMIT: Duration = Duration::from_secs(9);
+
+/// Where a node serves others than native clients and nodes.
+pub(crate) struct Edges {
+    kafka: Option<String>,
+    http: Option<String>,
+    /// For all ports that have it.
+    tls: Option<ConfiguredTls>,
+    first_user: Vec<AccessEdit>,
+    console: ConsoleOptions,
+}
+
+impl Edges {
+    /// Those that are configured.
+    pub(crate) fn of(settings: &Settings, env: &Env) -> Result<Self, CommandError> {
+        Ok(Self {
+            kafka: settings.optional(&keys::KAFKA),
+            http: settings.optional(&keys::HTTP),
+            console: ConsoleOptions {
+                client_addr: settings.text(&keys::CLIENT).to_owned(),
+                records: settings.flag(&keys::HTTP_RECORDS),
+                changes: settings.flag(&keys::HTTP_CHANGES),
+                hosts: console_hosts(settings),
+            },
+            tls: node_tls(settings, env)?,
+            first_user: first_user(settings, env)?,
+        })
+    }
+}
+
+/// Names that browsers may use besides addresses.
+fn console_hosts(settings: &Settings) -> Vec<String> {
+    let listed = settings.text(&keys::HTTP_HOSTS).split(',').map(str::trim);
+    let told = settings.text(&keys::HTTP_ADVERTISED).rsplit_once(':');
+    let hosts = listed.chain(told.map(|(host, _)| host));
+    let hosts = hosts.filter(|host| !host.is_empty());
+    hosts.map(str::to_owned).collect()
+}
+
+/// A node, its Kafka gateway and its console.
+pub(crate) struct RunningNode {
+    /// The node.
+    pub(crate) node: Node,
+    gateway: Option<Gateway>,
+    console: Option<Console>,
+    /// Held only so that they end with the node.
+    _tasks: Vec<AbortOnDropHandle<()>>,
+}
+
+fn is_exposed(addr: SocketAddr) -> bool {
+    !addr.ip().is_loopback()
+}
+
+/// Says what is odd about the certificates, and takes up new ones from then on.
+fn follow_files(
+    ConfiguredTls { tls, warnings }: ConfiguredTls,
+    env: &Env,
+    tasks: &mut Vec<AbortOnDropHandle<()>>,
+) -> NodeTls {
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    let following = env.spawn.task(tls.clone().follow(env.clone()));
+    tasks.push(AbortOnDropHandle::new(following));
+    tls
+}
+
+impl RunningNode {
+    /// Binds the edges first: a port that is taken is found before any data is touched.
+    pub(crate) async fn start(
+        mut config: NodeConfig,
+        home: &Home,
+        edges: Edges,
+        env: &Env,
+    ) -> Result<Self, CommandError> {
+        if let Err(error) = lift_open_files_limit() {
+            tracing::warn!(%error, "few clients can connect at a time: the limit of open files stays");
+        }
+        // Partition segments get an eighth of the files, so that most are left for clients.
+        let share = usize::try_from(open_files_limit() / 8).unwrap_or(usize::MAX);
+        config.journal.segment_files_open = config.journal.segment_files_open.max(share);
+        let mut tasks = Vec::new();
+        let tls = edges.tls.map(|tls| follow_files(tls, env, &mut tasks));
+        let env = &tls
+            .as_ref()
+            .map_or_else(|| env.clone(), |tls| tls.around(env));
+        let ports = tls
+            .clone()
+            .map(|tls| ClosedPorts::recall(tls, &home.dir, config.starts_closed));
+        config.first_user = edges.first_user;
+        let http = match &edges.http {
+            Some(addr) => Some(bound(env.net.listen(addr).await, addr, home)?),
+            None => None,
+        };
+        let kafka = match &edges.kafka {
+            Some(addr) => Some(bound(env.net.listen_for_clients(addr).await, addr, home)?),
+            None => None,
+        };
+        tell_chosen_port(&mut config.kafka_advertised, kafka.as_deref());
+        tell_chosen_port(&mut config.http_advertised, http.as_deref());
+        let console_addr = http.as_ref().map(|listener| listener.local_addr());
+        config.is_console_exposed = edges.console.changes && console_addr.is_some_and(is_exposed);
+        let node_id = config.node_id;
+        let node = start_node(config, env.clone())
+            .await
+            .map_err(|error| refusal::explain(&error, home))?;
+        tasks.extend(admit_owner(&node, home, tls.as_ref(), env));
+        if let Some(ports) = ports {
+            let following = env.spawn.task(ports.follow(node.broker()));
+            tasks.push(AbortOnDropHandle::new(following));
+        }
+        let limits = GatewayLimits::default();
+        let gateway = kafka.map(|listener| Gateway::start(listener, node.broker(), env, limits));
+        let options = ConsoleOptions {
+            client_addr: node.client_addr().to_string(),
+            ..edges.console
+        };
+        let reachable = [
+            Some(node.client_addr()),
+            gateway.as_ref().map(Gateway::local_addr),
+        ];
+        if reachable.into_iter().flatten().any(is_exposed) {
+            let warning = env.spawn.task(warn_if_open(node.broker()));
+            tasks.push(AbortOnDropHandle::new(warning));
+        }
+        let console = http.map(|listener| Console::start(listener, node.broker(), options, env));
+        let addr = |addr: Option<SocketAddr>| addr.map_or("off".to_owned(), |a| a.to_string());
+        tracing::info!(
+            node = node_id.0,
+            version = version::VERSION,
+            commit = version::COMMIT,
+            client = %node.client_addr(),
+            peer = %node.peer_addr(),
+            kafka = %addr(gateway.as_ref().map(Gateway::local_addr)),
+            http = %addr(console.as_ref().map(Console::local_addr)),
+            data_dir = %home.dir.display(),
+            "node started"
+        );
+        Ok(Self {
+            node,
+            gateway,
+            console,
+            _tasks: tasks,
+        })
+    }
+
+    /// Where Kafka clients connect, if they can.
+    pub(crate) fn kafka_addr(&self) -> Option<SocketAddr> {
+        self.gateway.as_ref().map(Gateway::local_addr)
+    }
+
+    /// Where browsers connect, if they can.
+    pub(crate) fn http_addr(&self) -> Option<SocketAddr> {
+        self.console.as_ref().map(Console::local_addr)
+    }
+
+    /// Hands leaders over, answers what is in progress, flushes and closes.
+    pub(crate) async fn stop(self) -> Result<(), CommandError> {
+        // Kafka clients stay connected while the node hands its leaders over: they are told where
+        // to go on, request by request. When the node is done nothing is left to wait for.
+        let stopped = self.node.shutdown(DRAIN_LIMIT).await;
+        if let Some(gateway) = self.gateway {
+            gateway.shutdown().await;
+        }
+        if let Some(console) = self.console {
+            console.shutdown().await;
+        }
+        stopped.map_err(|error| {
+            CommandError::failed(format!("this node did not stop cleanly: {error}"))
+                .at("what was acknowledged is on disk; the next start recovers it")
+        })
+    }
+}
+
+/// Lets whoever owns the data directory do everything through this node.
+fn admit_owner(
+    node: &Node,
+    home: &Home,
+    tls: Option<&NodeTls>,
+    env: &Env,
+) -> Option<AbortOnDropHandle<()>> {
+    let shown = tls.and_then(NodeTls::shown_to_clients);
+    let key = LocalKey::new(env, node.client_addr(), shown);
+    node.broker().admit_local_administrator(&key.password);
+    if let Err(error) = key.write(&home.dir) {
+        tracing::warn!(%error, dir = %home.dir.display(), "local.key not written: --local does not work");
+        return None;
+    }
+    let following = env.spawn.task(key.follow(tls?.clone(), home.dir.clone()));
+    Some(AbortOnDropHandle::new(following))
+}
+
+/// Says at the start what everybody may do who reaches a port.
+async fn warn_if_open(broker: Broker) {
+    if broker.known_access_phase().await == Phase::Open {
+        tracing::warn!(
+            "whoever reaches this node can read and change everything: the cluster is open. See: floe access status"
+        );
+    }
+}
+
+fn bound(
+    listener: io::Result<Box<dyn Listener>>,
+    addr: &str,
+    home: &Home,
+) -> Result<Box<dyn Listener>, CommandError> {
+    listener.map_err(|error| refusal::cannot_listen(addr, &error, home))
+}
+
+/// Port 0 lets the system choose: others must be told what it chose.
+fn tell_chosen_port(advertised: &mut Option<String>, listener: Option<&dyn Listener>) {
+    if let (Some(told), Some(listener)) = (advertised, listener)
+        && told.ends_with(":0")
+    {
+        *told = listener.local_addr().to_string();
+    }
+}
