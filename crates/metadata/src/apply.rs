@@ -5,6 +5,7 @@
 
 mod access;
 mod damage;
+mod desired_state;
 mod groups;
 mod moves;
 mod nodes;
@@ -12,7 +13,6 @@ mod operations;
 mod recovery;
 mod reports;
 mod topics;
-mod wishes;
 
 #[cfg(test)]
 mod tests;

@@ -5,42 +5,31 @@
 //! I/O; times and identities arrive in the command. The same commands give the same snapshot
 //! bytes on every node. Ids, generations, epochs and fencing tokens only grow.
 
-mod answered_requests;
 mod apply;
-mod cluster;
 mod command;
-mod group_record;
-mod indexes;
-mod layout_log;
-mod node_use;
-mod operations;
 mod outcome;
 pub mod placement;
 pub mod plan;
 mod refusal;
-mod replica_move;
-mod replica_set;
 pub mod replication;
-mod snapshot;
 mod state;
-mod topic;
 mod topic_config;
 pub mod voters;
 
 pub use apply::{apply, apply_request, places_alive};
-pub use cluster::{DeadReplica, Formation, NodeRecord, NodeRegistration};
 pub use command::{Command, NewTopic, Rebalance, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
-pub use group_record::GroupRecord;
-pub use indexes::NodeLoad;
-pub use layout_log::{LayoutChanges, LayoutCursor};
-pub use operations::{MoveRate, NodeWish, Operations};
 pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
 pub use refusal::{AssignmentFault, Refusal};
-pub use replica_move::ReplicaMove;
-pub use replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};
+pub use state::cluster::{DeadReplica, Formation, NodeRecord, NodeRegistration};
+pub use state::group_record::GroupRecord;
+pub use state::indexes::NodeLoad;
+pub use state::layout_log::{LayoutChanges, LayoutCursor};
+pub use state::operations::{MoveRate, NodeWish, Operations};
+pub use state::replica_move::ReplicaMove;
+pub use state::replica_set::{LeaderReport, MembershipReport, Replica, ReplicaSet};
+pub use state::topic::{OffsetsPartition, Partition, Tombstone, Topic};
 pub use state::{RaftGroupOwner, State, offsets_partition_of};
-pub use topic::{OffsetsPartition, Partition, Tombstone, Topic};
 pub use topic_config::{
     ConfigEdit, ConfigError, Effect, SETTINGS, Setting, SettingKind, StoredCompression,
     TopicConfig, setting, setting_at, settings_table,

@@ -14,9 +14,9 @@
 //! lacks a replica, or is on the move, is left alone. It ends: no rule undoes what another one did.
 
 mod balance;
+mod cluster_view;
+mod constraints;
 mod counts;
-mod picture;
-mod rules;
 
 #[cfg(test)]
 mod tests;
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use floe_model::{NodeId, RaftGroupId};
 
-use self::picture::Picture;
+use self::cluster_view::Picture;
 use crate::{NodeWish, State};
 
 /// Bytes of each replica that is known. A group is as large as the largest of them.
@@ -170,7 +170,7 @@ pub fn forecast(state: &State, facts: &Facts, sizes: &Sizes) -> Forecast {
     let forecast = carry_out(&mut at_once);
     // The order of moves matters only where disks get full. To follow thousands of moves takes seconds.
     let mut nodes = at_once.nodes.values();
-    match at_once.is_balancing || nodes.all(|node| node.filled() <= picture::ROOMY) {
+    match at_once.is_balancing || nodes.all(|node| node.filled() <= cluster_view::ROOMY) {
         true => forecast,
         false => carry_out(&mut paced),
     }
@@ -197,9 +197,9 @@ pub fn has_cause(state: &State, facts: &Facts) -> bool {
     let is_cause = |node: &NodeCondition| {
         let used = node.disk_size_bytes.saturating_sub(node.disk_free_bytes);
         node.silent_for >= facts.succeeded_after.min(facts.gone_after)
-            || picture::parts(used, node.disk_size_bytes) > picture::NEARLY_FULL
+            || cluster_view::parts(used, node.disk_size_bytes) > cluster_view::NEARLY_FULL
     };
-    let may_grow = state.nodes().count() >= rules::COORDINATOR_REPLICAS;
+    let may_grow = state.nodes().count() >= constraints::COORDINATOR_REPLICAS;
     let mut coordinators = state
         .offsets_partitions()
         .map(|one| &one.replica_set.replicas);
@@ -209,7 +209,8 @@ pub fn has_cause(state: &State, facts: &Facts) -> bool {
             .values()
             .any(|&wish| wish != NodeWish::Stay)
         || facts.nodes.values().any(is_cause)
-        || may_grow && coordinators.any(|replicas| replicas.len() < rules::COORDINATOR_REPLICAS)
+        || may_grow
+            && coordinators.any(|replicas| replicas.len() < constraints::COORDINATOR_REPLICAS)
 }
 
 /// Whether moves are under way that nothing holds up.

@@ -7,6 +7,18 @@
 //! `version` grows with every command that changed something. `layout_version` grows when Raft groups, their
 //! replicas or the settings of topics changed.
 
+mod answered_requests;
+pub(crate) mod cluster;
+pub(crate) mod group_record;
+pub(crate) mod indexes;
+pub(crate) mod layout_log;
+mod node_use;
+pub(crate) mod operations;
+pub(crate) mod replica_move;
+pub(crate) mod replica_set;
+mod snapshot;
+pub(crate) mod topic;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -19,10 +31,10 @@ use floe_model::{
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
-use crate::answered_requests::AnsweredRequests;
-use crate::group_record::RetiredGroup;
-use crate::indexes::Indexes;
-use crate::layout_log::LayoutLog;
+use self::answered_requests::AnsweredRequests;
+use self::group_record::RetiredGroup;
+use self::indexes::Indexes;
+use self::layout_log::LayoutLog;
 use crate::{
     DeadReplica, Formation, GroupRecord, MoveRate, NodeRecord, NodeWish, OffsetsPartition,
     Operations, Partition, ReplicaSet, Tombstone, Topic,

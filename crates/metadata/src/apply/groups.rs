@@ -13,7 +13,7 @@ use floe_model::{
 };
 
 use super::{Change, Reach};
-use crate::group_record::RetiredGroup;
+use crate::state::group_record::RetiredGroup;
 use crate::{GroupRecord, MetadataEffect, Rebalance, Refusal, State};
 
 /// Most producer ids in one block.

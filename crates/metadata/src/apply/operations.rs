@@ -6,7 +6,7 @@ use std::sync::Arc;
 use floe_model::{Level, NodeId, NodeUuid};
 
 use super::nodes::retire_disk;
-use super::{Change, Reach, wishes};
+use super::{Change, Reach, desired_state};
 use crate::{MetadataEffect, MoveRate, NodeWish, Refusal, State};
 
 /// Levels only rise.
@@ -51,7 +51,7 @@ pub(super) fn set_wish(state: &mut State, node_id: NodeId, wish: NodeWish) -> Ch
     let reach = match wish {
         NodeWish::Stay => {
             wishes.remove(&node_id);
-            wishes::call_back(state, node_id)
+            desired_state::call_back(state, node_id)
         }
         NodeWish::Drain | NodeWish::Remove => {
             wishes.insert(node_id, wish);

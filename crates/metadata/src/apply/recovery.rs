@@ -16,7 +16,7 @@ use floe_model::{
 };
 
 use super::damage;
-use crate::group_record::RetiredGroup;
+use crate::state::group_record::RetiredGroup;
 use crate::{GroupRecord, MembershipReport, Replica, State};
 
 /// The jump of every 64-bit counter.

@@ -4,6 +4,7 @@
 mod access;
 mod assignment;
 mod damage;
+mod desired_state;
 mod golden;
 mod groups;
 mod histories;
@@ -13,7 +14,6 @@ mod operations;
 mod recovery;
 mod scale;
 mod topics;
-mod wishes;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 use floe_model::NodeId;
 
 use super::Cause;
+use super::cluster_view::{HALF_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
+use super::constraints::replaced;
 use super::counts::Counts;
-use super::picture::{HALF_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
-use super::rules::replaced;
 
 /// Disks that differ by no more are even, in parts of a disk.
 pub(super) const EVEN: u64 = 20_000;

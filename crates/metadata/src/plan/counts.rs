@@ -11,8 +11,8 @@ use floe_model::{NodeId, TopicId};
 
 use super::Cause;
 use super::balance::{BYTES_MIN, EVEN, takes_part};
-use super::picture::{HALF_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
-use super::rules::replaced;
+use super::cluster_view::{HALF_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
+use super::constraints::replaced;
 
 /// Changes of the preferred leader in one round. Each is a metadata command and a leadership transfer.
 const LEADER_CHANGES_MAX: usize = 64;

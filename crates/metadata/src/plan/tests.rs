@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod clusters;
-mod rules;
+mod constraints;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

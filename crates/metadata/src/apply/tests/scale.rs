@@ -1,7 +1,7 @@
 //! A command copies and reports only what it changes, however large the state is.
 
 use super::*;
-use crate::layout_log::ENTRIES_MAX;
+use crate::state::layout_log::ENTRIES_MAX;
 
 const MANY: u16 = 500;
 

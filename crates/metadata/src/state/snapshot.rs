@@ -9,7 +9,7 @@ use std::sync::Arc;
 use floe_access::Access;
 use floe_model::Level;
 
-use crate::layout_log::LayoutLog;
+use crate::state::layout_log::LayoutLog;
 use crate::versioned::{self, DecodeError};
 use crate::{Operations, State};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use floe_model::NodeId;
 
-use super::picture::{FULL, NEARLY_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
+use super::cluster_view::{FULL, NEARLY_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
 use super::{Cause, Move, Obstacle, StuckReplica};
 
 /// Replicas of a coordinator of groups, as soon as there are as many nodes.
