@@ -87,6 +87,7 @@ struct ProducerCore {
     acks: Acks,
     delivery_timeout: Duration,
     buffer_bytes: usize,
+    stops_on_failure: bool,
     /// Held to add a record or take batches.
     buffers: Mutex<Buffers>,
     /// Bytes that more records may take.
@@ -138,6 +139,7 @@ impl Producer {
                 acks: builder.acks,
                 delivery_timeout: builder.delivery_timeout,
                 buffer_bytes: builder.buffer_bytes.min(Semaphore::MAX_PERMITS),
+                stops_on_failure: builder.stops_on_failure,
                 buffers: Mutex::new(buffers),
                 room: Semaphore::new(builder.buffer_bytes.min(Semaphore::MAX_PERMITS)),
                 wake: Notify::new(),
@@ -270,6 +272,10 @@ impl ProducerCore {
             buffers.settled(sealed.number, sealed.record_count);
             if let Err(error) = outcome {
                 buffers.failure.get_or_insert_with(|| error.clone());
+                if self.stops_on_failure {
+                    let stopped = buffers.stopped.entry(sealed.partition);
+                    stopped.or_insert_with(|| error.clone());
+                }
                 buffers.failed.keep(sealed, error, self.buffer_bytes);
             }
         }

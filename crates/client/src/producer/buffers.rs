@@ -6,7 +6,7 @@
 
 mod offered;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,6 +71,8 @@ pub(super) struct Buffers {
     pub(super) refusal: Option<Error>,
     /// The first failure since the last flush.
     pub(super) failure: Option<Error>,
+    /// Partitions that accept no more records, each with the failure that stopped it.
+    pub(super) stopped: BTreeMap<PartitionIndex, Error>,
     pub(super) failed: FailedBatches,
 }
 
@@ -98,6 +100,7 @@ impl Buffers {
             flushes: 0,
             refusal: None,
             failure: None,
+            stopped: BTreeMap::new(),
             failed: FailedBatches::default(),
         };
         buffers.stick_elsewhere();
@@ -139,6 +142,9 @@ impl Buffers {
             return Err(refusal.clone());
         }
         let partition = self.partition_of(&record)?;
+        if let Some(failure) = self.stopped.get(&PartitionIndex(partition)) {
+            return Err(failure.clone());
+        }
         let record = floe_record::Record {
             timestamp_ms: record.timestamp_ms.unwrap_or_else(wall_ms),
             key: record.key,

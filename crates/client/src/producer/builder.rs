@@ -21,6 +21,7 @@ pub struct ProducerBuilder {
     pub(super) acks: Acks,
     pub(super) delivery_timeout: Duration,
     pub(super) buffer_bytes: usize,
+    pub(super) stops_on_failure: bool,
 }
 
 impl ProducerBuilder {
@@ -34,6 +35,7 @@ impl ProducerBuilder {
             acks: Acks::Quorum,
             delivery_timeout: Duration::from_secs(120),
             buffer_bytes: 32 << 20,
+            stops_on_failure: false,
         }
     }
 
@@ -75,6 +77,15 @@ impl ProducerBuilder {
     /// 32 MiB.
     pub fn buffer_bytes(mut self, buffer_bytes: usize) -> Self {
         self.buffer_bytes = buffer_bytes;
+        self
+    }
+
+    /// Stops writing to a partition after its first failed delivery, so that the partition never has a gap.
+    ///
+    /// All later records for that partition fail with the same error. Other partitions are not affected. By
+    /// default, the producer skips a failed batch and continues with the next one.
+    pub fn stop_partition_on_failure(mut self) -> Self {
+        self.stops_on_failure = true;
         self
     }
 

@@ -133,6 +133,7 @@ impl Sender {
         if now >= self.expiry_due() {
             self.expire(now);
         }
+        self.fail_stopped();
         let mut due = self.send_ready(now);
         due = due.min(self.watch_slow(now));
         if !self.is_looking {

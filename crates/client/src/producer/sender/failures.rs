@@ -38,6 +38,23 @@ impl Sender {
         buffers.oldest_call = oldest.unwrap_or(Duration::MAX);
     }
 
+    /// Fails the remaining batches of stopped partitions. It must run before anything else is sent.
+    pub(super) fn fail_stopped(&mut self) {
+        if !self.shared.stops_on_failure {
+            return;
+        }
+        let stopped = self.shared.buffers.lock().stopped.clone();
+        for (partition, error) in stopped {
+            let sealed = self.lanes.get_mut(&partition).map(|lane| lane.end(&error));
+            self.settle(sealed.unwrap_or_default());
+            let mut buffers = self.shared.buffers.lock();
+            let gathered = buffers.take(partition, usize::MAX, usize::MAX);
+            drop(buffers);
+            self.fail_gathered(gathered, |_| error.clone());
+            self.arrived(partition);
+        }
+    }
+
     /// Fails everything, and all that is still to come.
     pub(super) fn give_up(&mut self, error: &Error) {
         self.shared.buffers.lock().refusal = Some(error.clone());

@@ -108,6 +108,7 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
     let rng = Rng::from_seed(1);
     let buffer_bytes = 100 * leaders.len();
     let shared = Arc::new(ProducerCore {
+        stops_on_failure: false,
         client: Client {
             core: Arc::new(core),
         },
