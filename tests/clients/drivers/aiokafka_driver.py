@@ -244,7 +244,7 @@ class Driver:
         return {"state": found[2], "members": len(found[5])}
 
     def delete_group(self, group):
-        raise Lacks("its admin client has no call that deletes groups")
+        raise Lacks("has no admin call that deletes groups")
 
 
 serve(Driver(sys.argv[1]))

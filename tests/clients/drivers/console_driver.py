@@ -84,9 +84,9 @@ class Driver:
             try:
                 decoded = data.decode()
             except UnicodeDecodeError:
-                raise Lacks("reads lines of text: no bytes that are not UTF-8") from None
+                raise Lacks("read lines of text, so they cannot write bytes that are not UTF-8") from None
             if "\n" in decoded or "\r" in decoded:
-                raise Lacks("reads lines of text: no line breaks")
+                raise Lacks("read lines of text, so they cannot write line breaks")
             return decoded
 
         headers = "\x1e;".join(f"{name}\x1e={text(value)}" for name, value in record.headers)

@@ -64,7 +64,7 @@ class Driver:
             raise Lacks("writes an empty key or value as null")
         texts = [record.key or b""] + [value or b"" for _, value in record.headers]
         if any(b"\0" in text for text in texts):
-            raise Lacks("command line cannot hold a zero byte")
+            raise Lacks("takes keys and headers as command-line arguments, which cannot contain a zero byte")
         if any(value is None for _, value in record.headers):
             raise Lacks("cannot write a null header")
         arguments = ["-P", "-t", topic, "-p", partition, "-Z", *settings, "-v", "-v", "-X", "linger.ms=0"]

@@ -11,11 +11,26 @@ import sys
 import threading
 import time
 
-from protocol import Lacks, Record, Refused, encode, event, serve
+from protocol import Record, Refused, encode, event, serve
 
 
 def die_with_parent():
     ctypes.CDLL(None).prctl(1, 9)
+
+
+def input_line(record: Record, partition: int) -> dict[str, object]:
+    """The record in the format of `floe produce --input json`."""
+
+    def field(name: str, data: bytes | None) -> dict[str, str | None]:
+        return {name: None} if data is None else {f"{name}_hex": data.hex()}
+
+    return {
+        "partition": partition,
+        "timestamp_ms": record.timestamp,
+        **field("key", record.key),
+        **field("value", record.value),
+        "headers": [{"key": name, **field("value", value)} for name, value in record.headers],
+    }
 
 
 class Driver:
@@ -38,18 +53,8 @@ class Driver:
     # --- producing
 
     def produce(self, topic, partition, records, compression="none", max_bytes=None):
-        lines = []
-        for record in map(Record, records):
-            if record.key is None or record.value is None:
-                raise Lacks("command line writes no null")
-            if record.headers or record.timestamp:
-                raise Lacks("command line writes no headers or timestamps")
-            if b"\n" in record.key + record.value or b"\r" in record.key + record.value:
-                raise Lacks("reads lines: no line breaks")
-            lines.append(record.key + b"\x1e" + record.value + b"\n")
-        rows = self._run(
-            "produce", topic, "--key-separator", "\\x1e", "--compression", compression, stdin=b"".join(lines)
-        )
+        lines = "".join(json.dumps(input_line(Record(record), partition)) + "\n" for record in records)
+        rows = self._run("produce", topic, "--input", "json", "--compression", compression, stdin=lines.encode())
         return {"offsets": [row["offset"] for row in rows]}
 
     # --- consuming

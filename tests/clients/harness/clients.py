@@ -64,10 +64,10 @@ def all_clients(layout, floe_binary):
     def node(name):
         return ("node", layout.cached("javascript", f"{name}.js"))
 
-    classic_only = {"no_consumer_protocol": "speaks only the classic protocol of groups"}
+    classic_only = {"no_consumer_protocol": "supports only the classic group protocol"}
     classpath = {"CLIENTS_CLASSPATH": layout.cached("java", "jars", "*")}
     clients = [
-        Client("kcat", "kcat", ("kcat",), python("kcat", sys.executable), no_consumer_protocol="has an older librdkafka, without the consumer protocol"),
+        Client("kcat", "kcat", ("kcat",), python("kcat", sys.executable), no_consumer_protocol="uses an older librdkafka that lacks the consumer protocol"),
         Client("confluent-kafka", "confluent-kafka", ("python",), python("confluent_kafka")),
         Client("kafka-python", "kafka-python", ("python",), python("kafka_python"), **classic_only),
         Client("aiokafka", "aiokafka", ("python",), python("aiokafka"), **classic_only),
@@ -75,7 +75,7 @@ def all_clients(layout, floe_binary):
         Client("confluent-javascript", "@confluentinc/kafka-javascript", ("javascript", "librdkafka"), node("confluent")),
         Client("java", "Java client", ("java",), java("Driver")),
         Client("console", "Kafka tools", ("java",), python("console", sys.executable), classpath),
-        Client("franz-go", "franz-go", ("go",), (layout.cached("go", "franz-go"),), no_consumer_protocol="has the consumer protocol only as an experiment"),
+        Client("franz-go", "franz-go", ("go",), (layout.cached("go", "franz-go"),), no_consumer_protocol="has only experimental support for the consumer protocol"),
         Client("rdkafka", "rust-rdkafka", ("rust", "librdkafka"), rust("rdkafka-driver")),
         Client("rskafka", "rskafka", ("rust",), rust("rskafka-driver"), no_consumer_protocol="has no consumer groups"),
     ]

@@ -24,7 +24,9 @@ def table(results):
             return "**fails**"
         if found["outcome"] == GAP:
             return f"no ({notes.setdefault('Floe: ' + GAPS[entry['client'], cell], len(notes) + 1)})"
-        note = notes.setdefault(f"{entry['title']} {found['detail']}", len(notes) + 1)
+        # A driver reports a request that it does not implement as "has no <request>".
+        reason = "does not offer this operation" if f"has no {cell}".startswith(found["detail"]) else found["detail"]
+        note = notes.setdefault(f"{entry['title']} {reason}", len(notes) + 1)
         return f"no ({note})"
 
     lines = ["| | " + " | ".join(entry["title"] for entry in clients) + " |", "|---" * (len(clients) + 1) + "|"]

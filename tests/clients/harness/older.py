@@ -45,7 +45,7 @@ VERSIONS = (
     Older("aiokafka", "0.12.0", "python", ADMINISTRATION),
     Older("kafkajs", "1.16.0", "javascript"),
     Older("kafkajs", "2.1.0", "javascript", flaws={
-        "leader kill: group reading": "may stop reading for good if it meets a moment without any leader; 2.2 does not",
+        "leader kill: group reading": "can stop consuming permanently if no partition has a leader for a moment; version 2.2 does not",
     }),
     Older("java", "2.8.2", "java", GROUPS | {"describe topic"}),
     Older("java", "3.4.1", "java", GROUPS),
@@ -73,7 +73,7 @@ def _client(layout, one, base):
         command = tuple(classpath if word == layout.classpath() else word for word in command)
     return replace(
         base, name=one.name, title=f"{base.title} {one.version}", command=command, environment=environment, skip=one.skip, flaws=one.flaws, older=one,
-        no_consumer_protocol=base.no_consumer_protocol or "has the consumer protocol not at all or as a preview",
+        no_consumer_protocol=base.no_consumer_protocol or "lacks stable support for the consumer protocol",
     )
 
 

@@ -31,7 +31,7 @@ class Driver {
       throw new Lacks('keeps headers by name, not in order');
     }
     const contents = records.flatMap((record) => [record.key, record.value, ...record.headers.map(([, value]) => value)]);
-    if (contents.includes('')) throw new Lacks('writes what is empty as null');
+    if (contents.includes('')) throw new Lacks('writes empty keys, values and header values as null');
     const producer = this.kafka.producer({
       'compression.codec': compression, 'linger.ms': 2, ...(maxBytes ? { 'message.max.bytes': maxBytes } : {}),
     });
