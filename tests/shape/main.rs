@@ -9,5 +9,6 @@
 mod arrows;
 mod assets;
 mod binaries;
+mod links;
 mod mutants;
 mod tidy;
