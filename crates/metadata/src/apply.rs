@@ -1,7 +1,11 @@
-//! Applies commands: the only way in which the state of a running node changes.
+//! Applies metadata commands. This is the only way in which a running node's metadata changes.
 //!
-//! One function per command, in a file per family. Each either refuses and leaves the state
-//! untouched, or changes it and says how far the change reaches, from which the versions grow.
+//! Each command has its own function, and related commands share a file.
+//!
+//! Invariants:
+//! - A refused command leaves the state unchanged.
+//! - An accepted command reports the scope of its change, which determines the versions that
+//!   increase.
 
 mod access;
 mod damage;
@@ -25,14 +29,14 @@ use floe_model::RequestId;
 pub use self::topics::places_alive;
 use crate::{Command, MetadataEffect, Outcome, Refusal, State};
 
-/// How far a command's change reaches.
+/// The scope of the change that a command made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
     /// Nothing changed.
     Nothing,
-    /// Facts that readers see.
+    /// The state changed, but the layout did not.
     Facts,
-    /// Raft groups, replicas, tombstones or settings of topics: what nodes host, and how.
+    /// The layout changed: Raft groups, replicas, tombstones or topic settings.
     Layout,
 }
 
@@ -41,8 +45,7 @@ type Change = Result<(MetadataEffect, Reach), Refusal>;
 /// Applies one command.
 ///
 /// # Errors
-/// The refusal; the state is then unchanged. It is an outcome like any other and identical on
-/// every node.
+/// The command is refused and the state is unchanged. Every node refuses it in the same way.
 pub fn apply(state: &mut State, command: Command) -> Outcome {
     let change = match (&state.formation, command) {
         (
@@ -67,11 +70,11 @@ pub fn apply(state: &mut State, command: Command) -> Outcome {
     Ok(applied)
 }
 
-/// Applies the command of a request, unless it was before: then it changes nothing and has the
-/// answer that it had.
+/// Applies a command at most once per request id. A repeated request changes nothing and returns
+/// the original outcome.
 ///
 /// # Errors
-/// The refusal, which is remembered like any answer.
+/// The command is refused. Refusals are remembered like other outcomes.
 pub fn apply_request(state: &mut State, id: RequestId, command: Command) -> Outcome {
     if let Some(answer) = state.answered.answer(id) {
         return answer.clone();

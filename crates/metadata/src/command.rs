@@ -1,8 +1,10 @@
-//! What can happen to the metadata: the commands in the log of the metadata group.
+//! The commands in the log of the metadata Raft group.
 //!
-//! The enum is the log format. Variants and fields are only ever appended as new variants;
-//! their order is pinned by golden bytes. Everything that is not a function of the state
-//! (time, random ids, addresses) is chosen by the proposer and arrives here.
+//! Invariants:
+//! - This enum is the log format. Existing variants never change and new ones are appended. Golden
+//!   tests pin their order.
+//! - The proposer chooses everything that does not follow from the state (times, random ids,
+//!   addresses) and puts it into the command.
 
 use std::collections::BTreeMap;
 
@@ -18,82 +20,86 @@ use serde::{Deserialize, Serialize};
 use crate::versioned::{self, DecodeError};
 use crate::{ConfigEdit, LeaderReport, MembershipReport, MoveRate, NodeRegistration, NodeWish};
 
-/// First byte of an entry with a request id; that of others is the version of their form.
+/// The first byte of an entry that has a request id. Other entries start with their format version.
 const REQUEST: u8 = 2;
 
 /// One entry of the metadata group's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The first command of every cluster; refused once formed.
+    /// Forms the cluster. This is the first command in every log, and it is refused afterwards.
     Form {
-        /// Made once by the node that founds the cluster.
+        /// Generated once by the node that founds the cluster.
         cluster_id: ClusterId,
         /// The configured name.
         name: String,
-        /// Every configured seed, in any order. The i-th by node id gets replica id i.
+        /// All configured seeds, in any order. Sorted by node id, the i-th seed gets metadata
+        /// replica id i.
         seeds: Vec<NodeRegistration>,
         /// Time of the proposal.
         at_ms: i64,
     },
-    /// A node started: new, restarted, moved to other addresses, or with a new disk.
+    /// Registers a node at startup. The node may be new, or may have new addresses or a new disk.
     RegisterNode {
         /// The node as it presents itself.
         node: NodeRegistration,
         /// Time of the proposal.
         at_ms: i64,
     },
-    /// Makes a topic and places its partitions.
+    /// Creates a topic and assigns its replicas.
     CreateTopic(NewTopic),
-    /// Removes a topic; its groups stay as a tombstone until every node confirmed.
+    /// Deletes a topic. A tombstone remains until every node has confirmed that it deleted the
+    /// data.
     DeleteTopic {
-        /// The topic; an id, so that a topic made again meanwhile is safe.
+        /// The topic's id. A name could refer to a topic that has been created again in the
+        /// meantime.
         topic_id: TopicId,
         /// Time of the proposal.
         at_ms: i64,
     },
-    /// Changes settings, adds partitions, or both; all or nothing.
+    /// Atomically changes a topic's settings, adds partitions, or both.
     AlterTopic {
         /// The topic.
         topic_id: TopicId,
         /// New values by key; `None` returns the key to its default.
         configs: BTreeMap<String, Option<String>>,
-        /// The new number of partitions, larger than now.
+        /// The new number of partitions, which must exceed the current number.
         partitions: Option<u32>,
     },
-    /// Who leads which Raft group. Reports older than what is known are ignored.
+    /// Reports the leaders of Raft groups. Reports of older epochs are ignored.
     ReportLeaders {
         /// Any number of groups, each at most once.
         leaders: Vec<(RaftGroupId, LeaderReport)>,
     },
-    /// The committed Raft membership of a group, from its leader.
+    /// Reports the committed Raft membership of a group. The group's leader sends it.
     ReportMembership {
         /// The Raft group.
         raft_group: RaftGroupId,
         /// Its membership.
         membership: MembershipReport,
     },
-    /// A node has no byte left of these groups of deleted topics.
+    /// Confirms that a node has removed all data of these groups of deleted topics.
     ConfirmDeleted {
         /// The node.
         node_id: NodeId,
-        /// Its disk; a confirmation from another disk counts for nothing.
+        /// The node's disk. A confirmation from another disk is refused.
         node_uuid: NodeUuid,
         /// The groups.
         raft_groups: Vec<RaftGroupId>,
     },
-    /// A new coordinator takes an offsets partition over; older epochs fail from now on.
+    /// Registers a new coordinator of an offsets partition. Commands with older epochs are refused
+    /// afterwards.
     CoordinatorEpoch {
         /// Index of the offsets partition.
         offsets_partition: u32,
-        /// The Raft term in which it leads that partition's group.
+        /// The Raft term in which the coordinator leads the offsets partition.
         epoch: LeaderEpoch,
     },
-    /// Hands out producer ids that nobody had before.
+    /// Allocates a block of unused producer ids.
     AllocateProducerIds {
         /// How many.
         count: u32,
     },
-    /// Compare-and-set of the ownership of one consumer group.
+    /// Stores the result of a consumer group's rebalance, as a compare-and-set on its generation.
     CompleteRebalance(Rebalance),
     /// The opaque assignments that a classic group's leader computed.
     StoreAssignment {
@@ -101,35 +107,35 @@ pub enum Command {
         group: GroupName,
         /// The generation they were computed for.
         generation: Generation,
-        /// Of the proposing coordinator.
+        /// The epoch of the proposing coordinator.
         coordinator_epoch: LeaderEpoch,
-        /// Bytes per member; members left out get none.
+        /// The assignment of each member. Members that are not listed get none.
         assignments: BTreeMap<MemberId, Vec<u8>>,
     },
-    /// Forgets an empty group; its counters live on.
+    /// Deletes an empty consumer group. Its generation and token counters are kept.
     DeleteGroup {
         /// The group.
         group: GroupName,
-        /// Of the proposing coordinator.
+        /// The epoch of the proposing coordinator.
         coordinator_epoch: LeaderEpoch,
     },
-    /// A static member of a classic group came back under another id: it takes over its place
-    /// and its assignment within the same generation.
+    /// Replaces a static member of a classic group that rejoined with a new member id. The new id
+    /// inherits the assignment, and the generation stays the same.
     ReplaceMember {
         /// The group.
         group: GroupName,
         /// The generation it happens in.
         generation: Generation,
-        /// Of the proposing coordinator.
+        /// The epoch of the proposing coordinator.
         coordinator_epoch: LeaderEpoch,
-        /// The id that is out.
+        /// The old member id.
         former: MemberId,
-        /// The id that takes its place.
+        /// The new member id.
         heir: MemberId,
-        /// What the next coordinator is to find of it.
+        /// The member's details, from which a later coordinator restores it.
         record: MemberRecord,
     },
-    /// Edits the settings of a topic; all or nothing.
+    /// Atomically edits the settings of a topic.
     EditTopicConfig {
         /// The topic.
         topic_id: TopicId,
@@ -138,44 +144,45 @@ pub enum Command {
         /// The edits by key.
         edits: BTreeMap<String, ConfigEdit>,
     },
-    /// Makes a topic whose replicas go where the caller says.
+    /// Creates a topic with an explicit replica assignment.
     CreateTopicAt {
-        /// The topic. How many partitions and replicas it has, `nodes` says.
+        /// The topic. Its partition count and replication factor are taken from `nodes`.
         topic: NewTopic,
         /// The nodes of each partition, preferred leader first.
         nodes: Vec<Vec<NodeId>>,
     },
-    /// Adds partitions whose replicas go where the caller says.
+    /// Adds partitions with an explicit replica assignment.
     AddPartitionsAt {
         /// The topic.
         topic_id: TopicId,
-        /// The new number of partitions, larger than now.
+        /// The new number of partitions, which must exceed the current number.
         partitions: u32,
         /// The nodes of each new partition, preferred leader first.
         nodes: Vec<Vec<NodeId>>,
     },
-    /// A node found replicas of its own damaged: their groups go on without them, and each gets a
-    /// successor on the same disk once its group does. A new process of the node tells again.
+    /// Reports damaged replicas on a node. Each is replaced on the same disk after its group has
+    /// removed it from the membership. A node repeats the report after a restart.
     ReportDamaged {
         /// The node.
         node_id: NodeId,
         /// Its disk.
         node_uuid: NodeUuid,
-        /// Its process; a report of an older one is refused.
+        /// The node's incarnation. A report from an older incarnation is refused.
         incarnation: Incarnation,
-        /// The groups and their replicas. Those that are not wanted there any more are left out.
+        /// The damaged replicas and their groups. Replicas that are no longer assigned to the node
+        /// are ignored.
         replicas: Vec<(RaftGroupId, ReplicaId)>,
     },
-    /// Moves the replicas of a partition to other nodes, or puts them in another order.
+    /// Reassigns the replicas of a partition to other nodes, or changes their order.
     MoveReplicas {
         /// The partition.
         partition: TopicIdPartition,
-        /// Every node that is to have a replica, preferred leader first; `None` cancels the move
-        /// under way.
+        /// The new nodes, with the preferred leader first. `None` cancels the reassignment in
+        /// progress.
         nodes: Option<Vec<NodeId>>,
     },
-    /// A group's leader carried a move out. It led when it knew of the move, and knows that nobody
-    /// else did since.
+    /// Reports that a group's leader has completed a reassignment. The reporter was the leader
+    /// without interruption since it learned of the reassignment.
     ReportMoved {
         /// The Raft group.
         raft_group: RaftGroupId,
@@ -184,18 +191,20 @@ pub enum Command {
         /// The committed membership, without the replicas that were leaving.
         membership: MembershipReport,
     },
-    /// [`AlterTopic`](Self::AlterTopic) with the new replicas where the proposer says.
+    /// Like [`AlterTopic`](Self::AlterTopic), with an explicit replica assignment for the new
+    /// partitions.
     AlterTopicAt {
         /// The topic.
         topic_id: TopicId,
         /// New values by key; `None` returns the key to its default.
         configs: BTreeMap<String, Option<String>>,
-        /// The new number of partitions, larger than now.
+        /// The new number of partitions, which must exceed the current number.
         partitions: u32,
         /// The nodes of each new partition, preferred leader first.
         nodes: Vec<Vec<NodeId>>,
     },
-    /// Every node can read this level: what it brings may be proposed from here on.
+    /// Raises the cluster's feature level, which enables that level's commands. Every node must
+    /// support it.
     RaiseLevel {
         /// The level.
         level: Level,
@@ -204,52 +213,52 @@ pub enum Command {
     },
     /// Which nodes vote on metadata.
     SetVoters {
-        /// 1, 3 or 5 of them, preferred controller first.
+        /// The 1, 3 or 5 voters, with the preferred controller first.
         nodes: Vec<NodeId>,
     },
-    /// [`MoveReplicas`](Self::MoveReplicas) for any Raft group but that of metadata, by somebody who
-    /// planned it with what he knew.
+    /// Like [`MoveReplicas`](Self::MoveReplicas) for any Raft group except the metadata group, but
+    /// applied only if the assignment is still the one that the plan was based on.
     MoveGroup {
         /// The group.
         raft_group: RaftGroupId,
-        /// Where its replicas were then; elsewhere by now, nothing moves.
+        /// The assignment that the plan was based on. The command is refused if it has changed.
         from: Vec<NodeId>,
-        /// Every node that is to have a replica, preferred leader first.
+        /// The new nodes, with the preferred leader first.
         to: Vec<NodeId>,
     },
-    /// What the operator wants of a node.
+    /// Sets whether a node stays, is drained or is decommissioned.
     SetWish {
         /// The node.
         node_id: NodeId,
-        /// The wish, in place of the one before.
+        /// The new desired state.
         wish: NodeWish,
     },
-    /// Forgets a node that has nothing left. Its disk may not return.
+    /// Removes a node that has no replicas left. Its disk can never rejoin the cluster.
     RemoveNode {
         /// The node.
         node_id: NodeId,
-        /// Its disk: another one there is another node.
+        /// The node's disk. This protects a new node that has reused the id.
         node_uuid: NodeUuid,
         /// Time of the proposal.
         at_ms: i64,
     },
-    /// Orders replicas to be spread evenly over racks and disks, or takes the order back.
+    /// Starts or stops balancing replicas over racks and disks.
     SetBalancing {
-        /// Whether it is ordered.
+        /// Whether balancing is enabled.
         is_on: bool,
     },
-    /// The most that copies of replicas may take of a node.
+    /// Sets the rate limit for replica recovery on a node.
     SetMoveRate {
-        /// The node; `None` for all that have no rate of their own.
+        /// The node, or `None` to set the default for all nodes without their own limit.
         node_id: Option<NodeId>,
-        /// The rate; `None` returns to the node's own judgement.
+        /// The limit, or `None` to leave the rate to the node's adaptive throttle.
         rate: Option<MoveRate>,
     },
-    /// Changes users, rules and quotas; all or nothing.
+    /// Atomically changes users, ACLs and quotas.
     AlterAccess {
         /// The changes, one after the other.
         edits: Vec<AccessEdit>,
-        /// Random bytes; the first ever stay.
+        /// Random bytes. Only the seed of the cluster's first access change is stored.
         seed: [u8; 32],
     },
     /// Applies a user's change of their own password, but only if the user still has the credential that
@@ -265,7 +274,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// The level from which on it may be in a log.
+    /// The lowest feature level at which this command may be written to the log.
     #[must_use]
     pub fn level(&self) -> Level {
         match self {
@@ -290,7 +299,8 @@ impl Command {
             | Self::MoveReplicas { .. }
             | Self::ReportMoved { .. }
             | Self::AlterTopicAt { .. } => Level::FIRST,
-            // It opens its own level; who proposes it made sure that every node reads it.
+            // This command is allowed at any level. Its proposer has checked that every node
+            // supports the new level.
             Self::RaiseLevel { .. } => Level::FIRST,
             Self::SetVoters { .. }
             | Self::MoveGroup { .. }
@@ -304,7 +314,7 @@ impl Command {
     }
 }
 
-/// A topic to be made.
+/// A topic to be created.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTopic {
     /// Random, never used before.
@@ -313,13 +323,14 @@ pub struct NewTopic {
     pub name: TopicName,
     /// Number of partitions.
     pub partitions: u32,
-    /// Replicas of each; `None` is the default, 3 or as many as there are nodes.
+    /// The replication factor. `None` means 3, or the number of nodes if there are fewer.
     pub replication: Option<u32>,
     /// Settings that differ from the default, by Kafka's keys.
     pub configs: BTreeMap<String, String>,
     /// Time of the proposal.
     pub at_ms: i64,
-    /// Whether a topic of that name, with whatever layout, is a success.
+    /// Whether to report success if a topic of this name exists, regardless of its partitions and
+    /// settings.
     pub if_not_exists: bool,
 }
 
@@ -329,17 +340,18 @@ pub struct NewTopic {
 pub struct Rebalance {
     /// The group.
     pub group: GroupName,
-    /// The generation it replaces; 0 for a group that never was.
+    /// The generation that this rebalance replaces, or 0 for a new group.
     pub expected_generation: Generation,
-    /// Of the proposing coordinator: the epoch of `offsets_partition_of(group)`.
+    /// The epoch in which the proposer coordinates the group's offsets partition.
     pub coordinator_epoch: LeaderEpoch,
     /// How the group coordinates.
     pub kind: MembershipKind,
     /// Assignor or Kafka protocol name.
     pub protocol: String,
-    /// Every member of the new generation; none when the group empties.
+    /// All members of the new generation. The map is empty if the last member has left.
     pub members: BTreeMap<MemberId, MemberRecord>,
-    /// Native only: who owns what. Partitions of unknown topics are left out of the result.
+    /// The owner of each partition, for native groups only. Partitions of unknown topics are
+    /// dropped.
     pub owners: BTreeMap<TopicIdPartition, MemberId>,
 }
 
@@ -349,8 +361,8 @@ pub fn encode(command: &Command) -> Vec<u8> {
     versioned::encode(command)
 }
 
-/// The bytes of a log entry that is carried out once, however often it is in the log: a byte, the id,
-/// and the command as [`encode`] writes it.
+/// Encodes a command with a request id, so that it is applied once even if it is logged several
+/// times. The format is a marker byte, the id, and the output of [`encode`].
 #[must_use]
 pub fn encode_request(id: RequestId, command: &Command) -> Vec<u8> {
     let mut bytes = vec![REQUEST];
@@ -359,10 +371,10 @@ pub fn encode_request(id: RequestId, command: &Command) -> Vec<u8> {
     bytes
 }
 
-/// Reads what [`encode`] and [`encode_request`] wrote; only the latter has an id.
+/// Decodes the output of [`encode`] or [`encode_request`]. Only the latter has a request id.
 ///
 /// # Errors
-/// Bytes of another version, too many, or malformed.
+/// The bytes have an unknown version, are too long, or are malformed.
 pub fn decode(bytes: &[u8]) -> Result<(Option<RequestId>, Command), DecodeError> {
     let request = bytes.strip_prefix(&[REQUEST]);
     let (id, command) = match request.and_then(<[u8]>::split_first_chunk) {

@@ -1,9 +1,11 @@
-//! The state machine of the metadata Raft group: nodes, topics, partition layout and
-//! consumer-group ownership. Every node applies the same commands and holds the same state.
+//! The state machine of the metadata Raft group: nodes, topics, replica assignments, consumer group
+//! ownership, users and ACLs. Every node applies the same commands and holds the same state.
 //!
-//! Invariant: [`apply`] is a pure function of state and command. No clock, no randomness, no
-//! I/O; times and identities arrive in the command. The same commands give the same snapshot
-//! bytes on every node. Ids, generations, epochs and fencing tokens only grow.
+//! Invariants:
+//! - [`apply`] is a pure function of the state and the command. It uses no clock, randomness or
+//!   I/O; times and ids arrive in the command.
+//! - The same commands give the same snapshot bytes on every node.
+//! - Ids, generations, epochs and fencing tokens only increase.
 
 mod apply;
 mod command;

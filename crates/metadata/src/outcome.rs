@@ -1,4 +1,6 @@
-//! What a command did. Travels back to the proposer, also over the wire, so append-only.
+//! The result of applying a command.
+//!
+//! Outcomes are sent to the proposer over the network, so new variants may only be appended.
 
 use std::collections::BTreeMap;
 
@@ -23,12 +25,12 @@ pub enum MetadataEffect {
     NodeRegistered {
         /// Its replica of the metadata group.
         metadata_replica: ReplicaId,
-        /// Whether it is new here, or its disk is.
+        /// Whether the node, or its disk, is new to the cluster.
         new_disk: bool,
     },
     /// The topic exists.
     TopicCreated {
-        /// Its id; not the proposed one if it existed.
+        /// The topic's id. If the topic already existed, this differs from the proposed id.
         topic_id: TopicId,
         /// `false` if it existed.
         created: bool,
@@ -49,7 +51,8 @@ pub enum MetadataEffect {
     Rebalanced {
         /// The generation.
         generation: Generation,
-        /// Native: the token of each owned partition. Those missing have no topic any more.
+        /// The fencing token of each owned partition of a native group. Partitions of deleted
+        /// topics are omitted.
         tokens: BTreeMap<TopicIdPartition, FencingToken>,
     },
 }
@@ -60,10 +63,10 @@ pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
     versioned::encode(outcome)
 }
 
-/// Reads what [`encode_outcome`] wrote.
+/// Decodes the output of [`encode_outcome`].
 ///
 /// # Errors
-/// Bytes of another version, too many, or malformed.
+/// The bytes have an unknown version, are too long, or are malformed.
 pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, DecodeError> {
     versioned::decode::<Outcome, ENTRY_BYTES_MAX>(bytes)
 }

@@ -1,18 +1,21 @@
-//! Where replicas go: evenly over racks, then over nodes, with preferred leaders evenly too.
+//! Assigns the replicas and preferred leaders of new Raft groups evenly to racks and nodes.
 //!
-//! A pure function of the candidates' present load and the Raft group ids. Guarantees: the
-//! replicas of a group are on distinct nodes and on as many racks as possible; with racks of
-//! equal size (or none) the replicas, and the preferred leaders, that one call gives to any two
-//! nodes differ by at most one. What cannot be even goes to the nodes that have least, so that
-//! many small topics are even too; a new node gets its share of each topic and not all of it,
-//! which would make it a hot spot. Nodes without a rack share one.
+//! The assignment is a pure function of the nodes' current load and the Raft group ids. Nodes
+//! without a rack count as one rack.
+//!
+//! Invariants:
+//! - The replicas of a group are on distinct nodes, and on as many racks as possible.
+//! - If all racks have the same size, the numbers of replicas that one call gives to any two nodes
+//!   differ by at most one. The same holds for preferred leaders.
+//! - The remainder goes to the least loaded nodes, so many small topics are spread evenly too.
+//! - A new node gets only its share of each topic, so it does not become a hot spot.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, VecDeque};
 
 use floe_model::{NodeId, RaftGroupId};
 
-/// A node that can take replicas, and what it has.
+/// A node that can receive replicas, with its current load.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// The node.
@@ -25,8 +28,8 @@ pub struct Candidate {
     pub leaders: u64,
 }
 
-/// Chooses `replication` nodes for each group, the preferred leader first. With fewer
-/// candidates than that, every group gets them all.
+/// Chooses `replication` nodes for each group, with the preferred leader first. If there are fewer
+/// candidates than that, every group gets all of them.
 #[must_use]
 pub fn place(
     candidates: &[Candidate],
@@ -62,13 +65,15 @@ pub fn place(
 #[derive(Default)]
 struct Rack {
     members: Vec<usize>,
-    /// Replicas that its nodes had, and that they got in this call.
+    /// The number of replicas that the rack had before this call. `given` counts those added by
+    /// this call.
     before: u64,
     given: u64,
 }
 
 impl Rack {
-    /// Compares the load per node, of this call first.
+    /// Compares two racks by replicas per node: first those added by this call, then the earlier
+    /// ones.
     fn load_order(&self, other: &Self) -> Ordering {
         let per_node = |left: u64, right: u64| {
             let left = u128::from(left) * other.members.len() as u128;
@@ -78,8 +83,8 @@ impl Rack {
     }
 }
 
-/// One group's nodes: each next one from the rack that this group uses least, then the rack
-/// least loaded per node, then the node least loaded.
+/// Chooses the nodes of one group. For each replica, it picks the rack that the group uses least,
+/// breaking ties by load, and then the least loaded node in that rack.
 fn choose(
     candidates: &[Candidate],
     racks: &mut [Rack],
@@ -119,8 +124,8 @@ fn choose(
     chosen
 }
 
-/// Breaks ties differently for every group, so that the groups of one node have their other
-/// replicas on many nodes and a failure spreads its load (the finaliser of SplitMix64).
+/// A hash (the `SplitMix64` finalizer) that breaks ties differently for each group. A node's groups
+/// then share replicas with many other nodes, so its load is spread widely if it fails.
 fn scatter(seed: u64, salt: u64) -> u64 {
     let mut mixed =
         seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ salt.wrapping_mul(0xd1b5_4a32_d192_ed03);
@@ -129,18 +134,18 @@ fn scatter(seed: u64, salt: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// Chooses the preferred leader of each set: its first member.
+/// Chooses the preferred leader of each replica set by moving it to the first position.
 struct Leaders<'a> {
     candidates: &'a [Candidate],
-    /// Groups of this call that each node leads.
+    /// For each node, the number of this call's groups that it leads.
     given: Vec<u64>,
     sets: &'a mut [Vec<usize>],
 }
 
 impl Leaders<'_> {
-    /// Greedy first; then, while a node leads two more than one that could take over through a
-    /// chain of sets, shifts one along the chain. Ends, since each shift lowers the sum of
-    /// squares, and then no assignment over these sets is more even.
+    /// Assigns leaders greedily, then repeatedly passes one leadership along a chain of replica
+    /// sets to a node that leads at least two fewer. Each step lowers the variance, so this ends at
+    /// the most even result.
     fn balance(&mut self) {
         for set in self.sets.iter_mut() {
             let first = (0..set.len()).min_by_key(|&place| {
@@ -161,7 +166,8 @@ impl Leaders<'_> {
         }
     }
 
-    /// Moves one leadership from `start` to a node with at least two fewer, if a chain exists.
+    /// Passes one leadership from `start` to a node with at least two fewer. Returns `false` if no
+    /// chain of replica sets connects them.
     fn relieve(&mut self, start: usize) -> bool {
         let mut led: Vec<Vec<usize>> = vec![Vec::new(); self.given.len()];
         for (place, set) in self.sets.iter().enumerate() {
@@ -169,7 +175,8 @@ impl Leaders<'_> {
                 led[leader].push(place);
             }
         }
-        // For each reached node, the set through which it takes over and from whom.
+        // For each visited node, the replica set that it would take over and that set's current
+        // leader.
         let mut reached: BTreeMap<usize, (usize, usize)> = BTreeMap::new();
         let mut queue = VecDeque::from([start]);
         while let Some(node) = queue.pop_front() {

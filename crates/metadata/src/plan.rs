@@ -1,17 +1,21 @@
-//! Which replicas are to move, to which nodes, and in which order.
+//! Plans replica reassignments: which replicas move, to which nodes, and in which order.
 //!
-//! Pure functions of the metadata, of what is known of the nodes and of the sizes of Raft groups. So
-//! every controller comes to the same plan and none is stored: what is under way stands in the replica
-//! sets, what is wanted in the operator's wishes. In this order:
+//! A plan is a pure function of the metadata, the nodes' health and the sizes of the replicas.
+//! Every controller therefore computes the same plan, and no plan is stored. The metadata holds
+//! only the desired state and the reassignments in progress.
 //!
-//! 1. replicas on nodes that are gone, while that is one node or one rack: more looks like a broken
-//!    network and waits for an order. Coordinators of groups also get replicas that they lack;
-//! 2. replicas on nodes that are to leave;
-//! 3. replicas on disks that are nearly full;
-//! 4. if ordered: what evens out racks, then disks, then replica counts, then preferred leaders.
+//! The priorities are:
+//! 1. Replace the replicas on failed nodes, if they are one node or one rack. A larger outage may
+//!    be a network partition, so it is left to the operator. Offsets partitions with too few
+//!    replicas also get more.
+//! 2. Move replicas off draining nodes.
+//! 3. Move replicas off nearly full disks.
+//! 4. If balancing is enabled, even out racks, then disks, replica counts and preferred leaders.
 //!
-//! Invariants: replicas of a group are on distinct nodes, and a move uses as many racks as it can. Who
-//! lacks a replica, or is on the move, is left alone. It ends: no rule undoes what another one did.
+//! Invariants:
+//! - The replicas of a group are on distinct nodes, and on as many racks as possible.
+//! - Optional moves skip a group that lacks a replica or is already being reassigned.
+//! - Planning terminates, because no step undoes another.
 
 mod balance;
 mod cluster_view;
@@ -29,43 +33,45 @@ use floe_model::{NodeId, RaftGroupId};
 use self::cluster_view::Picture;
 use crate::{NodeWish, State};
 
-/// Bytes of each replica that is known. A group is as large as the largest of them.
+/// The size in bytes of each known replica. A group's size is that of its largest replica.
 pub type Sizes = BTreeMap<RaftGroupId, BTreeMap<NodeId, u64>>;
 
 /// What is known of the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
-    /// By node. Of one that is missing nothing is known: it gets nothing and loses nothing.
+    /// The condition of each node. A node without an entry neither gains nor loses replicas.
     pub nodes: BTreeMap<NodeId, NodeCondition>,
-    /// Silence after which a node is taken for gone, and its replicas are made again elsewhere.
+    /// A node that is unreachable for this long counts as failed, and its replicas are recreated
+    /// elsewhere.
     pub gone_after: Duration,
-    /// The same for coordinators of groups, which are small, and for nodes that replicas are moving to.
+    /// The shorter timeout that applies to offsets partitions, which are small, and to the targets
+    /// of reassignments.
     pub succeeded_after: Duration,
 }
 
-/// A node as others see it.
+/// The health and disk usage of a node, as the controller sees them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeCondition {
-    /// Whether it shows signs of life.
+    /// Whether the node is reachable.
     pub is_there: bool,
-    /// How long it has said nothing.
+    /// How long the node has been unreachable.
     pub silent_for: Duration,
-    /// Size of its disk; 0 where that is not known.
+    /// The size of the node's disk, or 0 if it is unknown.
     pub disk_size_bytes: u64,
     /// What is free there.
     pub disk_free_bytes: u64,
 }
 
-/// Replicas of one group that are to move.
+/// A planned reassignment of one Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The group.
     pub raft_group: RaftGroupId,
-    /// Where its replicas are, preferred leader first.
+    /// The current nodes, with the preferred leader first.
     pub from: Vec<NodeId>,
     /// Where they are to be.
     pub to: Vec<NodeId>,
-    /// What its new replicas have to receive.
+    /// The number of bytes that the new replicas must receive.
     pub bytes: u64,
     /// Why.
     pub cause: Cause,
@@ -76,11 +82,11 @@ pub struct Move {
 pub enum Cause {
     /// A node is gone.
     NodeGone,
-    /// The node that they were moving to is silent, full, or to leave.
+    /// The target of a reassignment is unreachable, full or draining.
     TargetLost,
-    /// A coordinator of groups lacks replicas.
+    /// An offsets partition has too few replicas.
     TooFew,
-    /// A node is to leave.
+    /// A node is draining.
     NodeLeaves,
     /// A disk is nearly full.
     DiskFull,
@@ -92,16 +98,16 @@ pub enum Cause {
     Replicas,
     /// Other nodes are the preferred leader of fewer groups.
     Leaders,
-    /// Somebody ordered it before this plan was made.
+    /// The reassignment was already in progress when this plan was made.
     UnderWay,
 }
 
-/// All that is going to move, as far as that can be foreseen.
+/// The predicted reassignments until the cluster reaches its desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Forecast {
-    /// The moves, in order of their beginning.
+    /// The reassignments, in the order in which they start.
     pub moves: Vec<Move>,
-    /// What will stay on nodes that are to leave.
+    /// The replicas that cannot be moved off draining nodes.
     pub stuck: Vec<StuckReplica>,
 }
 
@@ -119,21 +125,22 @@ pub struct StuckReplica {
 /// Why a replica cannot leave.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
-    /// Each replica is on a node of its own.
+    /// Too few nodes would remain, because each replica needs its own node.
     #[error("{copies} copies need {copies} nodes, and {nodes} would stay")]
     TooFewNodes {
         /// Replicas of the group.
         copies: u32,
-        /// Nodes that are not to leave.
+        /// The number of nodes that are not draining.
         nodes: u32,
     },
-    /// Less than a majority of its replicas is there.
+    /// Fewer than a majority of the group's replicas are available.
     #[error("too few of its copies are there to move it; silent: {}", list(silent))]
     NoMajority {
-        /// The nodes of the others.
+        /// The nodes of the unavailable replicas.
         silent: Vec<NodeId>,
     },
-    /// It waits for nodes that have another replica or could take this one.
+    /// The move is waiting for unreachable nodes that hold another replica or could receive this
+    /// one.
     #[error("it waits for nodes that are silent: {}", list(nodes))]
     Waiting {
         /// The nodes.
@@ -155,20 +162,23 @@ fn list(nodes: &[NodeId]) -> String {
     }
 }
 
-/// The moves to begin now: as many as the nodes can do at once beside those under way.
+/// The reassignments to start now. Their number is limited by the load of those already in
+/// progress.
 #[must_use]
 pub fn next(state: &State, facts: &Facts, sizes: &Sizes) -> Vec<Move> {
     Picture::of(state, facts, sizes).next()
 }
 
-/// What moves until everything is as it is wanted, if the nodes stay as they are.
+/// Predicts all reassignments until the desired state is reached, assuming that the nodes do not
+/// change.
 #[must_use]
 pub fn forecast(state: &State, facts: &Facts, sizes: &Sizes) -> Forecast {
     let mut paced = Picture::of(state, facts, sizes);
     let mut at_once = paced.clone();
     at_once.is_paced = false;
     let forecast = carry_out(&mut at_once);
-    // The order of moves matters only where disks get full. To follow thousands of moves takes seconds.
+    // Simulating thousands of moves in small rounds takes seconds, so do it only if disks may fill
+    // up and the order matters.
     let mut nodes = at_once.nodes.values();
     match at_once.is_balancing || nodes.all(|node| node.filled() <= cluster_view::ROOMY) {
         true => forecast,
@@ -176,7 +186,7 @@ pub fn forecast(state: &State, facts: &Facts, sizes: &Sizes) -> Forecast {
     }
 }
 
-/// Plans and ends moves until there are none.
+/// Simulates planning and completing reassignments until none are left.
 fn carry_out(picture: &mut Picture) -> Forecast {
     let mut moves = picture.under_way();
     loop {
@@ -190,7 +200,7 @@ fn carry_out(picture: &mut Picture) -> Forecast {
     }
 }
 
-/// Whether anything could have to move: cheap, and without the sizes of groups.
+/// A cheap check, without replica sizes, of whether any replica might have to move.
 #[must_use]
 pub fn has_cause(state: &State, facts: &Facts) -> bool {
     let operations = state.operations();
@@ -213,7 +223,7 @@ pub fn has_cause(state: &State, facts: &Facts) -> bool {
             && coordinators.any(|replicas| replicas.len() < constraints::COORDINATOR_REPLICAS)
 }
 
-/// Whether moves are under way that nothing holds up.
+/// Whether any reassignment is in progress whose nodes are all reachable.
 #[must_use]
 pub fn is_moving(state: &State, facts: &Facts) -> bool {
     let is_there = |node: &NodeId| facts.nodes.get(node).is_some_and(|node| node.is_there);

@@ -1,4 +1,4 @@
-//! Why a command was refused. A refusal is deterministic and leaves the state as it was.
+//! The reasons why a metadata command is refused. A refusal is deterministic and changes nothing.
 
 use floe_access::EditRefusal;
 use floe_model::{
@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::ConfigError;
 
-/// Why a command was refused. Append-only: it travels to the proposer.
+/// The reason why a command was refused. It is sent over the network, so new variants may only be
+/// appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// `Form` on a formed cluster.
@@ -18,7 +19,7 @@ pub enum Refusal {
     /// Any other command before `Form`.
     #[error("cluster is not formed yet")]
     NotFormed,
-    /// `Form` without seeds, or with a node id or disk twice, or a node id of 0 or above i32.
+    /// The seed list is empty, contains a node id or disk twice, or has a node id out of range.
     #[error("seed list is empty or names a node, an id out of range or a disk twice")]
     InvalidSeeds,
     /// A node id outside `1..=i32::MAX`.
@@ -27,7 +28,7 @@ pub enum Refusal {
         /// The id.
         node_id: NodeId,
     },
-    /// An older process of the node.
+    /// The command comes from an older incarnation of the node.
     #[error("node {node_id} registered with incarnation {known}, newer than {given}")]
     StaleIncarnation {
         /// The node.
@@ -37,13 +38,13 @@ pub enum Refusal {
         /// Presented.
         given: Incarnation,
     },
-    /// A replaced disk, presented by a node that the cluster does not know.
+    /// An unknown node presented a disk that has been retired.
     #[error("disk {node_uuid} was replaced and cannot come back")]
     RetiredDisk {
         /// The disk.
         node_uuid: NodeUuid,
     },
-    /// A disk that belongs to another place.
+    /// The disk belongs to another node id.
     #[error("disk {node_uuid} belongs to node {owner}")]
     DiskOfAnotherNode {
         /// The disk.
@@ -51,7 +52,7 @@ pub enum Refusal {
         /// Its node.
         owner: NodeId,
     },
-    /// No such node, or another disk there.
+    /// The node is unknown, or is registered with another disk.
     #[error("node {node_id} is unknown or has another disk")]
     UnknownNode {
         /// The node.
@@ -75,7 +76,7 @@ pub enum Refusal {
         /// The id.
         topic_id: TopicId,
     },
-    /// Too few or too many partitions; an existing topic can only grow.
+    /// The partition count is out of range. The count of an existing topic can only increase.
     #[error("{given} partitions, allowed are {min} to {max}")]
     InvalidPartitions {
         /// Asked for.
@@ -90,13 +91,13 @@ pub enum Refusal {
     InvalidReplication {
         /// Asked for.
         given: u32,
-        /// Most: the number of nodes, or the limit.
+        /// The maximum, which is limited by the number of nodes.
         max: u32,
     },
     /// A setting is refused.
     #[error(transparent)]
     InvalidConfig(#[from] ConfigError),
-    /// No such Raft group, or a deleted one.
+    /// The Raft group is unknown or has been deleted.
     #[error("unknown Raft group {raft_group}")]
     UnknownRaftGroup {
         /// The group.
@@ -114,7 +115,8 @@ pub enum Refusal {
         /// The index.
         offsets_partition: u32,
     },
-    /// Another coordinator took over, or this one has not yet.
+    /// The command's coordinator epoch is not the recorded one: it is outdated or not yet
+    /// registered.
     #[error("coordinator epoch is {current}, not {given}")]
     CoordinatorFenced {
         /// Recorded.
@@ -122,7 +124,7 @@ pub enum Refusal {
         /// Presented.
         given: LeaderEpoch,
     },
-    /// The compare of a compare-and-set failed.
+    /// The group is not at the generation that the command expects.
     #[error("group '{group}' is at generation {current}, not {given}")]
     GenerationMismatch {
         /// The group.
@@ -146,7 +148,7 @@ pub enum Refusal {
         /// How many.
         members: u32,
     },
-    /// An owner or assignment names somebody who is no member.
+    /// An owner or assignment refers to a member that is not in the group.
     #[error("'{member_id}' is not a member")]
     UnknownMember {
         /// Who.
@@ -160,13 +162,14 @@ pub enum Refusal {
         /// Allowed.
         max: u32,
     },
-    /// Owners for a kind of group that has none, or assignments for one that computes them.
+    /// The command does not match the group's protocol, such as partition owners for a classic
+    /// group.
     #[error("the command does not fit the kind of the group")]
     WrongKind,
-    /// A counter reached its end; nothing is ever reused.
+    /// A counter has reached its maximum. Ids are never reused.
     #[error("no ids left")]
     Exhausted,
-    /// A count of nothing, or of too much.
+    /// The requested count is zero or too large.
     #[error("count {given}, allowed are 1 to {max}")]
     InvalidCount {
         /// Asked for.
@@ -174,7 +177,7 @@ pub enum Refusal {
         /// Most.
         max: u32,
     },
-    /// Replicas cannot go where the caller says.
+    /// The requested replica assignment is invalid.
     #[error("replicas of partition {partition}: {fault}")]
     InvalidAssignment {
         /// Index of the partition.
@@ -188,13 +191,13 @@ pub enum Refusal {
         /// The partition.
         partition: TopicIdPartition,
     },
-    /// No replica of the partition is on the move.
+    /// The partition is not being reassigned.
     #[error("no replica of the partition is on the move")]
     NotMoving {
         /// The partition.
         partition: TopicIdPartition,
     },
-    /// A replaced disk, presented by a node that has another one now.
+    /// A node presented its old disk, which has been replaced.
     #[error("disk {node_uuid} was replaced: node {node_id} has disk {current} now")]
     DiskReplaced {
         /// The node.
@@ -203,10 +206,10 @@ pub enum Refusal {
         node_uuid: NodeUuid,
         /// The disk that the node has.
         current: NodeUuid,
-        /// When that one registered, ms since 1970.
+        /// When the current disk was registered, in milliseconds since the Unix epoch.
         since_ms: i64,
     },
-    /// Some node of the cluster cannot read the command yet.
+    /// The command requires a higher feature level than the cluster has.
     #[error(
         "the cluster is at level {current}, and this takes level {wanted}: update all nodes, then `floe cluster upgrade`"
     )]
@@ -216,34 +219,34 @@ pub enum Refusal {
         /// That of the command.
         wanted: Level,
     },
-    /// The replicas are not where the caller believed them.
+    /// The replica assignment has changed since the reassignment was planned.
     #[error("the replicas of group {raft_group} have moved since this was planned")]
     ReplicasElsewhere {
         /// The group.
         raft_group: RaftGroupId,
     },
-    /// A node that still has something cannot be forgotten.
+    /// The node cannot be removed, because it still has replicas or is a metadata voter.
     #[error("node {node_id} still has {replicas} replicas{}", if *.votes { " and a vote on metadata" } else { "" })]
     NodeInUse {
         /// The node.
         node_id: NodeId,
-        /// How many replicas are there, without that of the metadata.
+        /// The number of replicas on the node, excluding its metadata replica.
         replicas: u32,
         /// Whether it votes on metadata.
         votes: bool,
     },
-    /// Another number of metadata voters than 1, 3 or 5 nodes, each named once.
+    /// The voter list does not consist of 1, 3 or 5 distinct, known nodes.
     #[error("metadata votes are for 1, 3 or 5 nodes of the cluster, each named once")]
     InvalidVoters,
-    /// Users, rules and quotas cannot be changed so.
+    /// A change of users, ACLs or quotas is invalid.
     #[error(transparent)]
     Access(#[from] EditRefusal),
 }
 
-/// Why replicas cannot go where somebody wants them.
+/// The reason why a replica assignment is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AssignmentFault {
-    /// The partition is not named, or without a node.
+    /// The assignment lists no node for the partition.
     #[error("no node is named")]
     NoNode,
     /// Two on one node.
@@ -258,7 +261,7 @@ pub enum AssignmentFault {
         /// The node.
         node_id: NodeId,
     },
-    /// Another number than the other partitions have.
+    /// The number of nodes differs from the topic's replication factor.
     #[error("{given} nodes are named, the topic has {replication} replicas")]
     Uneven {
         /// Nodes named.
@@ -266,7 +269,7 @@ pub enum AssignmentFault {
         /// Replicas of the topic.
         replication: u32,
     },
-    /// More partitions are named than there will be.
+    /// The number of assigned partitions differs from the number of new partitions.
     #[error("{given} new partitions are named instead of {wanted}")]
     Count {
         /// Partitions named.
@@ -277,7 +280,7 @@ pub enum AssignmentFault {
 }
 
 impl Refusal {
-    /// What a native client is told.
+    /// The error code for a native client.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {

@@ -1,7 +1,7 @@
-//! How the replicas of a partition become more or fewer.
+//! Chooses the replicas when a topic's replication factor changes.
 //!
-//! A pure function. Replicas that stay keep their places in the order, so that leaders stay where they
-//! are; new ones go to the racks that the partition uses least, then to the nodes that have fewest.
+//! Remaining replicas keep their order, so leaders do not change. New replicas go to the racks that
+//! the partition uses least, and then to the nodes with the fewest replicas.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use floe_model::NodeId;
 
 use crate::{NodeWish, State, Topic};
 
-/// The nodes of each partition of a topic once it has `count` replicas, preferred leader first; `None` when
-/// there are not as many nodes that are alive and stay.
+/// The nodes of each partition at replication factor `count`, with the preferred leader first.
+/// Returns `None` if too few nodes are alive and not draining.
 #[must_use]
 pub fn resized(
     state: &State,
@@ -39,7 +39,8 @@ pub fn resized(
         let replicas = partition.replica_set.replicas.iter();
         let mut nodes: Vec<NodeId> = replicas.map(|one| one.node_id).collect();
         while nodes.len() > count.max(1) {
-            // Drop a replica on a dead or leaving node first, then one that shares a rack; on a tie, the last.
+            // Remove replicas on failed or draining nodes first, then those that share a rack, then
+            // the last one.
             let places = 0..nodes.len();
             let least =
                 places.max_by_key(|&at| (!takes(nodes[at]), in_rack(&nodes, nodes[at]), at));

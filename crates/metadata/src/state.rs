@@ -1,11 +1,12 @@
-//! The state of the metadata group and what a broker reads from it.
+//! The state of the metadata group, and the queries that a broker runs on it.
 //!
-//! The collections that grow with topics, groups, users and ACLs are persistent maps. A clone shares them, and a
-//! change copies only one path of a tree, so readers hold a consistent state at little cost to `apply`. A
-//! persistent map is encoded like a `BTreeMap`.
+//! The collections that grow with topics, groups, users and ACLs are persistent maps. A clone
+//! shares them, and a change copies only one path of a tree, so readers hold a consistent state at
+//! little cost to `apply`. A persistent map is encoded like a `BTreeMap`.
 //!
-//! `version` grows with every command that changed something. `layout_version` grows when Raft groups, their
-//! replicas or the settings of topics changed.
+//! Invariants:
+//! - `version` increases with every command that changes the state.
+//! - `layout_version` increases when Raft groups, their replicas or topic settings change.
 
 mod answered_requests;
 pub(crate) mod cluster;
@@ -40,7 +41,7 @@ use crate::{
     Operations, Partition, ReplicaSet, Tombstone, Topic,
 };
 
-/// The first replica id that is allocated; those below belong to the seeds.
+/// The first replica id to allocate. Lower ids are reserved for the seeds' metadata replicas.
 const REPLICAS_FIRST: ReplicaId = ReplicaId(1000);
 
 /// The metadata of the cluster.
@@ -86,8 +87,8 @@ pub enum RaftGroupOwner {
     Partition(TopicIdPartition),
 }
 
-/// The offsets partition whose leader coordinates `group`. FNV-1a, fixed for ever: another
-/// function would lose every committed offset.
+/// The offsets partition whose leader coordinates `group`. The hash (FNV-1a) must never change, or
+/// groups would no longer find their committed offsets.
 #[must_use]
 pub fn offsets_partition_of(group: &GroupName) -> u32 {
     const BASIS: u64 = 0xcbf2_9ce4_8422_2325;
@@ -126,7 +127,7 @@ impl Default for State {
 }
 
 impl State {
-    /// Nothing: the state before `Form`.
+    /// The empty state, before the cluster is formed.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -138,38 +139,39 @@ impl State {
         self.version
     }
 
-    /// Grows when Raft groups, their replicas, tombstones or the settings of topics changed: when
-    /// a node must look again at what it hosts, and how.
+    /// A counter that increases when Raft groups, replicas, tombstones or topic settings change.
+    /// Nodes use it to decide when to reconcile their local replicas.
     #[must_use]
     pub fn layout_version(&self) -> u64 {
         self.layout_version
     }
 
-    /// How the cluster was formed; `None` before.
+    /// How the cluster was formed, or `None` if it is not formed yet.
     #[must_use]
     pub fn formation(&self) -> Option<&Formation> {
         self.formation.as_ref()
     }
 
-    /// What every node can read: nothing above it is written.
+    /// The cluster's feature level. Every node supports it, and nothing of a higher level is
+    /// written.
     #[must_use]
     pub fn level(&self) -> Level {
         self.operations.level
     }
 
-    /// What was decided about the cluster as a whole and its nodes.
+    /// The feature level, the metadata voter count and the operator's desired state.
     #[must_use]
     pub fn operations(&self) -> &Operations {
         &self.operations
     }
 
-    /// Users, rules and quotas.
+    /// Users, ACLs and quotas.
     #[must_use]
     pub fn access(&self) -> &Arc<Access> {
         &self.access
     }
 
-    /// What the operator wants of a node.
+    /// Whether the operator wants the node to stay, be drained or be decommissioned.
     #[must_use]
     pub fn wish(&self, node: NodeId) -> NodeWish {
         self.operations
@@ -179,14 +181,14 @@ impl State {
             .unwrap_or_default()
     }
 
-    /// The most that copies of replicas may take of a node, if somebody said so.
+    /// The rate limit for replica recovery on a node, if the operator has set one.
     #[must_use]
     pub fn move_rate(&self, node: NodeId) -> Option<MoveRate> {
         let rates = &self.operations.move_rates;
         rates.get(&Some(node)).or(rates.get(&None)).copied()
     }
 
-    /// How many of the metadata replicas vote, from the first on.
+    /// The number of metadata voters. They are the first replicas of the metadata replica set.
     #[must_use]
     pub fn metadata_votes(&self) -> usize {
         let founded = self.formation.as_ref().map_or(0, |formed| formed.voters);
@@ -204,27 +206,27 @@ impl State {
         self.nodes.get(&node).map(Arc::as_ref)
     }
 
-    /// Replicas to remove from their Raft memberships, with the group of each.
+    /// The replicas on lost disks that must still be removed from their Raft memberships.
     pub fn dead_replicas(&self) -> impl Iterator<Item = (ReplicaId, &DeadReplica)> {
         self.dead_replicas
             .iter()
             .map(|(&replica, dead)| (replica, dead))
     }
 
-    /// Replicas whose node found their log damaged, with the group of each. They do not
-    /// count, and get a successor once their group goes on without them.
+    /// The replicas that were reported as damaged, with their groups. Each is replaced after its
+    /// group has removed it from the membership.
     pub fn damaged_replicas(&self) -> impl Iterator<Item = (ReplicaId, RaftGroupId)> {
         let damaged = self.damaged_replicas.iter();
         damaged.map(|(&replica, &raft_group)| (replica, raft_group))
     }
 
-    /// Whether a wanted replica is damaged, as far as its node said.
+    /// Whether the replica's node has reported it as damaged.
     #[must_use]
     pub fn is_damaged(&self, replica: ReplicaId) -> bool {
         self.damaged_replicas.contains_key(&replica)
     }
 
-    /// Whether a disk was replaced; everything from it is refused.
+    /// Whether a disk was replaced or removed. Such a disk can never rejoin the cluster.
     #[must_use]
     pub fn is_retired(&self, disk: &NodeUuid) -> bool {
         self.retired_disks.contains(disk)
@@ -264,7 +266,7 @@ impl State {
         self.topic(&id.topic_id)?.partition(id.partition)
     }
 
-    /// The topic and partition that a Raft group keeps.
+    /// The topic and partition that a Raft group stores.
     #[must_use]
     pub fn partition_of(&self, raft_group: RaftGroupId) -> Option<(&Topic, &Partition)> {
         let id = self.indexes.partition_by_group.get(&raft_group)?;
@@ -272,7 +274,7 @@ impl State {
         Some((topic, topic.partition(id.partition)?))
     }
 
-    /// What a Raft group is for; `None` for an unknown or deleted one.
+    /// What a Raft group stores, or `None` if the group is unknown or deleted.
     #[must_use]
     pub fn owner_of(&self, raft_group: RaftGroupId) -> Option<RaftGroupOwner> {
         if raft_group == RaftGroupId::METADATA {
@@ -309,26 +311,26 @@ impl State {
         offsets.chain(partitions.map(|partition| &partition.replica_set))
     }
 
-    /// The replica sets of which `node` must keep a replica, without the metadata group.
+    /// The replica sets that have a replica on `node`, excluding the metadata group.
     pub fn hosted_by(&self, node: NodeId) -> impl Iterator<Item = &ReplicaSet> {
         self.replica_sets()
             .filter(move |set| set.kept_on(node).is_some())
     }
 
-    /// Whether a replica has left its group for good, so that its node may delete it. Always `false` for a
-    /// replica id that this state has not allocated yet.
+    /// Whether a replica has permanently left its group, so that its node may delete it. Always
+    /// `false` for a replica id that this state has not allocated yet.
     #[must_use]
     pub fn has_left(&self, raft_group: RaftGroupId, replica: ReplicaId) -> bool {
         let is_kept = |set: &ReplicaSet| set.kept().any(|one| one.replica_id == replica);
         replica < self.next_replica && !self.replica_set(raft_group).is_some_and(is_kept)
     }
 
-    /// Deleted topics of which some node may still hold bytes.
+    /// The deleted topics whose data may still exist on some node.
     pub fn tombstones(&self) -> impl Iterator<Item = &Tombstone> {
         self.tombstones.values()
     }
 
-    /// The groups that `node` must delete and confirm.
+    /// The groups of deleted topics whose removal `node` has not confirmed yet.
     pub fn to_delete_on(&self, node: NodeId) -> impl Iterator<Item = RaftGroupId> {
         self.tombstones
             .values()
@@ -337,7 +339,7 @@ impl State {
             .map(|(&raft_group, _)| raft_group)
     }
 
-    /// Whether `node` must delete and confirm this group of a deleted topic.
+    /// Whether the group belongs to a deleted topic and `node` has not confirmed its removal yet.
     #[must_use]
     pub fn must_delete(&self, node: NodeId, raft_group: RaftGroupId) -> bool {
         let topic_id = self.indexes.tombstone_by_group.get(&raft_group);
@@ -346,7 +348,7 @@ impl State {
         nodes.is_some_and(|nodes| nodes.contains(&node))
     }
 
-    /// Every offsets partition; the place is the index.
+    /// All offsets partitions, in index order.
     pub fn offsets_partitions(&self) -> impl Iterator<Item = &OffsetsPartition> {
         self.offsets.iter().map(Arc::as_ref)
     }
@@ -357,7 +359,7 @@ impl State {
         self.offsets.get(index as usize).map(Arc::as_ref)
     }
 
-    /// The newest coordinator's epoch for a group; 0 before the first.
+    /// The epoch of the group's newest coordinator, or 0 if it has had none.
     #[must_use]
     pub fn coordinator_epoch(&self, group: &GroupName) -> LeaderEpoch {
         let partition = self.offsets_partition(offsets_partition_of(group));
@@ -377,8 +379,8 @@ impl State {
         self.groups.get(name).map(Arc::as_ref)
     }
 
-    /// The generation to expect in the next rebalance, also of a deleted group; 0 if it never
-    /// was.
+    /// The group's current generation, which is kept after a deletion. It is 0 for a group that
+    /// never existed.
     #[must_use]
     pub fn generation_of(&self, name: &GroupName) -> floe_model::Generation {
         let live = self.groups.get(name).map(|record| record.generation);

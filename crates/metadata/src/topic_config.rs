@@ -1,8 +1,9 @@
-//! The settings of a topic, under Kafka's names: valid overrides over the defaults of one table.
+//! The settings of a topic, under Kafka's names: validated overrides of the defaults in one table.
 //!
-//! Invariant: what is kept was valid for the topic's replication when it was set. The kept form
-//! is a map of strings, so that settings can come and go without changing the disk format; it
-//! holds only what somebody set on purpose.
+//! Only explicitly set values are stored. They are stored as a map of strings, so settings can be
+//! added or removed without changing the disk format.
+//!
+//! Invariant: every stored value was valid for the topic's replication factor when it was set.
 
 mod error;
 mod setting;
@@ -51,7 +52,7 @@ pub enum ConfigEdit {
     Set(String),
     /// Back to the default.
     Reset,
-    /// These items join a list, behind those that are there.
+    /// Appends these items to a list setting.
     Append(String),
     /// These items leave a list.
     Subtract(String),
@@ -60,7 +61,7 @@ pub enum ConfigEdit {
 /// The form in which batches are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoredCompression {
-    /// As they came.
+    /// In the form that the producer sent.
     AsProduced,
     /// Plain.
     Uncompressed,
@@ -74,18 +75,18 @@ pub enum StoredCompression {
     Zstd,
 }
 
-/// The settings of one topic: valid overrides over the defaults of the table.
+/// The settings of one topic, stored as validated overrides of the defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicConfig {
     overrides: BTreeMap<String, String>,
 }
 
 impl TopicConfig {
-    /// Checks every key and value, also against the replication and the cluster's level that they
-    /// are for.
+    /// Validates every key and value against the topic's replication factor and the cluster's
+    /// feature level.
     ///
     /// # Errors
-    /// The first offender in key order.
+    /// The first invalid setting, in key order.
     pub fn new(
         overrides: BTreeMap<String, String>,
         replication: u32,
@@ -114,10 +115,10 @@ impl TopicConfig {
         self.edited(changes.into_iter().map(edit).collect(), replication, level)
     }
 
-    /// The same settings after `edits`.
+    /// Returns the settings after applying `edits`.
     ///
     /// # Errors
-    /// As for [`TopicConfig::new`], or an item for a setting that is no list.
+    /// As for [`TopicConfig::new`], or a list edit of a setting that is not a list.
     pub fn edited(
         &self,
         edits: BTreeMap<String, ConfigEdit>,
@@ -161,13 +162,13 @@ impl TopicConfig {
         }
     }
 
-    /// What was set on purpose.
+    /// The explicitly set values.
     #[must_use]
     pub fn overrides(&self) -> &BTreeMap<String, String> {
         &self.overrides
     }
 
-    /// The value in force; `None` for an unknown key.
+    /// The effective value, or `None` for an unknown key.
     #[must_use]
     pub fn value(&self, key: &str) -> Option<&str> {
         match self.overrides.get(key) {
@@ -176,7 +177,7 @@ impl TopicConfig {
         }
     }
 
-    /// Age at which records go; `None` is never.
+    /// The age at which records are deleted, or `None` if there is no limit.
     #[must_use]
     pub fn retention_ms(&self) -> Option<u64> {
         let age_ms = self.number(table::RETENTION_MS, -1);
@@ -185,7 +186,8 @@ impl TopicConfig {
             .filter(|_| self.cleans_up_by("delete"))
     }
 
-    /// Partition size at which the oldest segments go; `None` is never.
+    /// The partition size above which the oldest segments are deleted, or `None` if there is no
+    /// limit.
     #[must_use]
     pub fn retention_bytes(&self) -> Option<u64> {
         let bytes = self.number(table::RETENTION_BYTES, -1);
@@ -194,7 +196,7 @@ impl TopicConfig {
             .filter(|_| self.cleans_up_by("delete"))
     }
 
-    /// Whether every record must have a key: the policy keeps the newest of each key.
+    /// Whether every record must have a key, which the `compact` cleanup policy requires.
     #[must_use]
     pub fn requires_keys(&self) -> bool {
         self.cleans_up_by("compact")
@@ -205,13 +207,13 @@ impl TopicConfig {
         setting::items(policies).contains(&policy)
     }
 
-    /// Size at which a partition segment is closed; `None` leaves it to the node.
+    /// The size at which a partition segment is closed, or `None` for the node's default.
     #[must_use]
     pub fn segment_bytes(&self) -> Option<u64> {
         self.overrides.get(table::SEGMENT_BYTES)?.parse().ok()
     }
 
-    /// Time that a partition segment may span; `None` leaves it to the node.
+    /// The maximum time span of a partition segment, or `None` for the node's default.
     #[must_use]
     pub fn segment_ms(&self) -> Option<i64> {
         self.overrides.get(table::SEGMENT_MS)?.parse().ok()
@@ -224,7 +226,8 @@ impl TopicConfig {
         usize::try_from(bytes).unwrap_or(BATCH_BYTES_DEFAULT)
     }
 
-    /// Largest record of a compressed batch, decompressed; `None` is no bound of its own.
+    /// The maximum decompressed size of one record in a compressed batch, or `None` if the topic
+    /// sets no limit.
     #[must_use]
     pub fn max_decompressed_message_bytes(&self) -> Option<usize> {
         let bytes = self.overrides.get(table::MAX_DECOMPRESSED_MESSAGE_BYTES)?;
@@ -244,19 +247,19 @@ impl TopicConfig {
         }
     }
 
-    /// Whether records get the broker's time instead of their own.
+    /// Whether the broker replaces the producer's timestamps with the append time.
     #[must_use]
     pub fn stamps_append_time(&self) -> bool {
         self.value(table::TIMESTAMP_TYPE) == Some("LogAppendTime")
     }
 
-    /// How far a timestamp may be behind the broker's clock; `None` is no bound.
+    /// How far a timestamp may be behind the broker's clock, or `None` if there is no limit.
     #[must_use]
     pub fn timestamp_before_max_ms(&self) -> Option<i64> {
         self.timestamp_bound(table::TIMESTAMP_BEFORE_MAX)
     }
 
-    /// How far a timestamp may be ahead of the broker's clock; `None` is no bound.
+    /// How far a timestamp may be ahead of the broker's clock, or `None` if there is no limit.
     #[must_use]
     pub fn timestamp_after_max_ms(&self) -> Option<i64> {
         self.timestamp_bound(table::TIMESTAMP_AFTER_MAX)
@@ -268,14 +271,15 @@ impl TopicConfig {
         bound.parse().ok().filter(|&bound| bound != i64::MAX)
     }
 
-    /// Replicas that have a record before it is acknowledged; never above the majority.
+    /// The number of replicas that must have a record before it is acknowledged. It never exceeds a
+    /// majority.
     #[must_use]
     pub fn min_insync_replicas(&self) -> u32 {
         u32::try_from(self.number(table::MIN_INSYNC_REPLICAS, 1)).unwrap_or(1)
     }
 
-    /// The value in force of a key that the table calls a whole number. A snapshot of a foreign
-    /// build could hold anything, hence the fallback.
+    /// The effective value of an integer setting. The fallback covers invalid values in a snapshot
+    /// from another build.
     fn number(&self, key: &str, fallback: i64) -> i64 {
         let parsed = self.value(key).and_then(|value| value.parse().ok());
         let default = || setting(key).and_then(|setting| setting.default.parse().ok());
@@ -283,15 +287,15 @@ impl TopicConfig {
     }
 }
 
-/// The table row of a key. Below the key's level it is refused as unknown, just as older builds refuse it, so
-/// that all nodes reach the same outcome.
+/// Looks up a setting. Below the setting's feature level it is refused as unknown, as older builds
+/// refuse it, so that all nodes reach the same outcome.
 fn known(key: &str, level: Level) -> Result<&'static Setting, ConfigError> {
     setting_at(key, level).ok_or_else(|| ConfigError::UnknownKey {
         key: key.to_owned(),
     })
 }
 
-/// A checked value as it is kept.
+/// Validates a value and returns it in its stored form.
 fn canonical(row: &Setting, value: &str, replication: u32) -> Result<String, ConfigError> {
     let value = row.canonical(value)?;
     let majority = replication / 2 + 1;

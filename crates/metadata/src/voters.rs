@@ -1,8 +1,11 @@
-//! Which nodes vote on metadata: 1, 3 or 5 of those that are there.
+//! Chooses the 1, 3 or 5 nodes that vote in the metadata group.
 //!
-//! Every node has that log already, so a change costs two entries. One step at a time: two more, two
-//! fewer, or one exchanged. Fewer than three come only by removal of nodes, never by their death: two of
-//! three that are gone may return.
+//! Every node already has the metadata log, so a change costs only two log entries.
+//!
+//! Invariants:
+//! - Each step adds two voters, removes two, or replaces one.
+//! - The number of voters falls below three only when nodes are decommissioned. Failures never
+//!   cause it, because failed nodes may return.
 
 use std::collections::BTreeMap;
 
@@ -20,15 +23,16 @@ pub struct Candidate {
     pub node_id: NodeId,
     /// Its failure domain.
     pub rack: Option<String>,
-    /// Nobody wants it to leave.
+    /// Whether the node stays in the cluster, that is, it is not draining.
     pub stays: bool,
-    /// It has been silent for so long that another one should vote in its place.
+    /// Whether the node has been unreachable for so long that another node should replace it as a
+    /// voter.
     pub is_lost: bool,
-    /// It is there, and has been for a while.
+    /// Whether the node has been reachable for a while.
     pub is_settled: bool,
 }
 
-/// The next voters, the preferred controller first; `None` when all is as it should be.
+/// The next set of voters, with the preferred controller first, or `None` if no change is needed.
 #[must_use]
 pub fn next(state: &State, candidates: &[Candidate]) -> Option<Vec<NodeId>> {
     let set = &state.metadata_set.replicas;
@@ -41,7 +45,7 @@ pub fn next(state: &State, candidates: &[Candidate]) -> Option<Vec<NodeId>> {
         .collect();
     let should_go = |node: &NodeId| find(*node).is_none_or(|one| !one.stays || one.is_lost);
 
-    // One that is lost or leaves is succeeded, if there is anybody.
+    // Replace a failed or draining voter if a spare node exists.
     if let Some(place) = now.iter().position(should_go) {
         let others: Vec<NodeId> = now
             .iter()
@@ -68,7 +72,7 @@ pub fn next(state: &State, candidates: &[Candidate]) -> Option<Vec<NodeId>> {
     if wanted < now.len() {
         let mut next = now;
         for _ in 0..2 {
-            // Remove the last voter that should go anyway, or else the last voter.
+            // Remove the last failed or draining voter, or else the last voter.
             let place = next.iter().rposition(should_go).unwrap_or(next.len() - 1);
             next.remove(place);
         }
@@ -77,7 +81,7 @@ pub fn next(state: &State, candidates: &[Candidate]) -> Option<Vec<NodeId>> {
     None
 }
 
-/// The largest odd number of voters that so many nodes can be.
+/// The largest odd number of voters, at most five, that `nodes` nodes can provide.
 fn size(nodes: usize) -> usize {
     match nodes.clamp(1, VOTERS_MAX) {
         even if even % 2 == 0 => even - 1,
@@ -85,7 +89,8 @@ fn size(nodes: usize) -> usize {
     }
 }
 
-/// Takes the candidate out whose rack the others use least; among equals the one with the lowest id.
+/// Removes and returns the spare node whose rack has the fewest other voters. Ties go to the lowest
+/// node id.
 fn take_best<'a>(
     spare: &mut Vec<&'a Candidate>,
     others: &[NodeId],

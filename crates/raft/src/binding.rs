@@ -1,8 +1,9 @@
-//! Openraft bound to Floe's journal, state machines and peer links.
+//! Binds openraft to Floe's journal, state machines and peer links.
 //!
-//! Invariant: no openraft type leaves this module but `Raft` inside a group's handle. Everything
-//! that a replica promises (votes, log, applied state) goes through the journal here, and never
-//! says more than what is durable.
+//! Invariants:
+//! - No openraft type leaves this module, except the `Raft` instance inside a group's handle.
+//! - A replica stores its votes, log and applied state in the journal, and never reports more than
+//!   what is durable there.
 
 pub(crate) mod acknowledged;
 pub(crate) mod apply;

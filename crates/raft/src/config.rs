@@ -1,40 +1,40 @@
-//! Timings and bounds of a node's Raft groups.
+//! Timeouts and limits of a node's Raft groups.
 //!
-//! All of them are durations or bytes with a default that a test may shorten; none is a promise
-//! to a peer, so nodes with different values work together.
+//! Tests may shorten the defaults. No peer relies on these values, so nodes with different values
+//! can run in one cluster.
 
 use std::time::Duration;
 
 use floe_model::{NodeId, NodeUuid};
 
-/// How one node runs its groups.
+/// The Raft settings of one node.
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
     /// This node.
     pub node_id: NodeId,
-    /// One liveness beat to each peer in this time.
+    /// The interval between liveness beats to each peer.
     pub beat_interval: Duration,
-    /// Silence of a peer that makes it suspect; time in which this node itself was starved does not
-    /// count.
-    /// Also the shortest election timeout of groups with timers (metadata); the longest is twice
-    /// that.
+    /// A peer that has sent nothing for this long is suspected of having failed. Time in which this
+    /// process got no CPU does not count. This is also the minimum election timeout of groups with
+    /// timers (metadata); the maximum is twice as long.
     pub suspect_after: Duration,
     /// A leader that has not reached a majority of its voters for this long stops serving.
     pub fence_after: Duration,
-    /// Time a leader has to claim its group before its followers look for another.
+    /// How long followers wait for a new leader to announce its leadership before they start an
+    /// election.
     pub claim_grace: Duration,
-    /// A failed election is tried again after one to two of these.
+    /// A failed election is retried after a random delay of one to two times this value.
     pub election_retry: Duration,
-    /// An idle leader renews its 24 h lease within this time.
+    /// An idle leader sends a heartbeat within this time, to renew its 24-hour lease.
     pub idle_heartbeat: Duration,
-    /// Bytes proposed and not yet answered in one group.
+    /// The maximum bytes of unanswered proposals in one group.
     pub group_proposal_bytes: usize,
-    /// The same over all groups of records of the node.
+    /// The maximum bytes of unanswered proposals in all partitions of the node together.
     pub node_proposal_bytes: usize,
-    /// Unacknowledged bytes of replica recovery to one peer. Divided by the round-trip time, this is the
-    /// highest rate at which a distant replica catches up.
+    /// The maximum unacknowledged bytes of replica recovery per peer. This value divided by the
+    /// round-trip time is the highest rate at which a distant replica can catch up.
     pub recovery_window_bytes: usize,
-    /// A group of kind State saves its state after this many entries.
+    /// A `State` group (metadata or offsets) saves a snapshot after this many entries.
     pub state_entries: u64,
 }
 
@@ -57,20 +57,21 @@ impl RaftConfig {
         }
     }
 
-    /// Time between the heartbeats of a group with timers. Two fit into its longest election timeout with room
-    /// to spare, and a voter that hears the leader grants no vote before that timeout.
+    /// The heartbeat interval of a group with timers. More than two heartbeats fit into the maximum
+    /// election timeout, during which a follower that has heard the leader grants no vote.
     pub(crate) fn heartbeat_interval(&self) -> Duration {
         self.suspect_after * 3 / 5
     }
 }
 
-/// Where a peer listens, and which disk it must have.
+/// The address of a peer, and the disk that the peer must have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerAddr {
     /// `host:port` of the peer listener.
     pub addr: String,
-    /// Where it may be instead if it moved unnoticed, and with which disk.
+    /// An alternative address to try in case the peer has moved, with the disk expected there.
     pub other_addr: Option<(String, NodeUuid)>,
-    /// The disk that metadata knows; a peer with another one is refused. `None` before formation.
+    /// The peer's disk according to the metadata. A peer with another disk is refused. `None` until
+    /// the cluster is formed.
     pub node_uuid: Option<NodeUuid>,
 }

@@ -1,4 +1,4 @@
-//! Why an operation of this crate failed: one enum per family, facts as fields.
+//! The errors of this crate, with one enum per kind of operation.
 
 use std::io;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use floe_rpc::{Failure, Refusal};
 
 use crate::CorruptState;
 
-/// A node's Raft part did not start.
+/// The reason why the Raft layer of a node did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Timings that cannot work together.
+    /// The configured timeouts are inconsistent.
     #[error("raft settings: {reason}")]
     Settings {
-        /// Openraft's words.
+        /// Openraft's error message.
         reason: std::sync::Arc<str>,
     },
 }
@@ -23,7 +23,7 @@ pub enum StartError {
 /// A group was not opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenRaftGroupError {
-    /// The journal refused to create or read it.
+    /// The journal failed to create or read the group's log.
     #[error("group {group}: {source}")]
     Store {
         /// The group.
@@ -31,7 +31,7 @@ pub enum OpenRaftGroupError {
         /// Why.
         source: StoreError,
     },
-    /// Its log on this disk is damaged: it must be replaced under a new replica id.
+    /// The local log is damaged. The replica must be replaced under a new replica id.
     #[error("group {group} is damaged on this node: {damage:?}")]
     Damaged {
         /// The group.
@@ -39,14 +39,14 @@ pub enum OpenRaftGroupError {
         /// What was found.
         damage: Damage,
     },
-    /// This disk holds the group as another replica.
+    /// This disk holds a different replica of the group.
     #[error("group {group} is replica {ours} here, not {asked}")]
     OtherReplica {
         /// The group.
         group: RaftGroupId,
-        /// What the disk says.
+        /// The replica id stored on disk.
         ours: ReplicaId,
-        /// What the caller said.
+        /// The replica id that was requested.
         asked: ReplicaId,
     },
     /// The stored state cannot be restored.
@@ -70,7 +70,7 @@ pub enum OpenRaftGroupError {
     Raft {
         /// The group.
         group: RaftGroupId,
-        /// Openraft's words.
+        /// Openraft's error message.
         reason: std::sync::Arc<str>,
     },
     /// The node is shutting down.
@@ -78,10 +78,11 @@ pub enum OpenRaftGroupError {
     ShuttingDown,
 }
 
-/// A proposal has no outcome to report. `NotLeader` and `Busy` are certain: nothing was logged.
+/// The reason why a proposal failed. After `NotLeader` and `Busy`, nothing was appended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// This replica does not lead in the given epoch, or may not serve. Retriable elsewhere.
+    /// This replica is not the serving leader in the given epoch. The caller may retry on another
+    /// node.
     #[error("not the leader: leader {leader:?}, epoch {epoch}")]
     NotLeader {
         /// The node that leads, if known.
@@ -89,22 +90,22 @@ pub enum ProposeError {
         /// The newest epoch known here.
         epoch: LeaderEpoch,
     },
-    /// Too many bytes wait for an answer. Retriable here.
+    /// Too many bytes are already in flight. The caller may retry on this node.
     #[error("busy")]
     Busy,
-    /// The disk is full. Retriable once there is room.
+    /// The disk is full. The caller may retry when space has been freed.
     #[error("disk full")]
     DiskFull,
-    /// The store failed; this node serves no more.
+    /// The store has failed, and this node no longer serves requests.
     #[error("storage failed")]
     StorageFailed,
-    /// Leadership was lost after it was queued: it may or may not be committed.
+    /// Leadership was lost after the proposal was queued, so the entry may or may not be committed.
     #[error("outcome unknown")]
     Unknown,
     /// The group or node is closing.
     #[error("shutting down")]
     ShuttingDown,
-    /// Larger than an entry may be.
+    /// The proposal exceeds the maximum entry size.
     #[error("too large: {size_bytes} bytes")]
     TooLarge {
         /// Its encoded size.
@@ -112,7 +113,7 @@ pub enum ProposeError {
     },
 }
 
-/// A linearizable read cannot be promised.
+/// The reason why a linearizable read could not be confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadIndexError {
     /// This replica does not lead.
@@ -129,7 +130,7 @@ pub enum ReadIndexError {
     ShuttingDown,
 }
 
-/// A change of leader or members did not happen, or not within its time.
+/// The reason why a leadership transfer or membership change failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
     /// This replica does not lead.
@@ -147,10 +148,10 @@ pub enum ChangeError {
     /// Raft refused the new set.
     #[error("refused: {reason}")]
     Refused {
-        /// Openraft's words.
+        /// Openraft's error message.
         reason: std::sync::Arc<str>,
     },
-    /// Not finished in time; it may still happen.
+    /// The change did not finish in time, but may still take effect.
     #[error("not finished within {0:?}")]
     Timeout(Duration),
     /// The group is closing.
@@ -158,16 +159,16 @@ pub enum ChangeError {
     ShuttingDown,
 }
 
-/// A call to another node has no answer.
+/// The reason why a call to another node failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum CallError {
     /// No link to that node is configured.
     #[error("node {0} is not a peer")]
     NotAPeer(NodeId),
-    /// The node could not be reached; it did not get the request.
+    /// The node could not be reached, so it did not receive the request.
     #[error("node {0} cannot be reached")]
     Down(NodeId),
-    /// The two nodes refuse each other; the node did not get the request.
+    /// The connection handshake was refused, so the node did not receive the request.
     #[error("node {node} and this one refuse each other: {refusal}")]
     Refused {
         /// Which node.
@@ -175,7 +176,7 @@ pub enum CallError {
         /// Why.
         refusal: Refusal,
     },
-    /// No answer: the request may have been carried out.
+    /// The node did not answer. It may or may not have executed the request.
     #[error("no answer from node {0}")]
     NoAnswer(NodeId),
     /// The node answered with a failure.

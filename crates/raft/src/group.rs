@@ -1,8 +1,9 @@
-//! The handle of one group on this node.
+//! The handle through which the broker proposes to, reads from and trims one Raft group.
 //!
-//! Proposals stand in the group's queue in call order: a proposal is queued before `propose`
-//! returns its future. Each is fenced with the epoch it was validated in, and holds its bytes of
-//! the group's and the node's budget until it is answered.
+//! Invariants:
+//! - Proposals are queued in call order: `propose` queues before it returns its future.
+//! - A proposal is appended only in the leader epoch in which it was validated.
+//! - A proposal holds its bytes of the group's and the node's budget until it is answered.
 
 mod leadership;
 mod membership;
@@ -29,21 +30,22 @@ use crate::{
     ReadIndexError, Role, RoleState, Voter,
 };
 
-/// Time for a majority to confirm a leader.
+/// The timeout for a majority to confirm the leader for a linearizable read.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
-/// The first proposer in the queue for room checks the store this often.
+/// How often the first waiting proposer checks whether the store has capacity again.
 pub(crate) const ROOM_POLL: Duration = Duration::from_millis(2);
-/// After this many checks it goes to the end of the queue, because the cause may lie in its own group.
+/// After this many checks the proposer goes to the back of the queue, because the shortage may
+/// affect only its own group.
 const ROOM_POLLS_MAX: u32 = 25;
 
-/// A replica of a group, and through it the group. Clones share it.
+/// A handle to the local replica of a Raft group. Clones refer to the same replica.
 #[derive(Clone)]
 pub struct RaftGroup {
     core: Arc<NodeCore>,
     replica: Arc<Replica>,
 }
 
-/// A vote that a replica gave or took.
+/// The vote that a replica has cast or accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ballot {
     /// The term.
@@ -54,28 +56,28 @@ pub struct Ballot {
     pub candidate: ReplicaId,
 }
 
-/// A member of a group as its leader sees it.
+/// A member of a Raft group, with the leader's view of its progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Member {
     /// Who and where.
     pub replica: Voter,
     /// Whether it votes.
     pub votes: bool,
-    /// The end of its log that agrees with the leader's. Known to leaders only.
+    /// The last entry that matches the leader's log. Only the leader knows it.
     pub matching: Option<LogId>,
 }
 
 type Write = BoxFuture<'static, Result<(), ProposeError>>;
 
-/// A proposal with a place in openraft's queue.
+/// A proposal that has been accepted for openraft's queue.
 struct QueuedProposal {
-    /// The write, if openraft's queue was full. Until it is queued or dropped, no other proposal is accepted,
-    /// because a later one could overtake it.
+    /// The pending write, if openraft's queue was full. No other proposal is accepted until this
+    /// write is queued or dropped, because a later proposal could overtake it.
     write: Option<(Write, LateWrite)>,
     answered: oneshot::Receiver<Outcome>,
 }
 
-/// Counts a write that waits for room in openraft's queue.
+/// A guard that counts one write as waiting for space in openraft's queue.
 struct LateWrite(Arc<Replica>);
 
 impl LateWrite {
@@ -108,7 +110,7 @@ impl RaftGroup {
         self.replica.spec.replica_id
     }
 
-    /// Its log on this node: records, watermarks, segments.
+    /// The local log, with its records, watermarks and segments.
     #[must_use]
     pub fn log(&self) -> &RaftGroupLog {
         &self.replica.log
@@ -126,13 +128,13 @@ impl RaftGroup {
         }
     }
 
-    /// What this replica is now.
+    /// The current role of this replica.
     #[must_use]
     pub fn role(&self) -> Role {
         *self.replica.role.borrow()
     }
 
-    /// The same as it changes.
+    /// A receiver that is notified when the role changes.
     #[must_use]
     pub fn watch_role(&self) -> watch::Receiver<Role> {
         self.replica.role.subscribe()
@@ -140,8 +142,9 @@ impl RaftGroup {
 
     // -- proposals
 
-    /// Appends an entry, and answers when it is committed and applied here. The proposal is
-    /// queued when this returns; it is refused if `epoch` is not current when its turn comes.
+    /// Appends an entry and resolves when it is committed and applied locally. The proposal is
+    /// already queued when this function returns. It is refused if the leader epoch is no longer
+    /// `epoch`.
     pub fn propose(
         &self,
         epoch: LeaderEpoch,
@@ -152,10 +155,11 @@ impl RaftGroup {
         async move { committed(&replica, queued?).await }
     }
 
-    /// The same for a proposer that also wants to know when this node alone has it durable.
+    /// Like [`propose`](Self::propose), but also reports when the entry is durable on the local
+    /// disk.
     ///
     /// # Errors
-    /// A certain refusal: nothing was queued.
+    /// The proposal was refused and nothing was queued.
     pub fn propose_observed(
         &self,
         epoch: LeaderEpoch,
@@ -194,12 +198,14 @@ impl RaftGroup {
         let log = &self.replica.log;
         let is_small = matches!(proposal, Proposal::Control(_));
         match self.check_store(size_bytes) {
-            // The journal has room for what may free a full disk.
+            // Accept commands on a full disk while the journal has space, because they may free
+            // disk space.
             Err(ProposeError::DiskFull) if is_small && log.has_room_for_sent(size_bytes as u64) => {
             }
             checked => checked?,
         }
-        // Records must not keep the node's own groups from their few commands.
+        // Only partitions count against the node's budget, so records cannot block metadata or
+        // offset commits.
         let node_share = match self.replica.spec.kind {
             LogKind::Data => Some(reserve(
                 &self.core.budget,
@@ -243,11 +249,13 @@ impl RaftGroup {
         }
     }
 
-    /// Waits, after [`ProposeError::Busy`], until a proposal of this size is worth another try. Groups wait in
-    /// the order of their calls, and only the first one polls, so a thousand waiting groups cost no more than one.
+    /// Waits, after [`ProposeError::Busy`], until a proposal of this size is worth retrying. Groups
+    /// wait in call order and only the first one polls, so a thousand waiting groups cost no more
+    /// than one.
     pub fn room_for(&self, size_bytes: usize) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            // The cause may be a limit that is not checked below, so the caller must not retry at once.
+            // Always sleep once: the proposal may have hit a limit that the loop below does not
+            // check.
             tokio::time::sleep(ROOM_POLL).await;
             let _first = self.core.room_queue.lock().await;
             let node_share = size_bytes.min(self.core.config.node_proposal_bytes);
@@ -263,8 +271,8 @@ impl RaftGroup {
         })
     }
 
-    /// Reports how long an entry of records took from its proposal to its commit. The recovery throttle
-    /// protects this latency.
+    /// Reports the time from the proposal of a record entry to its commit. The recovery throttle
+    /// slows replica recovery when this latency rises.
     pub fn note_commit_latency(&self, latency: Duration) {
         self.core.recovery.throttle.committed(latency);
     }
@@ -290,8 +298,8 @@ impl RaftGroup {
         })
     }
 
-    /// Returns when the state applied here includes everything acknowledged before the call. A
-    /// majority confirmed this leader meanwhile.
+    /// Waits until a majority has confirmed this leader and the local state includes every entry
+    /// that was committed before the call.
     ///
     /// # Errors
     /// See [`ReadIndexError`].
@@ -318,8 +326,9 @@ impl RaftGroup {
 
     // -- retention
 
-    /// Drops the records before `before` from this disk, as far as whole segments hold them.
-    /// Returns whether there were any. A committed trim must allow it: nothing here checks that.
+    /// Deletes the local segments that contain only records below `before`, and returns whether
+    /// there were any. The caller must have committed a trim up to `before`; this function does not
+    /// check that.
     ///
     /// # Errors
     /// The group is closing.
@@ -327,11 +336,13 @@ impl RaftGroup {
         Box::pin(async move {
             let log = &self.replica.log;
             let advanced = log.advance_log_start(before).is_some();
-            // Openraft ignores an order while it makes a snapshot.
+            // Openraft ignores the trigger while it is building a snapshot, so repeat it if a purge
+            // is pending.
             if !advanced && log.purgeable() <= log.log_start() {
                 return Ok(false);
             }
-            // The state at the new start is the snapshot; openraft purges the log up to it.
+            // The state at the new log start becomes the snapshot, and openraft purges the log up
+            // to it.
             let asked = self.replica.raft.trigger().snapshot().await;
             asked.map(|()| true).map_err(|_| ChangeError::ShuttingDown)
         })
@@ -358,8 +369,8 @@ fn other_leader(replica: &Replica) -> Option<NodeId> {
     replica.role.borrow().other_leader()
 }
 
-/// Reads leader and epoch from one copy of the role: a client told one epoch's leader with another epoch's
-/// number would never correct it.
+/// Builds the error from a single read of the role. A client that received one epoch's leader with
+/// another epoch's number would never correct its routing.
 fn not_leader(replica: &Replica) -> ProposeError {
     let role = *replica.role.borrow();
     ProposeError::NotLeader {
@@ -368,7 +379,7 @@ fn not_leader(replica: &Replica) -> ProposeError {
     }
 }
 
-/// Takes `size_bytes` of a budget of `budget_bytes`; all of it when that is less.
+/// Reserves `size_bytes` from the budget, or the whole budget if the proposal is larger than that.
 fn reserve(
     budget: &Arc<Semaphore>,
     size_bytes: usize,

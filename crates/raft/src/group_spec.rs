@@ -1,4 +1,4 @@
-//! What a replica must be told to run a group: its own identity and the founding set.
+//! The parameters for opening a replica: its identity and the group's founding members.
 
 use floe_journal::LogKind;
 use floe_model::{NodeId, NodeUuid, RaftGroupId, ReplicaId};
@@ -9,18 +9,20 @@ use serde::{Deserialize, Serialize};
 pub struct RaftGroupSpec {
     /// The group.
     pub group: RaftGroupId,
-    /// How the journal keeps it.
+    /// Whether the log holds records or the commands of a state machine.
     pub kind: LogKind,
-    /// Run ordinary Raft timers (metadata). Other groups are elected by the node's detector.
+    /// Whether the group uses ordinary Raft election timers, as the metadata group does. In other
+    /// groups, the node's failure detector triggers elections.
     pub timers: bool,
-    /// This node's replica; never reused, also not on another disk.
+    /// The id of the local replica. Replica ids are never reused, even on another disk.
     pub replica_id: ReplicaId,
-    /// The exact founding set, the same on each of its members: their logs begin with it. Ids
-    /// ascend, the preferred leader's first. Empty on a replica that was added later.
+    /// The founding members, which every founding replica writes as its first log entry. They are
+    /// sorted by replica id, with the preferred leader first. Empty for a replica that was added
+    /// later.
     pub founders: Vec<Voter>,
 }
 
-/// A replica that votes, and the disk it lives on.
+/// A voting replica, with its node and disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Voter {
     /// The replica.

@@ -1,15 +1,16 @@
-//! Raft groups of a node: replication, elections, liveness and membership.
+//! The Raft groups of a node: replication, elections, liveness and membership.
 //!
-//! Openraft bound to the journal below and the peer links beside it, behind Floe's own words.
-//! Invariants: this is the only crate that names openraft; what a replica promised (votes,
-//! acknowledged entries, applied state) is on its disk before it says so; an idle group costs no
-//! timer and no wake-up, because liveness is watched per node and told per group.
+//! This crate binds openraft to the journal and the peer links. A node has one [`RaftNode`], and
+//! each of its replicas is a [`RaftGroup`] that drives a [`StateMachine`].
 //!
-//! A node has one [`RaftNode`]; each group on it is a [`RaftGroup`] that drives a
-//! [`StateMachine`]. A leader serves only while [`Role::serving_epoch`] says so.
+//! Invariants:
+//! - No other crate uses openraft.
+//! - A replica acknowledges a vote, entries or a snapshot only after they are on its disk.
+//! - An idle group needs no timer and no wake-up, because liveness is monitored per node.
+//! - A leader serves requests only while [`Role::serving_epoch`] returns an epoch.
 //!
-//! What reaches openraft returns a boxed future: an `async fn` is compiled in each crate that awaits
-//! it, and all of openraft with it.
+//! Functions that call openraft return boxed futures. An `async fn` would be compiled again, with
+//! all of openraft, in every crate that awaits it.
 
 mod binding;
 mod config;

@@ -1,7 +1,7 @@
 //! The links to the other nodes, by node id.
 //!
-//! One link per peer serves all groups. Groups ask for a link each time they need it, so that a
-//! peer may get another address, or appear, while its groups wait.
+//! One link per peer serves all Raft groups. A group looks the link up each time it needs it, so a
+//! peer can be added or change its address while groups are waiting for it.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +17,12 @@ pub(crate) struct Links {
     me: watch::Sender<PeerIdentity>,
     links: Mutex<BTreeMap<NodeId, (PeerTarget, PeerLink)>>,
     changed: watch::Sender<()>,
-    /// The highest level that a peer's disk is marked for, as far as one said so.
+    /// The highest feature level that a peer's disk is marked for, as reported in refused
+    /// handshakes.
     level_met: watch::Sender<Level>,
-    /// The last node of a cluster that connected to this one.
+    /// The last peer that connected to this node and belongs to a formed cluster.
     caller: watch::Sender<Option<PeerIdentity>>,
-    /// The last other cluster whose nodes looked for this one here.
+    /// The last foreign cluster whose nodes tried to connect to this node.
     sought_by: watch::Sender<Option<ClusterId>>,
 }
 
@@ -45,7 +46,8 @@ impl Links {
         }
     }
 
-    /// Notes why a peer and this node do not talk: it may be the level of the peer's disk.
+    /// Records the feature level of the peer's disk if a handshake was refused because of that
+    /// level.
     pub(crate) fn note_refusal(&self, refusal: &Refusal) {
         let (Refusal::Unsealed { level } | Refusal::OldBuild { level, .. }) = refusal else {
             return;
@@ -79,7 +81,7 @@ impl Links {
         self.level_met.subscribe()
     }
 
-    /// What this node says of itself.
+    /// The identity that this node presents in handshakes.
     pub(crate) fn me(&self) -> PeerIdentity {
         self.me.borrow().clone()
     }
@@ -88,7 +90,7 @@ impl Links {
         self.me.send_modify(change);
     }
 
-    /// Makes the links be exactly these. Links to unchanged targets go on.
+    /// Replaces the set of links. Links whose target is unchanged stay connected.
     pub(crate) fn set(&self, targets: BTreeMap<NodeId, PeerTarget>) -> LinkChanges {
         let mut changes = LinkChanges::default();
         let mut links = self.links.lock();
@@ -132,7 +134,7 @@ impl Links {
             .collect()
     }
 
-    /// Who answers where `node` is known to listen, while somebody does.
+    /// The identity of the process that is connected at the address of `node`, if the link is up.
     pub(crate) fn process_at(&self, node: NodeId) -> Option<PeerIdentity> {
         let state = self.get(node)?.state();
         match &*state.borrow() {
@@ -141,13 +143,13 @@ impl Links {
         }
     }
 
-    /// Waits until there is a link to `node` and it is up. Costs nothing while it waits.
+    /// Waits, without polling, until a link to `node` exists and is up.
     pub(crate) async fn up(&self, node: NodeId) -> PeerLink {
         let mut changed = self.changed.subscribe();
         loop {
             changed.borrow_and_update();
             let Some(link) = self.get(node) else {
-                // The sender is in `self`: a change is the only way on.
+                // This cannot fail, because `self` owns the sender.
                 drop(changed.changed().await);
                 continue;
             };
@@ -157,7 +159,7 @@ impl Links {
                 up = is_up => if up.is_ok() { return link },
                 _ = changed.changed() => continue,
             }
-            // The link was shut down; the next one is announced.
+            // The link was shut down, so wait for its replacement.
             drop(changed.changed().await);
         }
     }

@@ -1,11 +1,13 @@
-//! Is the leader of a group alive? The rules, without clock, tasks or network.
+//! Decides whether the leader of each Raft group is alive, without per-group timers.
 //!
-//! Leadership is alive per group, not per node: a group is leaderless for this node when its
-//! leader's node is suspected, runs as another incarnation, or does not claim the group. Only
-//! groups whose leadership is in doubt stand in the queue, by the moment of their next look;
-//! nothing ever walks over all groups but an event that concerns all of a node's groups.
+//! Nodes exchange liveness beats, in which each node claims the groups that it leads. A group
+//! counts as leaderless if the leader's node is suspected, has restarted, or does not claim the
+//! group. This module holds only the logic; it uses no clock, tasks or network.
 //!
-//! Everything here is liveness policy. Safety is Raft's: terms, logs and majorities.
+//! Invariants:
+//! - Only groups whose leadership is in doubt are queued for checking. All groups of a node are
+//!   scanned only after an event that affects all of them.
+//! - Nothing here affects safety, which rests on Raft's terms, logs and majorities alone.
 
 mod claims;
 mod detector;
@@ -30,13 +32,16 @@ use group_view::RaftGroupView;
 
 use crate::RaftConfig;
 
-/// Time a better placed candidate has before the next one stands.
+/// How long a candidate waits for each higher-ranked candidate before it starts an election.
 const STAGGER: Duration = Duration::from_secs(1);
-/// The same in a new group: the preferred leader may be heard and yet have to open its replica.
+/// The delay between candidates in a new group. It is longer because the preferred leader may still
+/// be opening its replica.
 const FOUNDING_STAGGER: Duration = Duration::from_secs(3);
-/// First pause before voters are asked again that still hear the leader. It doubles.
+/// The initial delay before a candidate asks again after voters replied that the leader is alive.
+/// It doubles with each attempt.
 const ASK_AGAIN: Duration = Duration::from_millis(30);
-/// Spread of first candidacies, so that a dead node's groups do not all move in one instant.
+/// Random jitter for the first election attempt, so that a failed node's groups do not all elect at
+/// once.
 const SPREAD: Duration = Duration::from_millis(20);
 /// Spacing between the heartbeats that the groups send to a restarted peer.
 const POKE_PACE: Duration = Duration::from_micros(200);
@@ -54,13 +59,13 @@ pub(crate) struct Liveness {
     by_leader: BTreeMap<NodeId, BTreeSet<RaftGroupId>>,
     queue: BTreeSet<(Duration, RaftGroupId)>,
     pokes: BTreeSet<(Duration, RaftGroupId)>,
-    /// Who claims a group although a later epoch of it is known here.
+    /// The peers that still claim a group although this node knows a later leader epoch.
     former_leaders: BTreeSet<(NodeId, RaftGroupId)>,
-    /// Groups whose log that peer has still to check.
+    /// For each peer, the groups whose local log end it has not checked since this node restarted.
     unchecked: BTreeMap<NodeId, BTreeSet<RaftGroupId>>,
-    /// Who was ever a peer of this process.
+    /// Every node that has been a peer since this process started.
     met: BTreeSet<NodeId>,
-    /// Who told this process of the metadata before it was a peer.
+    /// The nodes from which this process accepted metadata entries before they were known as peers.
     taught_by: BTreeSet<NodeId>,
 }
 
@@ -69,7 +74,7 @@ pub(crate) struct Liveness {
 pub(crate) struct Effects {
     /// Health of a peer changed.
     pub(crate) health: bool,
-    /// Groups that this node leads and whose fence went up or down.
+    /// The groups led by this node that have just been fenced or unfenced.
     pub(crate) fences: Vec<RaftGroupId>,
 }
 
@@ -78,22 +83,22 @@ pub(crate) struct Effects {
 pub(crate) enum Need {
     /// The replica does not vote.
     None,
-    /// The replica votes, and a majority is reachable without it.
+    /// The replica votes, but a majority is reachable without it.
     Voter,
     /// Nothing is committed without the replica.
     Essential,
 }
 
-/// Something that is due.
+/// An action that the election task must perform now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DueAction {
-    /// Ask the voters whether they agree, then stand.
+    /// Ask the voters whether the group is leaderless, and start an election if a majority agrees.
     Stand(RaftGroupId),
     /// Send one heartbeat to the group's followers.
     Heartbeat(RaftGroupId),
-    /// Ask a majority whether this node still leads; then its fence may come down.
+    /// Ask a majority whether this node is still the leader, and lift the fence if so.
     Confirm(RaftGroupId),
-    /// Let a former leader, which claims the group still, notice that it has a successor.
+    /// Inform a former leader, which still claims the group, that it has been replaced.
     Notify(RaftGroupId, NodeId),
 }
 
@@ -148,13 +153,14 @@ impl Liveness {
         self.after(changes, now)
     }
 
-    /// Whether this incarnation of `node` is alive: no other was heard of, and it is not suspected.
+    /// Whether this incarnation of `node` is alive: the node is not suspected and no other
+    /// incarnation has been seen.
     pub(crate) fn hears(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let heard = self.detector.incarnation(node);
         heard.is_none_or(|heard| heard == incarnation) && !self.detector.suspects(node)
     }
 
-    /// A handshake with `node` showed which disk and incarnation of it lives.
+    /// Records the disk and incarnation that a peer presented in a handshake.
     pub(crate) fn met(&mut self, peer: &PeerIdentity, now: Duration) -> Effects {
         let (node, incarnation) = (peer.node_id, peer.incarnation);
         let mut changes = self.detector.runs_on(node, peer.node_uuid);
@@ -176,8 +182,9 @@ impl Liveness {
         self.after(changes, now)
     }
 
-    /// Whether this node must send a beat to a peer now. While there is no news, only the node with the lower
-    /// id sends beats: they and their answers prove to both nodes that the other is alive and hears them.
+    /// Whether this node must send a liveness beat to `node` now. While nothing changes, only the
+    /// node with the lower id sends beats. The beats and their replies prove to both nodes that the
+    /// link works.
     pub(crate) fn must_beat(&self, node: NodeId, told: PeerKnowledge, now: Duration) -> bool {
         let claims = self.peer_claims.get(&node);
         let exchanged = claims.and_then(PeerClaims::confirmed_at);
@@ -210,7 +217,8 @@ impl Liveness {
         };
         let reply = claims.take(beat, &mut withdrawn);
         let answer_heard = claims.answered(beat, &reply, now);
-        // Claims first: a restart must find the new incarnation's claims, not the old one's.
+        // Record the claims first, so that a detected restart is handled with the new incarnation's
+        // claims.
         let mut changes = self.detector.heard(from, beat.incarnation, now);
         if let Some(sent) = answer_heard
             && now.saturating_sub(sent) < self.config.fence_after
@@ -304,8 +312,8 @@ impl Liveness {
 
     // -- groups
 
-    /// Starts to watch a group. When its log existed before this start, the peers must look at
-    /// the end of it before it may vote.
+    /// Starts monitoring a group. `restarted_with` is the end of a log that existed before this
+    /// process started. The peers must check that log end before the replica may vote.
     pub(crate) fn open(&mut self, group: RaftGroupId, restarted_with: Option<LogEnd>) {
         if restarted_with.is_some() {
             self.check_by_all(group);
@@ -349,7 +357,7 @@ impl Liveness {
         }
     }
 
-    /// Takes the new facts of a group. Returns whether it is fenced now.
+    /// Updates the facts of a group, and returns whether the local leader is now fenced.
     pub(crate) fn update(
         &mut self,
         group: RaftGroupId,
@@ -366,7 +374,8 @@ impl Liveness {
         let moved = (before, view.facts.epoch) != (leader, facts.epoch);
         view.facts = facts;
         if moved {
-            // A leader known from before this start gets no full grace period, only one beat interval to claim.
+            // A leader remembered from before the restart gets only one beat interval to claim the
+            // group.
             let known_for = if view.fresh {
                 self.config
                     .claim_grace
@@ -421,7 +430,8 @@ impl Liveness {
         }
     }
 
-    /// Whether this node may serve as leader of a group, as far as its peers say.
+    /// Whether this node may serve as the group's leader: it reaches a majority, its proposals make
+    /// progress, and it knows of no later leader.
     fn may_lead(&self, group: RaftGroupId, view: &RaftGroupView) -> bool {
         let (me, detector) = (self.me, &self.detector);
         let is_live = |node: NodeId| node == me || detector.reaches(node);
@@ -431,8 +441,8 @@ impl Liveness {
         view.facts.is_majority(is_live) && !view.stuck && !view.superseded && !outclaimed
     }
 
-    /// Recomputes the fence of one group and what is claimed of it. A fence that was up comes
-    /// down only after a round of the group's own majority, see [`confirmed`](Self::confirmed).
+    /// Recomputes whether a group is fenced and whether this node claims it. A fence is lifted only
+    /// after a majority of the group has confirmed the leader; see [`confirmed`](Self::confirmed).
     fn update_fence(&mut self, group: RaftGroupId, now: Duration) -> bool {
         let Some(view) = self.groups.get(&group) else {
             return false;
@@ -471,8 +481,8 @@ impl Liveness {
         }
     }
 
-    /// A majority of the group confirmed this node as leader in `epoch`: the fence may come down.
-    /// Returns whether it did.
+    /// Lifts the fence after a majority has confirmed this node as the leader in `epoch`. Returns
+    /// whether the fence was lifted.
     pub(crate) fn confirmed(&mut self, group: RaftGroupId, epoch: LeaderEpoch) -> bool {
         let Some(view) = self.groups.get(&group) else {
             return false;
@@ -489,7 +499,7 @@ impl Liveness {
         true
     }
 
-    /// The proposals of a group that this node leads get no answer, or get answers again.
+    /// Records whether the proposals of a group that this node leads have stopped making progress.
     pub(crate) fn set_stuck(&mut self, group: RaftGroupId, stuck: bool, now: Duration) -> Effects {
         let mut effects = Effects::default();
         if let Some(view) = self.groups.get_mut(&group)

@@ -1,4 +1,4 @@
-//! The Raft part of one node: its peers, its groups and the tasks that keep them alive.
+//! The Raft layer of one node: its peers, its groups, and the tasks for liveness and elections.
 
 mod beats;
 pub(crate) mod core;
@@ -32,7 +32,8 @@ use crate::{
     RoleState, StartError, StateMachine,
 };
 
-/// Answers the cluster matters that other nodes ask about.
+/// Handles the requests from other nodes that are not Raft messages, such as forwarded metadata
+/// commands.
 pub trait ClusterHandler: Send + Sync + 'static {
     /// Handles a request of the node `from`.
     fn handle(
@@ -42,7 +43,7 @@ pub trait ClusterHandler: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<ClusterReply, Failure>>;
 }
 
-/// A node's Raft part. Clones share it.
+/// A handle to the Raft layer of a node. Clones refer to the same node.
 #[derive(Clone)]
 pub struct RaftNode {
     core: Arc<NodeCore>,
@@ -55,17 +56,17 @@ pub struct RaftMetrics {
     pub replicas: usize,
     /// Groups that this node leads and claims.
     pub leading: usize,
-    /// Peers taken for dead.
+    /// The number of peers that are suspected of having failed.
     pub suspected: usize,
     /// Bytes of proposals that wait for an answer.
     pub proposal_bytes: usize,
 }
 
 impl RaftNode {
-    /// Starts to serve peers on `listener`. Peers and groups are added afterwards.
+    /// Starts serving peers on `listener`. Peers and groups are added afterwards.
     ///
     /// # Errors
-    /// The timings in `config` cannot work together.
+    /// The timeouts in `config` are inconsistent.
     pub fn start(
         config: RaftConfig,
         env: Env,
@@ -83,7 +84,8 @@ impl RaftNode {
         Ok(Self { core })
     }
 
-    /// Makes these the peers, without this node itself; links to unchanged ones go on.
+    /// Replaces the set of peers, ignoring this node's own id. Links to unchanged peers stay
+    /// connected.
     pub fn set_peers(&self, peers: BTreeMap<NodeId, PeerAddr>) {
         let me = self.core.config.node_id;
         let targets = peers.into_iter().filter(|(node, _)| *node != me);
@@ -117,14 +119,15 @@ impl RaftNode {
         }
     }
 
-    /// This node belongs to a cluster now; later handshakes say so.
+    /// Sets the cluster id that this node presents in later handshakes.
     pub fn set_cluster_id(&self, cluster_id: ClusterId) {
         self.core
             .links
             .change_me(|me| me.cluster_id = Some(cluster_id));
     }
 
-    /// This node's disk is marked for a level now: peers that cannot read it are cut off.
+    /// Records that the local disk is marked for `level`, and disconnects peers that do not support
+    /// that feature level.
     pub fn set_level(&self, level: Level) {
         self.core
             .links
@@ -132,37 +135,38 @@ impl RaftNode {
         self.core.connections.end_below(level);
     }
 
-    /// Sets or removes the operator's limit on replica recovery. It does not apply to a replica that commits
-    /// are waiting for.
+    /// Sets or removes the operator's rate limit for replica recovery. The limit does not apply to
+    /// a replica that commits are waiting for.
     pub fn set_copy_ceiling(&self, bytes_per_s: Option<u64>) {
         self.core.recovery.throttle.set_ceiling(bytes_per_s);
     }
 
-    /// The highest level that a peer named whose disk is marked for more than this node's.
+    /// The highest feature level that a peer has reported in a refused handshake.
     #[must_use]
     pub fn level_met(&self) -> watch::Receiver<Level> {
         self.core.links.level_met()
     }
 
-    /// The last other cluster whose nodes looked for this one here, and were refused.
+    /// The last foreign cluster whose nodes tried to connect to this node and were refused.
     #[must_use]
     pub fn sought_by(&self) -> watch::Receiver<Option<ClusterId>> {
         self.core.links.sought_by()
     }
 
-    /// The last node of a cluster that connected to this one: it knows this node.
+    /// The last peer that connected to this node and belongs to a formed cluster.
     #[must_use]
     pub fn caller(&self) -> watch::Receiver<Option<PeerIdentity>> {
         self.core.links.caller()
     }
 
-    /// Who answers where `node` is known to listen, while somebody does.
+    /// The identity of the process that is connected at the address of `node`, if the link is up.
     #[must_use]
     pub fn process_at(&self, node: NodeId) -> Option<PeerIdentity> {
         self.core.links.process_at(node)
     }
 
-    /// For how many seconds since the start some proposal has been waiting for room, at least.
+    /// A lower bound on the total time, in seconds, during which a proposal was waiting for
+    /// capacity.
     #[must_use]
     pub fn waited_for_room_s(&self) -> f64 {
         self.core.room_polls.load(Ordering::Relaxed) as f64 * ROOM_POLL.as_secs_f64()
@@ -181,11 +185,11 @@ impl RaftNode {
         Some(state.borrow().clone())
     }
 
-    /// Opens a replica, or returns the open one. Its state is restored to the applied position;
-    /// the log of a founding replica begins with the founding members.
+    /// Opens a replica, or returns it if it is already open. The state machine is restored to the
+    /// applied position. The log of a founding replica starts with the founding membership.
     ///
     /// # Errors
-    /// See [`OpenRaftGroupError`]; nothing runs then.
+    /// See [`OpenRaftGroupError`]. No task is left running after an error.
     pub fn open_group(
         &self,
         spec: RaftGroupSpec,
@@ -197,14 +201,15 @@ impl RaftNode {
         })
     }
 
-    /// Opens a replica that succeeds a damaged or deleted one of its group on this disk: the earlier one is
-    /// stopped, its files are set aside, and the successor begins with an empty log. The caller must know that
-    /// metadata assigned the successor and has not replaced it since. If the successor's log exists already,
-    /// this acts like [`open_group`](Self::open_group).
+    /// Opens a replica that replaces a damaged or deleted replica of the same group on this disk.
+    ///
+    /// The earlier replica is stopped, its files are set aside, and the new one starts with an
+    /// empty log. The metadata must currently assign the new replica to this node. If its log
+    /// already exists, this acts like [`open_group`](Self::open_group).
     ///
     /// # Errors
-    /// See [`OpenRaftGroupError`]. Retried when the store does not have the end of the earlier one
-    /// on record yet.
+    /// See [`OpenRaftGroupError`]. Retry if the store has not yet recorded the end of the earlier
+    /// replica.
     pub fn open_successor(
         &self,
         spec: RaftGroupSpec,
@@ -232,8 +237,8 @@ impl RaftNode {
         Some(RaftGroup::new(self.core.clone(), replica))
     }
 
-    /// What this disk's replica of a group was first opened as. For the groups that a node must
-    /// open before it can read any metadata.
+    /// The parameters with which the local replica of a group was first opened. A node needs them
+    /// to open the metadata group before it can read any metadata.
     #[must_use]
     pub fn stored_spec(&self, group: RaftGroupId) -> Option<RaftGroupSpec> {
         let log = self.core.journal.group(group)?;
@@ -254,16 +259,16 @@ impl RaftNode {
         })
     }
 
-    /// Stops the replica of a group and deletes its log for ever.
+    /// Stops the replica of a group and permanently deletes its log.
     ///
     /// # Errors
-    /// The journal could not record it.
+    /// The journal could not record the deletion.
     pub fn delete_group(&self, group: RaftGroupId) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move { self.core.delete_group(group).await })
     }
 
-    /// Waits for groups whose role, leader, epoch or readiness changed since the last call. For
-    /// one consumer.
+    /// Waits for groups whose role, leader, epoch or readiness has changed since the last call.
+    /// Only one task may call this.
     pub async fn changed(&self) -> Vec<RaftGroupId> {
         loop {
             let changed = self.core.take_changed();
@@ -274,19 +279,20 @@ impl RaftNode {
         }
     }
 
-    /// Whether `node` is taken for dead. True for a node that is not a peer.
+    /// Whether `node` is suspected of having failed. Returns `true` for a node that is not a peer.
     #[must_use]
     pub fn suspects(&self, node: NodeId) -> bool {
         self.core.liveness.lock().suspects(node)
     }
 
-    /// The health of all peers, as it changes.
+    /// A receiver that is notified when the health of a peer changes.
     #[must_use]
     pub fn watch_nodes(&self) -> watch::Receiver<BTreeMap<NodeId, NodeHealth>> {
         self.core.healths.subscribe()
     }
 
-    /// Asks another node about a cluster matter; this node itself is answered directly.
+    /// Sends a cluster request to a node. A request to this node itself is handled without the
+    /// network.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -322,8 +328,8 @@ impl RaftNode {
         })
     }
 
-    /// Gives all leaderships to other live voters, as far as they take them before `deadline`
-    /// has passed. For a shutdown.
+    /// Transfers all leaderships to other live voters before a shutdown, waiting at most
+    /// `deadline`.
     pub fn transfer_all(&self, deadline: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let leaders =

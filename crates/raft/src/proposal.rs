@@ -1,4 +1,4 @@
-//! What a leader appends and what it learns when it is committed.
+//! The proposals that a leader appends, and their results.
 
 use bytes::Bytes;
 use floe_model::{LogId, Offset};
@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::ProposeError;
 
-/// A new entry, without place and stamps.
+/// The content of a new entry, before it has a log id, offsets and an append time.
 #[derive(Clone, Debug)]
 pub enum Proposal {
     /// Record batches, in order; offsets are assigned when it is appended.
@@ -18,7 +18,7 @@ pub enum Proposal {
 }
 
 impl Proposal {
-    /// Bytes of the entry it becomes.
+    /// The size of the resulting log entry.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         ENTRY_HEADER_BYTES
@@ -29,7 +29,8 @@ impl Proposal {
     }
 }
 
-/// An entry on the proposing leader's own disk. Another leader may still replace it.
+/// An entry that is durable on the leader's disk but not yet committed. A later leader may
+/// overwrite it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocallyDurableEntry {
     /// Its place in the log.
@@ -40,11 +41,13 @@ pub struct LocallyDurableEntry {
     pub offset_count: u64,
 }
 
-/// A proposal on its way, with both of its answers.
+/// A queued proposal, with one future for local durability and one for the commit.
 pub struct ObservedProposal {
-    /// Answered when this node's journal has it durable; dropped when it never will.
+    /// Resolves when the entry is durable in the local journal. The sender is dropped if the append
+    /// fails.
     pub local: oneshot::Receiver<LocallyDurableEntry>,
-    /// Answered when it is committed and applied here. Must be awaited or dropped last.
+    /// Resolves when the entry is committed and applied locally. Keep this future alive while
+    /// waiting for `local`.
     pub committed: BoxFuture<'static, Result<AppliedEntry, ProposeError>>,
 }
 

@@ -1,7 +1,7 @@
-//! One replica of one group: its log, its openraft instance, and what it is at the moment.
+//! One replica of a Raft group: its log, its openraft instance and its current role.
 //!
-//! The replica's role is recomputed by its own task whenever openraft's server state, the applied
-//! term, the fence or the damage mark changes; nothing else writes it. The task sleeps otherwise.
+//! A task per replica recomputes the role when openraft's server state, the applied term, the fence
+//! or the damage flag changes. The task sleeps at all other times.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,17 +24,17 @@ use crate::liveness::RaftGroupFacts;
 use crate::node::snapshot_inbox::SnapshotInbox;
 use crate::{RaftGroupSpec, Role, RoleState, Voter};
 
-/// What wakes the role task, apart from openraft itself.
+/// Flags and counters from outside openraft, and the notification that wakes the role task.
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
     applied_term: AtomicU64,
     /// Grows with every applied entry.
     applied_count: AtomicU64,
-    /// Proposals of the group are watched for an answer.
+    /// Whether the group is registered as having unanswered proposals.
     pub(crate) watched: AtomicBool,
     damaged: AtomicBool,
     stopped: AtomicBool,
-    /// The group's leader was heard since the node last looked.
+    /// Whether an append from the leader has arrived since the last call of `take_led`.
     led: AtomicBool,
     pub(crate) wake: Notify,
 }
@@ -80,9 +80,9 @@ pub(crate) struct Replica {
     pub(crate) signals: Arc<Signals>,
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) role: watch::Sender<Role>,
-    /// Bytes of proposals that may wait for an answer.
+    /// The byte budget for this group's unanswered proposals.
     pub(crate) budget: Arc<Semaphore>,
-    /// Proposals that found openraft's queue full and wait for room.
+    /// The number of proposals that are waiting because openraft's queue is full.
     pub(crate) late_writes: AtomicUsize,
     /// Held during a leadership transfer, so that only one runs at a time.
     pub(crate) transfer: Arc<Semaphore>,
@@ -91,14 +91,14 @@ pub(crate) struct Replica {
     pub(crate) closed: CancellationToken,
 }
 
-/// A reading of a replica: the role without the fence, and the facts for the detector.
+/// The replica's role, ignoring the fence, and the facts that liveness monitoring needs.
 pub(crate) struct ReplicaReading {
     pub(crate) role: Role,
     pub(crate) facts: RaftGroupFacts,
 }
 
 impl Replica {
-    /// Marks it stopped: openraft's core is gone.
+    /// Marks the replica as stopped after openraft has shut down.
     pub(crate) fn mark_stopped(&self) {
         self.signals.stopped.store(true, Ordering::Release);
     }
@@ -107,8 +107,8 @@ impl Replica {
         self.signals.stopped.load(Ordering::Acquire) || self.signals.is_damaged()
     }
 
-    /// Returns when a majority has confirmed, after this call, that this replica leads in `term` or later, and
-    /// everything committed before the call is applied. The caller sets the timeout.
+    /// Waits until a majority has confirmed, after this call, that this replica leads in `term` or
+    /// later, and all previously committed entries are applied. The caller sets the timeout.
     pub(crate) async fn confirm_leadership(
         &self,
         term: Term,
@@ -136,11 +136,11 @@ impl Replica {
         let term = metrics.vote.leader_id.term;
         let epoch = LeaderEpoch::from_term(Term(term));
         let stopped = self.is_stopped() || metrics.state == ServerState::Shutdown;
-        // Of the vote on disk, like the epoch beside it: openraft's own `current_leader` and state
-        // run ahead of it while a vote is being written.
+        // Derive the leader from the durable vote, like the epoch. Openraft's `current_leader` and
+        // server state run ahead while a vote is being written.
         let voted_for = metrics.vote.leader_id.voted_for;
         let is_mine = metrics.vote.committed && voted_for == self.spec.replica_id.0;
-        // A term that no epoch can express must not lead; its followers will not see a claim.
+        // A replica does not lead in a term that exceeds Kafka's 32-bit leader epoch.
         let leads = metrics.state == ServerState::Leader && is_mine && epoch.is_some() && !stopped;
         let leader = if leads {
             Some(me)

@@ -1,11 +1,11 @@
-//! What a replica is at this moment, as its node may act on it.
+//! The role of a replica, which determines the requests that its node may serve.
 
 use floe_model::{LeaderEpoch, NodeId};
 
 /// A replica's role and the leadership it knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Role {
-    /// The node that leads, if known. Itself for a leader, also a fenced one.
+    /// The leader's node, if known. On a leader, including a fenced one, this is the local node.
     pub leader: Option<NodeId>,
     /// Epoch of the newest leadership known.
     pub epoch: LeaderEpoch,
@@ -16,8 +16,8 @@ pub struct Role {
 /// What a replica may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoleState {
-    /// Leads. It serves only when `ready`: an entry of its own term is applied, so that its
-    /// state holds everything acknowledged before.
+    /// The replica is the leader. It is `ready` to serve once it has applied an entry of its own
+    /// term, because its state then includes everything that earlier leaders acknowledged.
     Leader {
         /// Whether it may serve.
         ready: bool,
@@ -26,14 +26,15 @@ pub enum RoleState {
     Follower,
     /// Follows without a vote.
     Learner,
-    /// Believes to lead but does not reach a majority of its voters: serves nothing.
+    /// The replica considers itself the leader but cannot reach a majority, so it serves no
+    /// requests.
     Fenced,
     /// Stopped by an error or closed.
     Stopped,
 }
 
 impl Role {
-    /// The node that leads, if that is another one than this.
+    /// The leader's node, unless this replica is itself the leader.
     #[must_use]
     pub fn other_leader(&self) -> Option<NodeId> {
         match self.state {
@@ -49,7 +50,7 @@ impl Role {
         state: RoleState::Learner,
     };
 
-    /// The epoch in which this replica may accept produce and serve reads.
+    /// The leader epoch, if this replica may currently accept writes and serve reads.
     #[must_use]
     pub fn serving_epoch(&self) -> Option<LeaderEpoch> {
         (self.state == RoleState::Leader { ready: true }).then_some(self.epoch)

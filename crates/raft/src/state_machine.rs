@@ -1,38 +1,42 @@
-//! What a group replicates, in Floe's own words.
+//! The interface of the state machine that a Raft group replicates.
 //!
-//! A state machine sees committed entries in log order, each exactly once after the state it was
-//! restored to. It is deterministic: equal entries give equal states and outcomes on all replicas.
+//! Invariants:
+//! - After a restore, a state machine receives each later committed entry exactly once, in log
+//!   order.
+//! - A state machine is deterministic: the same entries give the same state and results on all
+//!   replicas.
 
 use bytes::Bytes;
 use floe_model::LogId;
 use floe_record::Entry;
 
-/// The replicated state of one group. Lives in the group's apply task.
+/// The replicated state of one group. The group's apply task owns it.
 pub trait StateMachine: Send + 'static {
-    /// Applies a committed entry. The result reaches the proposer, if it is on this node.
+    /// Applies a committed entry. The result is returned to the proposer if the proposer is on this
+    /// node.
     ///
     /// # Errors
-    /// This build cannot read the entry, and its replicas would differ if it were skipped. The replica
-    /// stops in front of it.
+    /// This build cannot decode the entry. Skipping it would make the replicas diverge, so the
+    /// replica stops before the entry.
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry>;
 
-    /// Whether no record of the entries applied so far is to be read any more. Their segment is then
-    /// closed in front of the next entry that has no records either, so that it can be dropped.
+    /// Whether all records applied so far have been trimmed. If so, their segment is closed at the
+    /// next entry without records, so that it can be deleted.
     fn is_emptied(&self) -> bool {
         false
     }
 
-    /// The state after the last applied entry, version byte included.
+    /// Encodes the state after the last applied entry, including a version byte.
     fn snapshot(&mut self) -> Bytes;
 
-    /// Replaces the state by one that `snapshot` wrote, or by the empty one.
+    /// Replaces the state with one that `snapshot` wrote, or with the empty state for `None`.
     ///
     /// # Errors
-    /// The bytes are no state; the state machine is unchanged.
+    /// The bytes cannot be decoded. The state machine is then unchanged.
     fn restore(&mut self, state: Option<&[u8]>) -> Result<(), CorruptState>;
 }
 
-/// An entry that only newer builds read.
+/// An entry that only a newer version of Floe can decode.
 #[derive(Debug, thiserror::Error)]
 #[error("entry {log_id:?} is of a newer build: {reason}")]
 pub struct UnreadableEntry {

@@ -1,12 +1,13 @@
-//! Lets the replicas on one disk continue alone when most of the others are permanently lost.
+//! Disaster recovery: lets the replicas on one disk continue after a majority is permanently lost.
 //!
-//! Raft cannot do this, because the lost majority may have committed more. So a membership of this replica alone is
-//! written after its log, as a leader would write it, in a term far above any that the others can have reached.
-//! Whatever they acknowledged and never sent here is lost.
+//! Raft does not allow this, because the lost majority may have committed more entries. This module
+//! appends a membership that contains only the local replica, in a term far above any that the
+//! other replicas can have reached. Entries that never reached this disk are lost.
 //!
 //! Invariants:
-//! - Only logs of a stopped node are changed, and each change is durable before the node may run again.
-//! - Every entry in a log counts, committed or not, because the only member commits all of them.
+//! - Only the logs of a stopped node are changed, and each change is durable before the node
+//!   starts.
+//! - Every entry in a log is kept, committed or not, because the only member commits all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -26,7 +27,7 @@ use crate::binding::type_config::{
     Home, LogEntry, RaftMembership, RaftVote, StoredMembership, invalid_data, to_raft,
 };
 
-/// More elections than the lost replicas can have held.
+/// The jump in the term. It exceeds the number of elections that the lost replicas can have held.
 pub const TERMS_AHEAD: u64 = 100_000;
 /// Bytes of entries that are read at once.
 const REPLAY_BYTES: usize = 4 << 20;
@@ -63,8 +64,8 @@ pub async fn create_empty(
     created.map_err(io::Error::other)
 }
 
-/// Makes the replica on this disk the only member of its group. `known` is the newest term of the group that is
-/// known from elsewhere.
+/// Makes the replica on this disk the only member of its group. `known` is the group's newest term
+/// according to another source, such as the metadata.
 ///
 /// # Errors
 /// The log cannot be read or written.
@@ -82,7 +83,8 @@ pub async fn make_only_member(
     written.map(drop).map_err(io::Error::other)
 }
 
-/// Does the same for a State group, and atomically replaces its whole log by a snapshot of `machine`.
+/// Like [`make_only_member`] for a `State` group, but also replaces the whole log atomically with a
+/// snapshot of `machine`.
 ///
 /// # Errors
 /// The log cannot be read or written.
@@ -103,7 +105,7 @@ pub async fn make_only_member_with_state(
     reset.map(drop).map_err(io::Error::other)
 }
 
-/// Votes for this replica in a far later term. Returns the id after the end of its log and the new membership.
+/// Votes for this replica in a much later term. Returns the next log id and the new membership.
 async fn take_over(
     journal: &Journal,
     log: &RaftGroupLog,
@@ -139,7 +141,7 @@ async fn take_over(
     Ok((id, membership))
 }
 
-/// Brings a state machine to the end of a log on the disk of a stopped node. The log does not change.
+/// Applies the whole log of a stopped node to a state machine, without changing the log.
 ///
 /// # Errors
 /// The log or its state cannot be read.

@@ -1,4 +1,4 @@
-//! Users, rules and quotas.
+//! Applies changes to users, ACLs and quotas.
 
 use std::sync::Arc;
 
@@ -28,6 +28,7 @@ pub(super) fn change_own_password(
     if !current.is_current(&state.access, user) {
         return Err(EditRefusal::StaleCredential.into());
     }
-    // Only the first change ever uses its seed, and creating the user was an earlier change.
+    // The seed is unused: only a cluster's first access change stores one, and the user already
+    // exists.
     alter(state, edits, [0; 32])
 }

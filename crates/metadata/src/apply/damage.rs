@@ -1,10 +1,12 @@
-//! Damaged replicas and their successors.
+//! Replaces damaged replicas.
 //!
-//! A damaged replica keeps its place until its group's committed membership is reported without
-//! it; then a successor with a fresh id takes the place, on the same disk. Raft itself proves by
-//! that membership that a majority of the others went on: what the damaged replica still has is
-//! needed no more. So the order of report and membership does not matter, nor how often either
-//! comes. Invariant: every damaged replica has a place in its group, if only until it has left.
+//! A damaged replica stays in its replica set until the leader reports a committed membership
+//! without it. That membership proves that a majority has continued, so the damaged data is no
+//! longer needed. A new replica with a new id then takes its position, on the same disk. Damage
+//! reports and membership reports may arrive in any order, and more than once.
+//!
+//! Invariant: every replica that is marked as damaged belongs to its group's replica set, either as
+//! an assigned or as a leaving replica.
 
 use floe_model::{Incarnation, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 
@@ -22,7 +24,7 @@ pub(super) fn report(
 ) -> Change {
     let node = state.node(node_id).map(|node| &node.registration);
     let node = node.filter(|node| node.node_uuid == node_uuid);
-    // A process that has not registered yet is unknown as well.
+    // Treat an incarnation that has not registered yet as an unknown node.
     let node = node.filter(|node| node.incarnation >= given);
     let known = node.ok_or(Refusal::UnknownNode { node_id })?.incarnation;
     if given < known {
@@ -52,8 +54,8 @@ pub(super) fn report(
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
-/// Whether the replica is the one that its group has on the node. The metadata group is left out: a
-/// node without a readable one takes no part in the cluster.
+/// Whether `replica` is the group's current replica on the node. Metadata replicas are never
+/// replaced this way, because a node cannot run without readable metadata.
 fn is_replaceable(
     state: &State,
     node_id: NodeId,
@@ -65,8 +67,8 @@ fn is_replaceable(
     raft_group != RaftGroupId::METADATA && kept.is_some_and(|one| one.replica_id == replica)
 }
 
-/// Gives every damaged replica that is wanted and not in the membership a successor; `newest` is a report
-/// about to be taken over. A group that never reported one has its founding replicas in it.
+/// Replaces each damaged replica that is no longer in the group's Raft membership. `newest` is a
+/// report that is about to be stored. Without any report, all founding replicas count as members.
 pub(super) fn replace_removed(
     state: &mut State,
     raft_group: RaftGroupId,
@@ -101,7 +103,7 @@ pub(super) fn replace_removed(
     Ok(())
 }
 
-/// Forgets what a node said of its replicas.
+/// Clears the damage marks of a node's replicas.
 pub(super) fn forget_on(state: &mut State, node_id: NodeId) -> Reach {
     let before = state.damaged_replicas.size();
     forget(state, |state, raft_group, replica| {
@@ -114,7 +116,7 @@ pub(super) fn forget_on(state: &mut State, node_id: NodeId) -> Reach {
     }
 }
 
-/// Forgets damaged replicas that were replaced or removed, or whose group is gone.
+/// Clears the damage marks of replicas that were replaced or removed, or whose group was deleted.
 pub(super) fn forget_unwanted(state: &mut State) {
     forget(state, |state, raft_group, replica| {
         let set = state.replica_set(raft_group);

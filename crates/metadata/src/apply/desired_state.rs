@@ -1,4 +1,4 @@
-//! Replicas that come back to a node that is to stay after all.
+//! Moves replicas back to a node whose drain or decommission was cancelled.
 
 use floe_model::{NodeId, RaftGroupId};
 
@@ -6,7 +6,7 @@ use super::Reach;
 use super::moves::relocate;
 use crate::{ReplicaSet, State};
 
-/// Moves every replica that is leaving the node back to it.
+/// Reverses every reassignment that is moving a replica off the node.
 pub(super) fn call_back(state: &mut State, node_id: NodeId) -> Reach {
     let sets = state.replica_sets();
     let back: Vec<_> = sets.filter_map(|set| with_again(set, node_id)).collect();
@@ -20,7 +20,8 @@ pub(super) fn call_back(state: &mut State, node_id: NodeId) -> Reach {
     reach
 }
 
-/// The nodes of a group with `node_id` back in its former place; `None` unless a replica is leaving that node.
+/// The group's nodes with `node_id` restored to its former position, or `None` if no replica of the
+/// group is leaving that node.
 fn with_again(set: &ReplicaSet, node_id: NodeId) -> Option<(RaftGroupId, Vec<NodeId>)> {
     let moving = set.moving.as_ref()?;
     let mut leaving = moving.leaving.iter();

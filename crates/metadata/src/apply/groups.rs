@@ -1,7 +1,9 @@
-//! Consumer-group ownership and producer ids: the counters that never reset.
+//! Applies consumer group rebalances and allocates producer ids.
 //!
-//! Every change of a group is a compare-and-set by the coordinator that metadata knows:
-//! exactly the recorded epoch, and for a rebalance exactly the recorded generation.
+//! Invariants:
+//! - Only the current coordinator can change a group: the command must carry the recorded epoch.
+//! - A rebalance is a compare-and-set on the group's generation.
+//! - Generations, fencing tokens and producer ids never decrease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -116,7 +118,8 @@ fn following(generation: Generation) -> Result<Generation, Refusal> {
     Ok(Generation(next))
 }
 
-/// The owners with their tokens: kept where the owner stays, new everywhere else.
+/// Assigns fencing tokens. A partition keeps its token if its owner is unchanged, and otherwise
+/// gets a new one.
 fn hand_out(
     state: &State,
     group: &GroupName,
@@ -192,7 +195,7 @@ pub(super) fn store_assignment(
     Ok((MetadataEffect::Done, Reach::Facts))
 }
 
-/// Who takes whose place.
+/// The old and new id of a static member that has rejoined.
 pub(super) struct Replacement {
     pub(super) former: MemberId,
     pub(super) heir: MemberId,
@@ -238,8 +241,9 @@ pub(super) fn replace_member(
     Ok((MetadataEffect::Done, Reach::Facts))
 }
 
-/// Deletes a group without members, also one that only ever had outsiders and so no record. The
-/// generation moves on: whatever of the deleted group is still under way is then stale.
+/// Deletes an empty group. The group may have no record here, if only standalone consumers
+/// committed offsets to it. The generation increases, which fences requests that are still in
+/// flight.
 pub(super) fn delete(
     state: &mut State,
     group: GroupName,

@@ -1,9 +1,14 @@
-//! Replicas that move between nodes.
+//! Applies partition reassignments, which move replicas between nodes.
 //!
-//! A move says at once what should be, and keeps what leaves until the group's leader reports this
-//! very move as over. A replica on a node that stays keeps its id, also one that was leaving and is
-//! wanted again; only a node without one gets a fresh one. So moves may follow each other at any
-//! pace, and to cancel one is to move back.
+//! A reassignment sets the desired replicas at once. The group's leader then changes the Raft
+//! membership and reports completion. A new reassignment may start at any time, and cancelling one
+//! is a reassignment back to the original nodes.
+//!
+//! Invariants:
+//! - A leaving replica is kept until the leader reports that this particular reassignment is
+//!   complete.
+//! - A node that already has a replica, even a leaving one, keeps that replica's id. Other nodes
+//!   get a new replica id.
 
 use std::sync::Arc;
 
@@ -18,7 +23,7 @@ use crate::{
     ReplicaSet, State, TopicConfig,
 };
 
-/// Wants the replicas of a partition on `nodes`, or where they were before the move under way.
+/// Reassigns a partition to `nodes`. `None` cancels the reassignment in progress.
 pub(super) fn begin(
     state: &mut State,
     partition: TopicIdPartition,
@@ -44,7 +49,7 @@ pub(super) fn begin(
     relocate(state, raft_group, &nodes)
 }
 
-/// Wants the replicas of a group on the nodes `to`, if they are wanted on `from` now.
+/// Reassigns a group to the nodes `to`, provided that it is currently assigned to `from`.
 pub(super) fn begin_group(
     state: &mut State,
     raft_group: RaftGroupId,
@@ -57,7 +62,7 @@ pub(super) fn begin_group(
         return Err(Refusal::UnknownRaftGroup { raft_group });
     };
     let index = match owner {
-        // Every node has a replica of the metadata.
+        // The metadata group cannot be reassigned, because every node has a replica of it.
         RaftGroupOwner::Metadata => return Err(Refusal::UnknownRaftGroup { raft_group }),
         RaftGroupOwner::Offsets(index) => index,
         RaftGroupOwner::Partition(id) => {
@@ -77,7 +82,7 @@ pub(super) fn begin_group(
     relocate(state, raft_group, to)
 }
 
-/// Wants the replicas of a group on `nodes`, which can have them.
+/// Assigns a group's replicas to `nodes`, which the caller has validated.
 pub(super) fn relocate(state: &mut State, raft_group: RaftGroupId, nodes: &[NodeId]) -> Change {
     let Some(set) = state.replica_set(raft_group) else {
         return Err(Refusal::UnknownRaftGroup { raft_group });
@@ -97,13 +102,13 @@ pub(super) fn relocate(state: &mut State, raft_group: RaftGroupId, nodes: &[Node
     {
         Arc::make_mut(topic).replication = nodes.len() as u32;
     }
-    // One that was damaged, leaving and removed may be wanted again.
+    // The new assignment may include a damaged replica that has already left the Raft membership.
     damage::replace_removed(&mut changed, raft_group, None)?;
     *state = changed;
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
-/// Where the replicas were before a move that can be cancelled.
+/// The nodes before the current reassignment, or `None` if there is nothing to cancel.
 fn before_move(set: &ReplicaSet) -> Option<Vec<NodeId>> {
     let from = &set.moving.as_ref()?.from;
     let is_back =
@@ -111,7 +116,7 @@ fn before_move(set: &ReplicaSet) -> Option<Vec<NodeId>> {
     (!is_back).then(|| from.clone())
 }
 
-/// Refuses more replicas than are allowed, and too few for what the topic's settings promise.
+/// Checks a replication factor against the maximum and against the topic's `min.insync.replicas`.
 fn check_count(config: &TopicConfig, given: u32) -> Result<(), Refusal> {
     if given > REPLICATION_MAX {
         let max = REPLICATION_MAX;
@@ -128,7 +133,7 @@ fn check_count(config: &TopicConfig, given: u32) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The replicas on these nodes: those that are there, and fresh ones.
+/// The replicas for `nodes`. Existing replicas are reused, and the others get new ids.
 fn seat(state: &mut State, set: &ReplicaSet, nodes: &[NodeId]) -> Result<Vec<Replica>, Refusal> {
     let newcomers = nodes.iter().filter(|&&node| set.kept_on(node).is_none());
     let first = reserve_replicas(state, newcomers.count() as u64)?;
@@ -148,8 +153,9 @@ fn seat(state: &mut State, set: &ReplicaSet, nodes: &[NodeId]) -> Result<Vec<Rep
     Ok(replicas.collect())
 }
 
-/// The move to `nodes`; `None` when none was under way, nothing leaves and nothing is new. One that
-/// goes back to where it began is a move like any other: the leader may have carried it out already.
+/// The record of a reassignment to `nodes`, or `None` if only the order changes and none is in
+/// progress. A cancellation also needs a record, because the leader may already have changed the
+/// membership.
 fn moving(set: &ReplicaSet, nodes: &[NodeId], number: u64) -> Option<ReplicaMove> {
     let leaving = set.kept().filter(|one| !nodes.contains(&one.node_id));
     let leaving: Vec<Replica> = leaving.copied().collect();
@@ -166,7 +172,8 @@ fn moving(set: &ReplicaSet, nodes: &[NodeId], number: u64) -> Option<ReplicaMove
     })
 }
 
-/// Ends a move, unless another one took its place or something that leaves is still a member.
+/// Completes a reassignment, unless a newer one has replaced it or a leaving replica is still a
+/// member.
 pub(super) fn end(
     state: &mut State,
     raft_group: RaftGroupId,

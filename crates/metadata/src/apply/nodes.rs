@@ -1,4 +1,5 @@
-//! Formation, and nodes that start, restart, move, or come back with another disk.
+//! Applies cluster formation and node registration: new nodes, restarts, new addresses and new
+//! disks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,9 +14,9 @@ use crate::{
     Refusal, Replica, State,
 };
 
-/// Most metadata voters; with fewer seeds, the largest odd number that they can fill.
+/// The maximum number of metadata voters. With fewer seeds, the largest odd number of them vote.
 const VOTERS_MAX: usize = 5;
-/// Replicas of an offsets partition, as far as there are nodes.
+/// The replication factor of offsets partitions, if the cluster has enough nodes.
 const OFFSETS_REPLICATION: usize = 3;
 
 pub(super) fn form(
@@ -115,7 +116,7 @@ fn is_node_id(node_id: NodeId) -> bool {
     (1..=i32::MAX.unsigned_abs()).contains(&node_id.0)
 }
 
-/// The same disk again: a newer process, or other addresses of the same one.
+/// Registers a known disk again, after a restart or with new addresses.
 fn restart(state: &mut State, known: &NodeRecord, node: NodeRegistration) -> Change {
     let (node_id, given) = (node.node_id, node.incarnation);
     let metadata_replica = known.metadata_replica;
@@ -142,13 +143,14 @@ fn restart(state: &mut State, known: &NodeRecord, node: NodeRegistration) -> Cha
     let reach = if given == known.registration.incarnation {
         Reach::Facts
     } else {
-        // What it finds damaged it tells again: an operator may have repaired it.
+        // An operator may have repaired the replicas. The new process reports any remaining damage
+        // again.
         damage::forget_on(state, node_id)
     };
     Ok((applied, reach))
 }
 
-/// Enters a node whose disk is new here, with its replica of the metadata group.
+/// Adds a new node and its replica of the metadata group.
 fn admit(state: &mut State, node: NodeRegistration, metadata_replica: ReplicaId, at_ms: i64) {
     let (node_id, node_uuid) = (node.node_id, node.node_uuid);
     state.metadata_set.replicas.push(Replica {
@@ -164,8 +166,8 @@ fn admit(state: &mut State, node: NodeRegistration, metadata_replica: ReplicaId,
     state.nodes.insert(node_id, Arc::new(record));
 }
 
-/// The place has another disk: all its replicas are dead, and each gets a successor there.
-/// Answers the successor in the metadata group.
+/// Handles a node that returns with a new disk. All of its replicas are marked as dead and replaced
+/// by new ones on that disk. Returns the id of the new metadata replica.
 fn replace_disk(
     state: &mut State,
     former: NodeUuid,
@@ -205,7 +207,7 @@ fn replace_disk(
     Ok(metadata_replica)
 }
 
-/// A disk that will not come back has nothing left to delete.
+/// Bans a disk permanently, and drops the deletions that it has not confirmed.
 pub(super) fn retire_disk(state: &mut State, node_id: NodeId, disk: NodeUuid) {
     state.retired_disks.insert(disk);
     let unconfirmed: Vec<_> = state.to_delete_on(node_id).collect();
@@ -214,7 +216,7 @@ pub(super) fn retire_disk(state: &mut State, node_id: NodeId, disk: NodeUuid) {
     }
 }
 
-/// Takes `count` replica ids, none ever given out before, and answers the first.
+/// Allocates `count` unused replica ids and returns the first.
 pub(super) fn reserve_replicas(state: &mut State, count: u64) -> Result<ReplicaId, Refusal> {
     let first = state.next_replica;
     state.next_replica = ReplicaId(first.0.checked_add(count).ok_or(Refusal::Exhausted)?);

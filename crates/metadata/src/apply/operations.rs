@@ -1,4 +1,5 @@
-//! The cluster's level, its metadata voters, and what operators want.
+//! Applies cluster-wide decisions: the feature level, metadata voters, decommissioning and
+//! balancing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,8 +20,8 @@ pub(super) fn raise_level(state: &mut State, level: Level, at_ms: i64) -> (Metad
     (MetadataEffect::Done, Reach::Facts)
 }
 
-/// Puts the voters before the other replicas of the metadata group, whose leader brings its
-/// membership there.
+/// Moves the given voters to the front of the metadata replica list. The controller then changes
+/// the Raft membership to match.
 pub(super) fn set_voters(state: &mut State, nodes: &[NodeId]) -> Change {
     let distinct: BTreeSet<_> = nodes.iter().collect();
     let are_known = nodes.iter().all(|&node| state.node(node).is_some());
@@ -61,7 +62,7 @@ pub(super) fn set_wish(state: &mut State, node_id: NodeId, wish: NodeWish) -> Ch
     Ok((MetadataEffect::Done, reach))
 }
 
-/// Forgets a node on which nothing rests any more.
+/// Removes a node that has no replicas and is not a metadata voter.
 pub(super) fn remove_node(state: &mut State, node_id: NodeId, node_uuid: NodeUuid) -> Change {
     let known = state.node(node_id).map(|node| node.registration.node_uuid);
     if known != Some(node_uuid) {

@@ -1,10 +1,11 @@
-//! Prepares the metadata of the last surviving disk to start a cluster again.
+//! Disaster recovery: prepares the metadata on the last surviving disk for restarting the cluster.
 //!
-//! The lost nodes may have committed commands that this disk never received. Whatever those commands allocated may
-//! still be known to clients, so it must not be allocated again.
+//! The lost nodes may have committed commands that this disk never received. Clients may still know
+//! the ids that those commands allocated, so the ids must not be allocated again.
 //!
 //! Invariants:
-//! - These changes are not commands. They are applied offline to the only replica, which stores them as a snapshot.
+//! - These changes are not commands. They are applied offline to the only replica, which stores
+//!   them as a snapshot.
 //! - Every counter moves ahead by more than the lost commands can plausibly have consumed.
 
 use std::collections::BTreeMap;
@@ -21,7 +22,8 @@ use crate::{GroupRecord, MembershipReport, Replica, State};
 
 /// The jump of every 64-bit counter.
 const IDS_AHEAD: u64 = 1 << 32;
-/// The jump of the producer id counter, which is unique in its low 32 bits.
+/// The jump of the producer id counter. It is smaller because producer ids must be unique in their
+/// low 32 bits.
 const PRODUCER_IDS_AHEAD: i64 = 1 << 28;
 /// The jump of a consumer group's generation, which has 31 bits.
 const GENERATIONS_AHEAD: i32 = 1_000_000;
@@ -73,8 +75,9 @@ impl State {
         }
     }
 
-    /// Assigns a replica of a Raft group to the surviving disk, unless it has one, and returns its id. `stored` is
-    /// the replica that the disk holds. Without one, a new id is allocated for an empty replica.
+    /// Assigns a replica of a Raft group to the surviving disk, unless one is already assigned, and
+    /// returns its id. `stored` is the replica found on the disk. If there is none, a new id is
+    /// allocated.
     pub fn assign_to_survivor(
         &mut self,
         raft_group: RaftGroupId,

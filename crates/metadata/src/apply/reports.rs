@@ -1,11 +1,12 @@
-//! What nodes report: leaders, memberships, finished deletions.
+//! Applies reports from nodes: new leaders, committed memberships and completed deletions.
 
 use floe_model::{NodeId, NodeUuid, RaftGroupId};
 
 use super::{Change, Reach, damage};
 use crate::{LeaderReport, MembershipReport, MetadataEffect, Refusal, State};
 
-/// Takes over every newer report. Reports of deleted groups are late, not wrong.
+/// Stores each leader report that is newer than the known one. Reports for deleted groups are
+/// ignored.
 pub(super) fn leaders(
     state: &mut State,
     leaders: &[(RaftGroupId, LeaderReport)],
@@ -14,7 +15,7 @@ pub(super) fn leaders(
     for &(raft_group, report) in leaders {
         let known = state.replica_set(raft_group);
         let newer = |set: &crate::ReplicaSet| set.leader.is_none_or(|led| report.epoch > led.epoch);
-        // Looks before it takes mutable access, which would copy a record that readers share.
+        // Check before taking mutable access, because that copies a record that readers share.
         if known.is_some_and(newer) && state.report_leader(raft_group, report) {
             reach = Reach::Facts;
         }

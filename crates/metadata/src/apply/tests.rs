@@ -1,4 +1,4 @@
-//! The rules of each command, one by one, and invariants over random histories.
+//! Tests of each command, and of invariants over random command histories.
 #![allow(clippy::unwrap_used)]
 
 mod access;

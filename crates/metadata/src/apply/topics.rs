@@ -1,4 +1,4 @@
-//! Topics that are made, grown, changed and deleted.
+//! Applies the commands that create, alter and delete topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use crate::{
     Partition, Refusal, Replica, ReplicaSet, State, Tombstone, Topic, TopicConfig,
 };
 
-/// Replicas of a topic that does not say.
+/// The replication factor of a topic that does not specify one.
 const REPLICATION_DEFAULT: u32 = 3;
 
-/// Makes a topic, with its replicas on `nodes` if they are named.
+/// Creates a topic. If `nodes` is given, it is the replica assignment of each partition.
 pub(super) fn create(
     state: &mut State,
     mut new: NewTopic,
@@ -25,7 +25,8 @@ pub(super) fn create(
 ) -> Change {
     let topic_id = new.topic_id;
     if let Some(existing) = state.topic_named(&new.name) {
-        // Made by an earlier attempt whose answer is forgotten by now.
+        // An earlier attempt of this request created the topic, and its outcome is no longer
+        // remembered.
         let is_ours = existing.topic_id == topic_id;
         if new.if_not_exists || is_ours {
             let topic_id = existing.topic_id;
@@ -80,13 +81,15 @@ pub(super) fn create(
     ))
 }
 
-/// How many replicas a topic gets that asks for `given`, and the most that it could have.
+/// Returns the effective replication factor for `given`, and the highest one that the cluster
+/// allows.
 fn replication_of(state: &State, given: Option<u32>) -> (u32, u32) {
     let max = REPLICATION_MAX.min(takers(state).count() as u32);
     (given.unwrap_or(REPLICATION_DEFAULT.min(max)), max)
 }
 
-/// Changes settings and adds partitions, with their replicas on `nodes` if they are named.
+/// Changes a topic's settings and adds partitions. If `nodes` is given, it assigns the new
+/// replicas.
 pub(super) fn alter(
     state: &mut State,
     topic_id: TopicId,
@@ -110,7 +113,7 @@ pub(super) fn alter(
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
-/// Edits settings; with `replace`, those not named return to their defaults.
+/// Edits a topic's settings. With `replace`, settings that are not named return to their defaults.
 pub(super) fn edit_config(
     state: &mut State,
     topic_id: TopicId,
@@ -166,7 +169,7 @@ pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change
     Ok((MetadataEffect::TopicDeleted { raft_groups }, Reach::Layout))
 }
 
-/// The nodes that may hold bytes of a group on the disk that they have now.
+/// The nodes whose current disk may hold data of the group.
 fn holders(state: &State, set: &ReplicaSet) -> BTreeSet<NodeId> {
     let present = |replica: &&Replica| {
         let node = state.node(replica.node_id);
@@ -179,7 +182,8 @@ fn holders(state: &State, set: &ReplicaSet) -> BTreeSet<NodeId> {
         .collect()
 }
 
-/// Adds at least one partition to a topic, on `nodes` if they are named, until it has `count`.
+/// Increases a topic's partition count to `count`. If `nodes` is given, it assigns the new
+/// replicas.
 fn extend(
     state: &mut State,
     topic: &mut Topic,
@@ -243,7 +247,7 @@ fn check_assignment(
     }
 }
 
-/// Whether one partition can have its replicas on these nodes.
+/// Checks that `nodes` is not empty and names only distinct, known nodes.
 pub(super) fn check_nodes(state: &State, nodes: &[NodeId]) -> Result<(), AssignmentFault> {
     if nodes.is_empty() {
         return Err(AssignmentFault::NoNode);
@@ -259,7 +263,7 @@ pub(super) fn check_nodes(state: &State, nodes: &[NodeId]) -> Result<(), Assignm
     Ok(())
 }
 
-/// The ids that the next `count` Raft groups get; they are taken by [`add`].
+/// The ids of the next `count` Raft groups. They are not allocated until [`add`] is called.
 fn next_raft_groups(state: &State, count: u32) -> Result<Vec<RaftGroupId>, Refusal> {
     let next = state.next_raft_group.0;
     let end = next
@@ -279,7 +283,7 @@ fn add(state: &mut State, topic: &mut Topic, sets: Vec<ReplicaSet>) {
     }
 }
 
-/// Replica sets for new Raft groups, over all nodes and by their present load.
+/// Creates replica sets for new Raft groups, choosing the nodes by their current load.
 pub(super) fn place(
     state: &mut State,
     replication: usize,
@@ -317,8 +321,8 @@ fn seat(
     Ok(sets)
 }
 
-/// Nodes for the replicas of new partitions, none of them dead; `None` if there are too few that
-/// are alive, or the partitions are refused anyway. The preferred leader of each comes first.
+/// Chooses live nodes for the replicas of new partitions, with the preferred leader first. Returns
+/// `None` if too few nodes are alive or the request is invalid.
 #[must_use]
 pub fn places_alive(
     state: &State,
@@ -340,7 +344,7 @@ pub fn places_alive(
     ))
 }
 
-/// The nodes that are to get new replicas: all but those that leave.
+/// The nodes that may receive new replicas, which excludes draining nodes.
 fn takers(state: &State) -> impl Iterator<Item = &NodeRecord> {
     let stays = |node: &&NodeRecord| state.wish(node.registration.node_id) == NodeWish::Stay;
     state.nodes().filter(stays)

@@ -1,12 +1,15 @@
-//! Plans `floe cluster balance`: spreads replicas over racks, evens out disks, then replica and leader counts.
+//! Plans `floe cluster balance`: spreads replicas over racks, then evens out disk usage, replica
+//! counts and leader counts.
 //!
-//! Disk usage and replica counts can conflict. Counts take priority on disks that are at most half full, and disk
-//! usage takes priority above that. Counts are also evened out as long as all disks stay equally full.
+//! Disk usage and replica counts can conflict. Counts take priority on disks that are at most half
+//! full, and disk usage takes priority above that. Counts are also evened out as long as all disks
+//! stay equally full.
 //!
-//! Balancing ends, and a second order finds nothing, because every move improves one of these measures without
-//! worsening an earlier one:
+//! Balancing terminates, and a second run moves nothing, because every move improves one of these
+//! measures without worsening an earlier one:
 //! 1. the number of replica pairs that share a rack;
-//! 2. until all disks are equally full: the usage of those that are more than half full, fullest first;
+//! 2. until all disks are equally full, the usage of those that are more than half full, fullest
+//!    first;
 //! 3. the variance of replica counts;
 //! 4. the variance of disk usage;
 //! 5. the variance of preferred leader counts.
@@ -20,9 +23,9 @@ use super::cluster_view::{HALF_FULL, Node, Picture, ROOMY, RaftGroupPlacement, p
 use super::constraints::replaced;
 use super::counts::Counts;
 
-/// Disks that differ by no more are even, in parts of a disk.
+/// Disks count as equally full if their usage differs by at most this many millionths.
 pub(super) const EVEN: u64 = 20_000;
-/// Smaller replicas make no difference to a disk.
+/// Replicas smaller than this are ignored when disk usage is balanced.
 pub(super) const BYTES_MIN: u64 = 1 << 20;
 
 impl Picture {
@@ -40,7 +43,8 @@ impl Picture {
         }
     }
 
-    /// The nodes of a group once one of its replicas left a rack for another that has two fewer.
+    /// The group's nodes after moving one replica to a rack that holds at least two fewer of its
+    /// replicas.
     fn over_racks(&self, group: &RaftGroupPlacement) -> Option<Vec<NodeId>> {
         let beside = |node: NodeId| {
             let others = group.nodes.iter().copied().filter(|&one| one != node);
@@ -60,8 +64,8 @@ impl Picture {
         Some(replaced(&group.nodes, source, target))
     }
 
-    /// Takes replicas off the fullest disk, the largest first, as long as any brings it closer to an emptier
-    /// one. Each replica is looked at once.
+    /// Moves replicas off the fullest disk, largest first, as long as that narrows the gap to an
+    /// emptier disk. Each replica is considered once.
     fn even_disks(&mut self) {
         let mut left: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
         let mut places: Vec<usize> = (0..self.groups.len()).collect();
@@ -90,7 +94,8 @@ impl Picture {
         }
     }
 
-    /// The nodes of a group after its replica moves from `source` to the emptiest disk for which that narrows the gap.
+    /// The group's nodes after moving its replica from `source` to the emptiest suitable disk.
+    /// Returns `None` if no move narrows the gap in disk usage.
     fn to_emptier(
         &self,
         group: &RaftGroupPlacement,

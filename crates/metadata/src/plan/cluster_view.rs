@@ -1,7 +1,8 @@
-//! Nodes and groups as the rules look at them, with what is under way and what was just planned.
+//! The planner's model of the nodes and Raft groups, including running and newly planned
+//! reassignments.
 //!
-//! Planned moves are charged at once: to the disks that have to take them, and to the nodes that send
-//! and receive, which do no more than so much at a time.
+//! A planned reassignment is accounted for immediately: its bytes count against the target disk,
+//! and its load counts against the sending and receiving nodes, whose concurrency is limited.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,23 +12,23 @@ use floe_model::{NodeId, RaftGroupId, TopicId};
 use super::{Cause, Facts, Move, NodeCondition, Sizes};
 use crate::{NodeWish, Replica, ReplicaSet, State};
 
-/// Parts of a disk are millionths.
+/// Disk usage is measured in millionths of the disk's size.
 const WHOLE: u64 = 1_000_000;
-/// A disk fuller than this gives replicas away, and no disk takes a replica that would fill it beyond this.
+/// Replicas are moved off a disk that is fuller than this, and no move may fill a disk beyond it.
 pub(super) const NEARLY_FULL: u64 = WHOLE / 100 * 90;
-/// Up to this a disk takes replicas that need not leave theirs.
+/// An optional move may fill the target disk up to this level.
 pub(super) const ROOMY: u64 = WHOLE / 100 * 80;
 /// Up to this, balancing cares more about replica counts than about disk usage.
 pub(super) const HALF_FULL: u64 = WHOLE / 2;
 /// When the target disk of a move gets fuller than this, the move is redirected.
 pub(super) const FULL: u64 = WHOLE / 100 * 95;
 
-/// What a node sends and receives at once: two replicas, or 8 small ones. Each small one costs a few synced
-/// writes and elections, for which producers wait.
+/// The limit on a node's concurrent reassignments: two large replicas or eight small ones. Even a
+/// small one costs a few synced writes and elections, which delay producers.
 const LOAD_MAX: u32 = 8;
 const SMALL_BYTES: u64 = 64 << 20;
 
-/// `bytes` as parts of a disk; 0 where its size is not known.
+/// `bytes` in millionths of the disk's size, or 0 if the size is unknown.
 pub(super) fn parts(bytes: u64, size_bytes: u64) -> u64 {
     let parts = u128::from(bytes) * u128::from(WHOLE) / u128::from(size_bytes.max(1));
     match size_bytes {
@@ -40,13 +41,13 @@ pub(super) fn parts(bytes: u64, size_bytes: u64) -> u64 {
 #[derive(Clone, Debug)]
 pub(super) struct Node {
     pub(super) rack: Option<String>,
-    /// Whether it is to keep what it has.
+    /// Whether the node keeps its replicas, that is, it is not draining.
     pub(super) stays: bool,
     pub(super) is_there: bool,
     pub(super) silent_for: Duration,
     pub(super) size_bytes: u64,
     used_bytes: u64,
-    /// On its way here.
+    /// Bytes that reassignments will still copy to this node.
     incoming_bytes: u64,
     /// About to be deleted.
     outgoing_bytes: u64,
@@ -77,13 +78,14 @@ impl Node {
         parts(self.used_bytes, self.size_bytes)
     }
 
-    /// How full it will be once everything under way is over.
+    /// The disk usage after all running and planned reassignments have completed.
     pub(super) fn will_be_filled(&self) -> u64 {
         let used = self.used_bytes + self.incoming_bytes;
         parts(used.saturating_sub(self.outgoing_bytes), self.size_bytes)
     }
 
-    /// Whether `bytes` more leave it at most as full as `limit`, before anything is deleted.
+    /// Whether the disk usage stays within `limit` after adding `bytes`, ignoring pending
+    /// deletions.
     pub(super) fn has_room(&self, bytes: u64, limit: u64) -> bool {
         let used = self.used_bytes + self.incoming_bytes + bytes;
         parts(used, self.size_bytes) <= limit
@@ -94,18 +96,18 @@ impl Node {
 #[derive(Clone, Debug)]
 pub(super) struct RaftGroupPlacement {
     pub(super) raft_group: RaftGroupId,
-    /// Whether it coordinates consumer groups.
+    /// Whether the group is an offsets partition, whose leader coordinates consumer groups.
     pub(super) is_coordinator: bool,
     /// The topic of a partition.
     pub(super) topic: Option<TopicId>,
-    /// Where its replicas are wanted, preferred leader first.
+    /// The assigned nodes, with the preferred leader first.
     pub(super) nodes: Vec<NodeId>,
-    /// Those of them that do not count yet, or no more.
+    /// The assigned nodes whose replica is not a voter yet, or is damaged.
     incomplete: Vec<NodeId>,
     pub(super) under_way: Option<UnderWay>,
-    /// Of a whole replica.
+    /// The size of a complete replica.
     pub(super) bytes: u64,
-    /// Of each replica that there is.
+    /// The current size of each existing replica.
     present: BTreeMap<NodeId, u64>,
     leader: Option<NodeId>,
 }
@@ -146,7 +148,7 @@ impl RaftGroupPlacement {
         }
     }
 
-    /// The nodes that a move brings a replica to.
+    /// The nodes to which the current reassignment adds a replica.
     pub(super) fn added(&self) -> Vec<NodeId> {
         let Some(under_way) = &self.under_way else {
             return Vec::new();
@@ -155,13 +157,13 @@ impl RaftGroupPlacement {
         self.nodes.iter().filter(is_new).copied().collect()
     }
 
-    /// What a node still has to receive of a replica.
+    /// The number of bytes that `node` must still receive to have a complete replica.
     fn lacking(&self, node: NodeId) -> u64 {
         self.bytes
             .saturating_sub(self.present.get(&node).copied().unwrap_or(0))
     }
 
-    /// Replicas that are wanted no more and still on disk.
+    /// The replicas that are no longer assigned but still on disk, with their sizes.
     fn surplus(&self) -> Vec<(NodeId, u64)> {
         let present = self.present.iter().map(|(&node, &bytes)| (node, bytes));
         present
@@ -177,7 +179,7 @@ impl RaftGroupPlacement {
     }
 }
 
-/// Everything that the rules look at.
+/// The cluster as the planner sees it.
 #[derive(Clone)]
 pub(super) struct Picture {
     pub(super) nodes: BTreeMap<NodeId, Node>,
@@ -185,11 +187,11 @@ pub(super) struct Picture {
     pub(super) gone_after: Duration,
     pub(super) succeeded_after: Duration,
     pub(super) is_balancing: bool,
-    /// Whether nodes do no more than so much at once.
+    /// Whether the limit on concurrent reassignments per node applies.
     pub(super) is_paced: bool,
     /// The moves of the present round.
     planned: Vec<Move>,
-    /// Something has to wait until nodes have less to do.
+    /// Whether a reassignment was postponed because its nodes are busy.
     pub(super) is_held_up: bool,
 }
 
@@ -234,7 +236,7 @@ impl Picture {
         std::mem::take(&mut self.planned)
     }
 
-    /// What was under way when the picture was made.
+    /// The reassignments that were already in progress when this view was built.
     pub(super) fn under_way(&self) -> Vec<Move> {
         let moving = self.groups.iter().filter_map(|group| {
             let under_way = group.under_way.as_ref()?;
@@ -254,12 +256,12 @@ impl Picture {
         self.nodes.get(&node).is_some_and(|node| node.is_there)
     }
 
-    /// Whether a group's replica on the node counts.
+    /// Whether the group's replica on `node` is a reachable, undamaged voter.
     pub(super) fn is_up(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
         self.is_there(node) && !group.incomplete.contains(&node)
     }
 
-    /// Plans a move of the group at `place`, unless a node has enough to do.
+    /// Plans a reassignment of the group at `index`, unless one of its nodes is too busy.
     pub(super) fn begin(&mut self, place: usize, to: Vec<NodeId>, cause: Cause) {
         let group = &self.groups[place];
         let added = to.iter().filter(|node| !group.nodes.contains(node));
@@ -301,7 +303,8 @@ impl Picture {
         self.charge(place);
     }
 
-    /// Whether both the node and the group's leader, which sends the copy, have capacity for another move.
+    /// Whether both the node and the group's leader, which sends the data, have capacity for
+    /// another move.
     pub(super) fn can_take(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
         let mut busy = [Some(node), group.leader].into_iter().flatten();
         !self.is_paced
@@ -311,7 +314,8 @@ impl Picture {
             })
     }
 
-    /// Moves that go on take room and time. One that stands still takes room only.
+    /// Accounts for a reassignment's disk space and load. If its target is unreachable, only the
+    /// space counts.
     fn charge(&mut self, place: usize) {
         let group = &self.groups[place];
         for id in group.added() {
@@ -341,7 +345,7 @@ impl Picture {
         }
     }
 
-    /// Ends what is under way as if time had passed; what nodes that are silent hold up stays so.
+    /// Simulates the completion of all reassignments, except those whose target is unreachable.
     pub(super) fn settle(&mut self) {
         for place in 0..self.groups.len() {
             let group = &self.groups[place];

@@ -1,4 +1,4 @@
-//! What must move: off nodes that are gone or leave, off full disks.
+//! Plans the mandatory reassignments: off failed nodes, draining nodes and nearly full disks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use floe_model::NodeId;
 use super::cluster_view::{FULL, NEARLY_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
 use super::{Cause, Move, Obstacle, StuckReplica};
 
-/// Replicas of a coordinator of groups, as soon as there are as many nodes.
+/// The replication factor of an offsets partition, once the cluster has enough nodes.
 pub(super) const COORDINATOR_REPLICAS: usize = 3;
-/// Targets are compared by tenths of their disks: those that are about as full share the work.
+/// Target disks are compared in steps of 10%, so that similarly full disks share the new replicas.
 const TENTH: u64 = 100_000;
 
 impl Picture {
@@ -36,8 +36,8 @@ impl Picture {
         self.take_planned()
     }
 
-    /// Nodes that have been silent for so long and have replicas, unless they are more than one node or
-    /// rack.
+    /// The nodes that hold replicas and have been unreachable for at least `after`. Returns none if
+    /// there are several and they are not all in one rack.
     fn gone(&self, after: Duration, coordinators: bool) -> BTreeSet<NodeId> {
         let is_host = |id: &NodeId| {
             let groups = self.groups.iter();
@@ -71,8 +71,8 @@ impl Picture {
         }
     }
 
-    /// Whether a majority of the replicas is there and, unless all of `left` are silent anyway, each of
-    /// those that stay.
+    /// Whether the replicas on `left` may be moved. A majority of the group must be available. If
+    /// any of those replicas is still available, all remaining replicas must be available too.
     fn may_move(&self, group: &RaftGroupPlacement, left: &[NodeId]) -> bool {
         let is_up = |node: &&NodeId| self.is_up(group, **node);
         let up = group.nodes.iter().filter(is_up).count();
@@ -81,7 +81,7 @@ impl Picture {
             && (!left.iter().any(|node| is_up(&node)) || others.all(|node| is_up(&node)))
     }
 
-    /// The nodes of a group with others in the places of `left`, as far as there are any.
+    /// The group's nodes with each node in `left` replaced, where a suitable target exists.
     fn successors(&self, group: &RaftGroupPlacement, left: &[NodeId]) -> Vec<NodeId> {
         let staying = self.nodes.values().filter(|node| node.stays).count();
         let mut to = group.nodes.clone();
@@ -92,7 +92,8 @@ impl Picture {
             to.remove(at);
             match self.target(group, &to, NEARLY_FULL, |_| true) {
                 Some(target) => to.insert(at, target),
-                // There will be fewer nodes than it has replicas.
+                // Shrink an offsets partition if the cluster will have fewer nodes than it has
+                // replicas.
                 None if group.is_coordinator && (1..=to.len()).contains(&staying) => {}
                 None => to.insert(at, node),
             }
@@ -100,8 +101,8 @@ impl Picture {
         to
     }
 
-    /// Where another replica of the group goes best beside those on `others`: to the rack that has fewest
-    /// of them, then to the emptiest disk.
+    /// The best node for a new replica, given the replicas on `others`. It prefers the rack with
+    /// the fewest of those replicas, and then the emptiest disk.
     pub(super) fn target(
         &self,
         group: &RaftGroupPlacement,
@@ -143,7 +144,8 @@ impl Picture {
         nodes.filter(|other| other.rack == node.rack).count()
     }
 
-    /// Gives coordinators the replicas that they lack, and their leaders to different nodes.
+    /// Adds missing replicas to offsets partitions, and spreads their preferred leaders over the
+    /// nodes.
     fn complete_coordinators(&mut self) {
         let takes = |node: &&Node| node.stays && node.is_there;
         let there = self.nodes.values().filter(takes).count();
@@ -169,7 +171,8 @@ impl Picture {
         }
     }
 
-    /// Takes moves elsewhere whose target is silent, full, or to leave, where their reason still holds.
+    /// Redirects reassignments whose target is unreachable, full or draining, if they are still
+    /// needed.
     fn redirect(&mut self) {
         for place in 0..self.groups.len() {
             let group = &self.groups[place];
@@ -197,7 +200,7 @@ impl Picture {
         }
     }
 
-    /// Takes replicas off disks that are nearly full, to some that stay roomy.
+    /// Moves replicas from nearly full disks to disks that have plenty of space.
     fn relieve_disks(&mut self) {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         for node_id in nodes {
@@ -210,7 +213,8 @@ impl Picture {
         }
     }
 
-    /// The replica to take off a disk: the smallest that is enough, else the largest.
+    /// Chooses the replica to move off a nearly full disk: the smallest that frees enough space, or
+    /// else the largest.
     fn relief(&self, node_id: NodeId) -> Option<(usize, Vec<NodeId>)> {
         let node = self.nodes.get(&node_id)?;
         let excess = node
@@ -231,7 +235,8 @@ impl Picture {
         moves.find_map(|(place, group)| Some((place, self.elsewhere(group, node_id, ROOMY)?)))
     }
 
-    /// Whether the group has a replica on the node, all of them are there and none moves.
+    /// Whether the group has a replica on `node`, all its replicas are available, and it is not
+    /// being reassigned.
     pub(super) fn is_whole_on(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
         let mut nodes = group.nodes.iter();
         group.nodes.contains(&node)
@@ -239,8 +244,8 @@ impl Picture {
             && nodes.all(|&node| self.is_up(group, node))
     }
 
-    /// The nodes of a group once its replica on `node` is on another one whose rack has no more of the
-    /// others.
+    /// The group's nodes after moving its replica off `node`, without worsening the spread over
+    /// racks.
     fn elsewhere(
         &self,
         group: &RaftGroupPlacement,

@@ -1,9 +1,11 @@
-//! Evens out how many replicas each node holds, and of how many groups it is the preferred leader.
+//! Evens out the number of replicas and preferred leaderships per node.
 //!
-//! Partitions and group coordinators are counted separately. Moves that also even out a topic come first, so that
-//! a new node receives a share of every topic's load and not only idle partitions.
+//! Topic partitions and offsets partitions are counted separately. Moves that also even out a topic
+//! come first, so that a new node receives a share of every topic's load and not only idle
+//! partitions.
 //!
-//! Invariant: a count moves only to a node that has at least two fewer, so the variance always falls.
+//! Invariant: a replica or leadership moves only to a node that has at least two fewer, so the
+//! variance always falls.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,13 +16,14 @@ use super::balance::{BYTES_MIN, EVEN, takes_part};
 use super::cluster_view::{HALF_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
 use super::constraints::replaced;
 
-/// Changes of the preferred leader in one round. Each is a metadata command and a leadership transfer.
+/// The maximum number of preferred leader changes per round. Each costs a metadata command and a
+/// leader transfer.
 const LEADER_CHANGES_MAX: usize = 64;
 
 /// Replicas or preferred leaderships per node.
 #[derive(Default)]
 pub(super) struct Counts {
-    /// By whether the group is a coordinator.
+    /// The count per node, kept separately for offsets partitions (`true`) and topic partitions.
     totals: BTreeMap<(bool, NodeId), i64>,
     by_topic: BTreeMap<(Option<TopicId>, NodeId), i64>,
 }
@@ -30,7 +33,7 @@ impl Counts {
         Self::of_first(groups, usize::MAX)
     }
 
-    /// Counts the first `places` nodes of each group.
+    /// Counts only the first `positions` nodes of each group.
     fn of_first(groups: &[RaftGroupPlacement], places: usize) -> Self {
         let mut counts = Self::default();
         for group in groups {
@@ -61,8 +64,8 @@ impl Counts {
         count.copied().unwrap_or(0)
     }
 
-    /// Of the pairs of a source and a target, the one that evens out most. Its counts within the group's topic
-    /// must differ by at least `topic_gap_min`.
+    /// Chooses the source and target pair whose counts differ most. Within the group's topic, their
+    /// counts must differ by at least `topic_gap_min`.
     fn best(
         &self,
         group: &RaftGroupPlacement,
@@ -83,8 +86,8 @@ impl Counts {
     }
 }
 
-/// The gaps within a topic that successive passes require: a move that evens the topic out, one that leaves it
-/// as even as it is, and any move.
+/// The minimum gap within a topic for each of three passes. The first pass allows only moves that
+/// even the topic out, the second also neutral moves, and the third any move.
 const TOPIC_GAPS: [i64; 3] = [2, 1, i64::MIN];
 
 impl Picture {
@@ -211,8 +214,8 @@ impl Picture {
         self.begin(place, to, Cause::Leaders);
     }
 
-    /// Changes that pass one leadership through intermediate nodes, for when the busiest and the idlest node share
-    /// no group. The idlest node's change comes first.
+    /// Finds a chain of leader changes for the case that the busiest and the idlest node share no
+    /// group. The change that gives the idlest node a leadership comes first.
     fn leader_chain(&self, counts: &Counts, is_coordinator: bool) -> Vec<(usize, NodeId)> {
         let mut edges: BTreeMap<NodeId, BTreeMap<NodeId, usize>> = BTreeMap::new();
         let groups = self.groups.iter().enumerate();
@@ -223,7 +226,8 @@ impl Picture {
         }
         let led = |node| counts.of_kind(is_coordinator, node);
         for &start in edges.keys() {
-            // For each node that was reached, the group that it takes over and from which node.
+            // For each visited node, the group that it would take over and that group's preferred
+            // leader.
             let mut reached: BTreeMap<NodeId, (usize, NodeId)> = BTreeMap::new();
             let mut queue = VecDeque::from([start]);
             while let Some(mut node) = queue.pop_front() {

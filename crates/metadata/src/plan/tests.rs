@@ -1,4 +1,4 @@
-//! Clusters that plans are carried out on, command by command, as leaders would.
+//! Test clusters that execute plans command by command, as the groups' leaders would.
 #![allow(clippy::unwrap_used)]
 
 mod clusters;
@@ -22,7 +22,7 @@ use crate::{
 
 const GIB: u64 = 1 << 30;
 const MINUTE: Duration = Duration::from_secs(60);
-/// Small enough that a plan that goes on for ever is found, and more than any other takes.
+/// A bound that detects endless planning. Every terminating plan needs fewer rounds.
 const ROUNDS_MAX: usize = 2000;
 
 /// A cluster at level 2, with disks of 1 TiB.
@@ -83,7 +83,7 @@ impl World {
         self.apply(command).unwrap();
     }
 
-    /// A topic with a partition on each of these lists of nodes, of so many bytes.
+    /// Adds a topic with one partition of `bytes` bytes on each list of nodes.
     fn add_topic(&mut self, tag: u8, partitions: &[&[u32]], bytes: u64) {
         let first = self.groups().len();
         self.does(Command::CreateTopicAt {
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    /// Ends the moves that no silent node holds up, as the leaders of the groups do.
+    /// Completes the reassignments that no unreachable node blocks, as the groups' leaders would.
     fn end_moves(&mut self) {
         for raft_group in self.groups() {
             let set = self.set(raft_group).clone();
@@ -214,7 +214,7 @@ impl World {
         }
     }
 
-    /// Carries plans out until there is none; answers how many moves that took.
+    /// Executes plans until none is left, and returns the number of moves.
     fn run(&mut self) -> usize {
         let mut moved = 0;
         for _ in 0..ROUNDS_MAX {

@@ -1,8 +1,8 @@
-//! The requests that were answered last, so that each is carried out once.
+//! Remembers the outcomes of recent requests, so that each request is applied only once.
 //!
-//! A client that gets no answer asks again, through another node if need be, while a network may
-//! hold the first attempt back until long after the call is over. All attempts carry one id: the
-//! late one is known by it, changes nothing, and gets the answer of before.
+//! A client that gets no response retries, possibly through another node, and the network may
+//! deliver the first attempt much later. All attempts carry the same request id. A duplicate
+//! changes nothing and gets the original outcome.
 
 use std::collections::VecDeque;
 
@@ -11,18 +11,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Outcome, encode_outcome};
 
-/// How many are remembered: far more than are made while a network holds one back.
+/// The number of remembered outcomes. It far exceeds the requests made while one attempt can be
+/// delayed.
 const KEPT: usize = 1024;
-/// Longest answer that is remembered, encoded, bytes. Only a refusal that quotes an overlong setting
-/// is longer, and that is refused again.
+/// The maximum encoded size of a remembered outcome. Only a refusal that quotes an overlong setting
+/// is larger, and a retry of that request is refused again anyway.
 const ANSWER_BYTES_MAX: usize = 512;
 
-/// The last answers, the newest at the end.
+/// The most recent outcomes, with the newest at the back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AnsweredRequests(VecDeque<(RequestId, Outcome)>);
 
 impl AnsweredRequests {
-    /// The answer to a request, if it had one.
+    /// The outcome of a request, if it is remembered.
     pub(crate) fn answer(&self, id: RequestId) -> Option<&Outcome> {
         let known = self.0.iter().rev().find(|(answered, _)| *answered == id);
         known.map(|(_, outcome)| outcome)

@@ -1,7 +1,7 @@
-//! The cluster and its nodes.
+//! The records of the cluster and its nodes.
 //!
-//! A node id is a place, a node uuid a disk. A place that comes back with a new disk is the
-//! same node with none of its former replicas: those are dead and never come back.
+//! The operator configures a node id, whereas a node uuid identifies a disk. A node that returns
+//! with a new disk keeps its id but loses its replicas, which are marked as dead and never return.
 
 use floe_model::{ClusterId, Incarnation, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
@@ -13,22 +13,22 @@ pub struct Formation {
     pub cluster_id: ClusterId,
     /// Its configured name.
     pub name: String,
-    /// The seeds by node id; the i-th, counted from 1, had metadata replica id i.
+    /// The seeds, sorted by node id. The i-th seed, counting from 1, had metadata replica id i.
     pub seeds: Vec<(NodeId, NodeUuid)>,
-    /// How many of them, from the first on, were metadata voters: 1, 3 or 5.
+    /// The number of initial metadata voters (1, 3 or 5), which were the first seeds.
     pub voters: u32,
     /// Time of the proposal.
     pub formed_at_ms: i64,
 }
 
-/// A node as it presents itself at its start.
+/// The identity and addresses that a node registers when it starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRegistration {
-    /// The configured place.
+    /// The configured node id.
     pub node_id: NodeId,
     /// The disk.
     pub node_uuid: NodeUuid,
-    /// The process start; grows on one disk.
+    /// A counter that increases with each process start on this disk.
     pub incarnation: Incarnation,
     /// `host:port` for native clients.
     pub client_addr: String,
@@ -53,7 +53,7 @@ pub struct NodeRecord {
     pub registered_at_ms: i64,
 }
 
-/// A replica whose disk is gone and that is still part of a Raft membership.
+/// A replica whose disk is lost but which is still listed in its group's Raft membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadReplica {
     /// The Raft group to remove it from.

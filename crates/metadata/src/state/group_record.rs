@@ -1,8 +1,10 @@
-//! Who owns what in a consumer group.
+//! The replicated record of a consumer group: its members and the partitions that they own.
 //!
-//! Invariant: `generation` and `next_token` only grow, for ever: a deleted group leaves both
-//! behind, and a group made again continues from them. A token is handed out once per group,
-//! so that the tokens of one partition grow too, and belongs to one stay of one member.
+//! Invariants:
+//! - `generation` and `next_token` only increase. They outlive a deletion, and a group that is
+//!   created again continues from them.
+//! - A fencing token is issued once per group and identifies one period in which one member owns
+//!   one partition. The tokens of a partition therefore increase too.
 
 use std::collections::BTreeMap;
 
@@ -32,14 +34,14 @@ pub struct GroupRecord {
 }
 
 impl GroupRecord {
-    /// Proof that the caller must show to read or commit the partition as its owner.
+    /// The fencing token that the partition's owner must present to fetch or commit.
     #[must_use]
     pub fn token_of(&self, partition: &TopicIdPartition) -> Option<FencingToken> {
         self.owners.get(partition).map(|ownership| ownership.token)
     }
 }
 
-/// What stays of a deleted group.
+/// The counters that are kept after a group is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RetiredGroup {
     pub(crate) generation: Generation,

@@ -14,14 +14,14 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::{DeadReplica, LeaderReport, RaftGroupOwner, ReplicaSet, State, Tombstone, Topic};
 
-/// What one node holds of the partitions of all topics. Offsets partitions are not counted.
+/// One node's share of the partitions of all topics. Offsets partitions are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeLoad {
     /// The replicas that are assigned to the node.
     pub replicas: u64,
-    /// The partitions whose preferred leader it is.
+    /// The number of partitions for which the node is the preferred leader.
     pub preferred_leaders: u64,
-    /// The partitions whose last reported leader it is.
+    /// The number of partitions for which the node is the last reported leader.
     pub reported_leaders: u64,
 }
 
@@ -93,7 +93,7 @@ impl Indexes {
 }
 
 impl State {
-    /// What a node holds of the partitions of all topics.
+    /// A node's replica and leader counts over the partitions of all topics.
     #[must_use]
     pub fn load_of(&self, node: NodeId) -> NodeLoad {
         self.indexes.load.get(&node).copied().unwrap_or_default()
@@ -198,7 +198,8 @@ impl State {
         self.tombstones.insert_mut(tombstone.topic_id, tombstone);
     }
 
-    /// Records that `node` no longer stores a group of a deleted topic. Returns whether that was news.
+    /// Records that `node` has removed a group of a deleted topic. Returns `false` if that was
+    /// already known.
     pub(crate) fn confirm_deleted(&mut self, node: NodeId, raft_group: RaftGroupId) -> bool {
         let Some(&topic_id) = self.indexes.tombstone_by_group.get(&raft_group) else {
             return false;

@@ -14,7 +14,8 @@ use rpds::RedBlackTreeMapSync;
 
 use crate::{State, Topic};
 
-/// The most entries that are kept. A cursor that lags by more pays for one full scan.
+/// The maximum number of entries. A task whose cursor lags further behind must scan the whole
+/// state.
 pub(crate) const ENTRIES_MAX: usize = 8192;
 
 #[derive(Clone, Debug)]
@@ -32,7 +33,8 @@ pub(crate) struct LayoutLog {
     next_sequence: u64,
 }
 
-/// States with the same content are equal, however much of their history they remember.
+/// Layout logs always compare as equal, so that the equality of states does not depend on their
+/// history.
 impl PartialEq for LayoutLog {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -69,7 +71,7 @@ impl State {
         self.layout_log.push(version, Entry::Group(raft_group));
     }
 
-    /// Logs a topic in the same way, with its partitions from index `first` on.
+    /// Logs a topic and its partitions from index `first` on as changed by the current command.
     pub(crate) fn log_topic(&mut self, topic: &Topic, first: usize) {
         let entry = Entry::Topic(topic.topic_id, topic.name.clone());
         self.layout_log.push(self.layout_version + 1, entry);

@@ -1,11 +1,12 @@
-//! What a node has that others rely on.
+//! Queries on whether the cluster still depends on a node.
 
 use floe_model::NodeId;
 
 use crate::State;
 
 impl State {
-    /// Whether the node is to vote on metadata, or does as far as was reported.
+    /// Whether the node is a desired metadata voter, or is still a voter in the last reported
+    /// membership.
     #[must_use]
     pub fn votes_on_metadata(&self, node: NodeId) -> bool {
         let set = &self.metadata_set;

@@ -1,43 +1,44 @@
-//! What was decided about the cluster as a whole and about its nodes, from level 2 on.
+//! Cluster-wide decisions and the desired state of nodes. They exist from feature level 2 on.
 
 use std::collections::BTreeMap;
 
 use floe_model::{Level, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// The cluster's level, who votes on metadata, and what operators want.
+/// The cluster's feature level, its metadata voter count, and the operator's desired state.
 ///
-/// A section of the snapshot: its fields stay as they are, new ones get a section of their own.
+/// This struct is one section of the snapshot, so its fields must not change. New fields need a new
+/// section.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operations {
-    /// What every node can read.
+    /// The feature level, which every node supports.
     pub level: Level,
-    /// When that level was reached, ms since 1970.
+    /// When the feature level was last raised, in milliseconds since the Unix epoch.
     pub raised_at_ms: i64,
-    /// How many of the metadata replicas vote, from the first on; until somebody says, as many as the
-    /// cluster was founded with.
+    /// The number of metadata voters, or `None` for the number with which the cluster was founded.
     pub voters: Option<u32>,
-    /// What the operator wants of a node. A node without an entry stays.
+    /// The desired state of each node. A node without an entry stays.
     pub wishes: BTreeMap<NodeId, NodeWish>,
     /// Whether replicas are to be spread evenly over racks and disks.
     pub is_balancing: bool,
-    /// The most that copies may take, by node; `None` is for those that have no entry.
+    /// The rate limits for replica recovery, by node. The key `None` holds the default for all
+    /// other nodes.
     pub move_rates: BTreeMap<Option<NodeId>, MoveRate>,
 }
 
-/// What the operator wants of a node.
+/// Whether a node stays, is drained or is decommissioned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum NodeWish {
-    /// It keeps what it has and takes new replicas.
+    /// The node keeps its replicas and receives new ones.
     #[default]
     Stay,
-    /// Its leaders and replicas go elsewhere.
+    /// The node's leaderships and replicas move to other nodes.
     Drain,
-    /// The same; then it is forgotten.
+    /// The node is drained and then removed from the cluster.
     Remove,
 }
 
-/// The most that copies of replicas may take of a node, bytes a second.
+/// A node's rate limits for replica recovery, in bytes per second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveRate {
     /// Sent to others.

@@ -1,20 +1,22 @@
-//! Replicas on their way from one set of nodes to another.
+//! The record of a replica reassignment.
 
 use floe_model::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::Replica;
 
-/// A move of replicas that is under way.
+/// A reassignment that is in progress.
 ///
-/// Invariant: what leaves a group is in `leaving` until the group's leader reports this very move
-/// as over, with a committed membership without it. No leader makes it a voter after that.
+/// Invariant: a replica stays in `leaving` until the group's leader reports this reassignment as
+/// complete, with a committed membership that excludes the replica. No leader makes it a voter
+/// afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaMove {
-    /// Which move it is, never used again: that an earlier one is over says nothing of this one.
+    /// A unique number, so that the completion of an earlier reassignment is not mistaken for this
+    /// one's.
     pub number: u64,
-    /// The nodes before, preferred leader first: where a cancelled move returns to.
+    /// The original nodes, with the preferred leader first. A cancellation returns to them.
     pub from: Vec<NodeId>,
-    /// Replicas that are wanted no more and may still be members.
+    /// The replicas that are no longer assigned but may still be Raft members.
     pub leaving: Vec<Replica>,
 }

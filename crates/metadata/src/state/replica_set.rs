@@ -1,10 +1,11 @@
-//! The replicas of one Raft group: founded, wanted, and reported.
+//! The replica set of one Raft group: its founding, desired and reported replicas.
 //!
-//! `founding` never changes: every one of these replicas begins its log with it. `replicas`
-//! says what should be; `membership` what the group's leader last reported. Reports are
-//! ordered by epoch (and log index), so that a delayed one never undoes a newer one. During a
-//! move `moving` has the replicas that are wanted no more: their nodes keep them until the leader
-//! reports that the move is over.
+//! `replicas` is the desired state, and `membership` is what the group's leader last reported.
+//!
+//! Invariants:
+//! - `founding` never changes, because it is the first log entry of every founding replica.
+//! - Reports are ordered by epoch and log index, so a delayed report never overwrites a newer one.
+//! - During a reassignment, nodes keep the leaving replicas until the leader reports completion.
 
 use floe_model::{LeaderEpoch, LogIndex, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 use serde::{Deserialize, Serialize};
@@ -36,16 +37,16 @@ pub struct LeaderReport {
 pub struct MembershipReport {
     /// Epoch of the reporting leader.
     pub epoch: LeaderEpoch,
-    /// Where the membership stands in the group's log.
+    /// The index of the membership entry in the group's log.
     pub log_index: LogIndex,
-    /// Every voter, of both halves of a joint membership.
+    /// All voters. During joint consensus this includes both the old and the new voters.
     pub voters: Vec<ReplicaId>,
     /// Every learner.
     pub learners: Vec<ReplicaId>,
 }
 
 impl MembershipReport {
-    /// Whether the replica is a voter or learner of it.
+    /// Whether the replica is a voter or learner in this membership.
     #[must_use]
     pub fn contains(&self, replica: ReplicaId) -> bool {
         self.voters.contains(&replica) || self.learners.contains(&replica)
@@ -57,14 +58,15 @@ impl MembershipReport {
 pub struct ReplicaSet {
     /// The group.
     pub raft_group: RaftGroupId,
-    /// The set with which the group begins, preferred leader first, in ascending order of the
-    /// replica ids. Immutable.
+    /// The initial replicas, sorted by replica id, with the preferred leader first. They never
+    /// change.
     pub founding: Vec<Replica>,
-    /// The set that should be, preferred leader first.
+    /// The assigned replicas, with the preferred leader first.
     pub replicas: Vec<Replica>,
     /// The newest known leader.
     pub leader: Option<LeaderReport>,
-    /// The newest known membership; `None` until the first report, when it is `founding`.
+    /// The newest reported membership. Until the first report it is `None`, and the members are
+    /// `founding`.
     pub membership: Option<MembershipReport>,
     /// The move under way.
     pub moving: Option<ReplicaMove>,
@@ -82,20 +84,20 @@ impl ReplicaSet {
         }
     }
 
-    /// Where the leader should be when all is well.
+    /// The node that should lead while all replicas are healthy.
     #[must_use]
     pub fn preferred_leader(&self) -> Option<NodeId> {
         self.replicas.first().map(|replica| replica.node_id)
     }
 
-    /// The wanted replica on a node.
+    /// The assigned replica on a node.
     #[must_use]
     pub fn replica_on(&self, node: NodeId) -> Option<&Replica> {
         self.replicas.iter().find(|replica| replica.node_id == node)
     }
 
-    /// The replicas that their nodes must keep: the wanted ones, then those that are leaving. No
-    /// two are on one node.
+    /// The replicas that their nodes must keep: the assigned ones, followed by the leaving ones. A
+    /// node has at most one of them.
     pub fn kept(&self) -> impl Iterator<Item = &Replica> {
         let leaving = self.moving.iter().flat_map(|moving| &moving.leaving);
         self.replicas.iter().chain(leaving)
@@ -107,15 +109,15 @@ impl ReplicaSet {
         self.kept().find(|replica| replica.node_id == node)
     }
 
-    /// Whether a move brings a replica to the node, where none was before.
+    /// Whether the current reassignment adds a replica on a node that had none.
     #[must_use]
     pub fn is_adding(&self, node: NodeId) -> bool {
         let is_new = |moving: &ReplicaMove| !moving.from.contains(&node);
         self.moving.as_ref().is_some_and(is_new) && self.replica_on(node).is_some()
     }
 
-    /// Puts another replica in the place of the one on a node, and answers that one. What was
-    /// leaving gets no successor.
+    /// Replaces the replica on `node` with `successor` and returns the old one. A leaving replica
+    /// is removed without a replacement.
     pub(crate) fn replace_on(&mut self, node: NodeId, successor: Replica) -> Option<Replica> {
         let mut replicas = self.replicas.iter_mut();
         if let Some(wanted) = replicas.find(|replica| replica.node_id == node) {
@@ -126,7 +128,7 @@ impl ReplicaSet {
         Some(leaving.remove(place))
     }
 
-    /// Takes a leader report over if it is newer; tells whether it was.
+    /// Stores a leader report if it is newer than the known one, and returns whether it was stored.
     pub(crate) fn report_leader(&mut self, report: LeaderReport) -> bool {
         let newer = self.leader.is_none_or(|known| report.epoch > known.epoch);
         if newer {
@@ -135,7 +137,7 @@ impl ReplicaSet {
         newer
     }
 
-    /// Whether a membership report is newer than all that is known of the group.
+    /// Whether a membership report is at least as new as the known leader and membership.
     pub(crate) fn accepts(&self, report: &MembershipReport) -> bool {
         let led_later = self
             .leader

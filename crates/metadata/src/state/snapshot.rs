@@ -1,8 +1,12 @@
-//! The state of the metadata group as bytes.
+//! Encodes and decodes snapshots of the metadata state.
 //!
-//! At level 1 these are the bytes of the first release. From level 2 on they are sections, each a
-//! number, a length and a body; what a later level adds gets a section of its own. Builds read all
-//! earlier forms. Invariant: equal states give equal bytes.
+//! Feature level 1 uses the format of the first release. From level 2 on, a snapshot is a sequence
+//! of sections, each with a number, a length and a body. Each later level adds its data as a new
+//! section.
+//!
+//! Invariants:
+//! - Every build can read all earlier formats.
+//! - Equal states give equal bytes.
 
 use std::sync::Arc;
 
@@ -15,8 +19,8 @@ use crate::{Operations, State};
 
 /// Largest snapshot, bytes.
 const BYTES_MAX: usize = 256 << 20;
-/// First byte of a snapshot that has the answered requests at its end; that of those from before is the
-/// version of their form.
+/// The first byte of a snapshot that ends with the answered requests. Older snapshots start with
+/// their format version.
 const WITH_ANSWERS: u8 = 2;
 /// First byte of a snapshot in sections.
 const IN_SECTIONS: u8 = 3;
@@ -55,10 +59,10 @@ impl State {
         bytes
     }
 
-    /// Reads what [`State::snapshot`] wrote, in this and all earlier builds.
+    /// Decodes a snapshot that this build or an earlier one wrote with [`State::snapshot`].
     ///
     /// # Errors
-    /// Bytes of a later form, too many, or malformed.
+    /// The bytes have a newer format, are too long, or are malformed.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut state = match bytes.split_first() {
             Some((&IN_SECTIONS, sections)) => from_sections(sections)?,
@@ -87,7 +91,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             ANSWERED => answered = Some(versioned::decode::<_, BYTES_MAX>(body)?),
             OPERATIONS => operations = Some(versioned::decode::<Operations, BYTES_MAX>(body)?),
             ACCESS => access = Some(versioned::decode::<Access, BYTES_MAX>(body)?),
-            // What it says would be lost in silence, and the nodes would drift apart.
+            // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
         bytes = next;

@@ -1,4 +1,4 @@
-//! Topics, their partitions, and what is left of deleted ones.
+//! The records of topics and partitions, and the tombstones of deleted topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,11 +15,11 @@ pub struct Topic {
     pub topic_id: TopicId,
     /// Its name.
     pub name: TopicName,
-    /// Replicas that a new partition gets: as many as the first one has.
+    /// The replication factor for new partitions, which equals that of partition 0.
     pub replication: u32,
     /// Its settings.
     pub config: TopicConfig,
-    /// Its partitions; the place is the index.
+    /// The partitions, in index order.
     pub partitions: Vec<Arc<Partition>>,
     /// Time of the proposal that made it.
     pub created_at_ms: i64,
@@ -32,7 +32,7 @@ impl Topic {
         self.partitions.get(index.0 as usize).map(Arc::as_ref)
     }
 
-    /// Replicas of the partition that has fewest: moves may leave them uneven.
+    /// The lowest replica count of any partition. Counts can differ after reassignments.
     #[must_use]
     pub fn replicas_min(&self) -> u32 {
         let sets = self.partitions.iter().map(|one| &one.replica_set.replicas);
@@ -45,23 +45,24 @@ impl Topic {
 /// A partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
-    /// Its place in the topic.
+    /// The partition's index in its topic.
     pub index: PartitionIndex,
     /// Its Raft group.
     pub replica_set: ReplicaSet,
 }
 
-/// An offsets partition: a Raft group that keeps committed offsets and whose leader is the
-/// coordinator of the consumer groups that hash to it.
+/// An offsets partition: a Raft group that stores committed offsets. Its leader is the coordinator
+/// of the consumer groups that hash to it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetsPartition {
     /// Its Raft group.
     pub replica_set: ReplicaSet,
-    /// The newest coordinator; only it may change its groups. 0 before the first.
+    /// The epoch of the newest coordinator, or 0 before the first. Only that coordinator may change
+    /// the groups.
     pub coordinator_epoch: LeaderEpoch,
 }
 
-/// A deleted topic of which some node may still hold bytes.
+/// A deleted topic whose data may still exist on some node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tombstone {
     /// The identity of the topic.
@@ -70,6 +71,6 @@ pub struct Tombstone {
     pub name: TopicName,
     /// Time of the proposal that deleted it.
     pub deleted_at_ms: i64,
-    /// The nodes that have not confirmed, per Raft group. No entry is empty.
+    /// For each Raft group, the nodes that have not confirmed the deletion. No set is empty.
     pub unconfirmed: BTreeMap<RaftGroupId, BTreeSet<NodeId>>,
 }

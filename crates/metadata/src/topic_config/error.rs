@@ -1,4 +1,6 @@
-//! Why a topic setting is refused. Travels to the proposer inside a refusal, so append-only.
+//! The reasons why a topic setting is refused.
+//!
+//! They are sent over the network, so new variants may only be appended.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +9,7 @@ use super::setting::{SettingKind, setting};
 /// Why a setting is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ConfigError {
-    /// No setting of that name, or none at the cluster's level.
+    /// The setting is unknown, or is not available at the cluster's feature level.
     #[error("unknown topic setting '{key}'{}", comes_later(key))]
     UnknownKey {
         /// The key.
@@ -33,7 +35,7 @@ pub enum ConfigError {
         /// Largest.
         max: i64,
     },
-    /// None of the words.
+    /// The value is not one of the allowed choices.
     #[error(
         "topic setting '{key}' cannot be '{value}', supported: {}",
         choices(key)
@@ -68,7 +70,7 @@ pub enum ConfigError {
         /// The value.
         value: String,
     },
-    /// No Kafka version, or one whose records are older than the only format stored.
+    /// The value is not a Kafka version, or is older than 0.11, whose record format Floe stores.
     #[error("topic setting '{key}' is a Kafka version from 0.11 on, as 3.0-IV1, not '{value}'")]
     NotAFormatVersion {
         /// The key.
@@ -76,7 +78,7 @@ pub enum ConfigError {
         /// The value.
         value: String,
     },
-    /// More in-sync replicas than an acknowledgement waits for.
+    /// `min.insync.replicas` exceeds the majority that an acknowledgement waits for.
     #[error(
         "topic setting 'min.insync.replicas' is {value}, allowed are 1 to {majority}: an \
          acknowledged record is on the disks of a majority of the {replication} replicas, no more"
@@ -89,7 +91,7 @@ pub enum ConfigError {
         /// A majority of them.
         majority: u32,
     },
-    /// Something was to be added to or taken from a setting that is no list.
+    /// An append or subtract operation was applied to a setting that is not a list.
     #[error("topic setting '{key}' is no list")]
     NotAList {
         /// The key.

@@ -1,7 +1,7 @@
-//! One topic setting: its type, range, default and effect, and the check of a value against it.
+//! Describes one topic setting (type, range, default and effect) and validates its values.
 //!
-//! Kafka's rules of reading apply: blanks around a value mean nothing, booleans are read in any
-//! case, lists are separated by commas.
+//! Values are parsed as in Kafka: surrounding whitespace is ignored, booleans are case-insensitive,
+//! and lists are comma-separated.
 
 use floe_model::Level;
 
@@ -11,14 +11,14 @@ use super::table::SETTINGS;
 /// The values that a setting can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingKind {
-    /// A whole number of 32 bits, both ends allowed.
+    /// A 32-bit integer in an inclusive range.
     Int {
         /// Smallest.
         min: i32,
         /// Largest.
         max: i32,
     },
-    /// A whole number of 64 bits, both ends allowed.
+    /// A 64-bit integer in an inclusive range.
     Long {
         /// Smallest.
         min: i64,
@@ -27,13 +27,13 @@ pub enum SettingKind {
     },
     /// `true` or `false`.
     Boolean,
-    /// The switch of something that does not exist here.
+    /// A switch for a feature that Floe does not have. Only `false` is accepted.
     AlwaysFalse,
     /// A number from 0 to 1.
     Fraction,
     /// One of these words.
     Choice(&'static [&'static str]),
-    /// Any of these words, separated by commas, or none.
+    /// A comma-separated, possibly empty list of these values.
     Words(&'static [&'static str]),
     /// `*`, nothing, or `partition:node` separated by commas.
     Replicas,
@@ -46,9 +46,10 @@ pub enum SettingKind {
 pub enum Effect {
     /// It does what its documentation says.
     Honoured,
-    /// It is kept and reported: what it tunes does not exist here, or is always so.
+    /// The setting is stored and reported but has no effect, because it does not apply to Floe.
     None,
-    /// Kafka itself dropped it: accepted, and reported only where somebody set it.
+    /// Kafka has removed the setting. Floe accepts it, and reports it only if it was set
+    /// explicitly.
     Retired,
 }
 
@@ -65,7 +66,7 @@ pub struct Setting {
     pub default: &'static str,
     /// Whether it does anything.
     pub effect: Effect,
-    /// The level of the cluster from which on it can be set: builds that do not know it refuse it.
+    /// The lowest feature level at which the setting can be set. Older builds refuse it as unknown.
     pub since: Level,
     /// What it does.
     pub doc: &'static str,
@@ -77,17 +78,17 @@ pub fn setting(key: &str) -> Option<&'static Setting> {
     SETTINGS.iter().find(|setting| setting.key == key)
 }
 
-/// The row of a key that can be set in a cluster of this level.
+/// Looks up a setting that is available at this feature level.
 #[must_use]
 pub fn setting_at(key: &str, level: Level) -> Option<&'static Setting> {
     setting(key).filter(|setting| setting.since <= level)
 }
 
 impl Setting {
-    /// The value as it is kept: checked, and without blanks that mean nothing.
+    /// Validates a value and returns its stored form, without surrounding whitespace.
     ///
     /// # Errors
-    /// The value is not of the type, or outside the range.
+    /// The value has the wrong type or is out of range.
     pub fn canonical(&self, value: &str) -> Result<String, ConfigError> {
         let (key, value) = (self.key.to_owned(), value.trim().to_owned());
         match self.kind {
@@ -135,7 +136,7 @@ impl Setting {
         matches!(self.kind, SettingKind::Words(_) | SettingKind::Replicas)
     }
 
-    /// The values that it takes, in words.
+    /// Describes the allowed values, for the documentation.
     #[must_use]
     pub fn values(&self) -> String {
         match self.kind {
@@ -154,7 +155,7 @@ impl Setting {
     }
 }
 
-/// The items of a list, without blanks and repetitions, in order.
+/// Splits a list into its items, in order, dropping whitespace and duplicates.
 pub(super) fn items(list: &str) -> Vec<&str> {
     let mut items = Vec::new();
     for item in list.split(',').map(str::trim) {
@@ -194,7 +195,7 @@ fn is_replica(item: &str) -> bool {
     })
 }
 
-/// `2.8`, `3.0-IV1` and the like; before 0.11 the record format was another.
+/// Whether `value` is a Kafka version from 0.11 on, such as `2.8` or `3.0-IV1`.
 fn is_format_version(value: &str) -> bool {
     let (numbers, suffix) = value.split_once("-IV").unwrap_or((value, "0"));
     let numbers: Option<Vec<u32>> = numbers.split('.').map(|one| one.parse().ok()).collect();

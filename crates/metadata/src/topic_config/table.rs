@@ -1,8 +1,8 @@
-//! Every topic setting that a Kafka client may name, by key.
+//! The table of all topic settings that a Kafka client may use.
 //!
-//! A row is `HONOURED` if the broker acts on it. A row is kept without effect only if ignoring it
-//! can neither lose a record nor weaken a promise: it tunes the pace or the files of a storage
-//! that is built otherwise here. Anything else that the broker cannot do is refused by the range.
+//! A setting is *honoured* if the broker acts on it. It is accepted without effect only if ignoring
+//! it can neither lose a record nor weaken a guarantee, for example when it tunes Kafka's file
+//! layout. Values that would require an unsupported feature are refused.
 
 use floe_model::Level;
 use floe_model::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, REPLICATION_MAX};

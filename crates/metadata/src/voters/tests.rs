@@ -48,7 +48,7 @@ fn candidates(state: &State) -> Vec<Candidate> {
     state.nodes().map(candidate).collect()
 }
 
-/// Carries steps out until nothing is left to do; answers who votes then.
+/// Applies steps until none is left, and returns the voters.
 fn settle(state: &mut State, candidates: &[Candidate]) -> Vec<u32> {
     for _ in 0..20 {
         let Some(nodes) = next(state, candidates) else {
@@ -126,7 +126,7 @@ fn successors_come_from_the_racks_that_vote_least() {
         one.rack = Some(rack.to_owned());
         one.is_settled = one.node_id.0 != 2;
     }
-    // Two stay away from the count, so that three go on voting.
+    // Two nodes are unavailable, so three voters remain.
     (all[1].is_lost, all[3].stays) = (true, true);
     let first = next(&state, &all).unwrap();
     assert_eq!(

@@ -1,14 +1,19 @@
-//! What the other replicas of a group acknowledged to this one.
+//! Records the votes and appends that the other replicas of a Raft group acknowledged to this one.
 //!
-//! An acknowledged append or vote is on the disk of the one that gave it: from then on its term
-//! never falls, and within one term its log never ends earlier, because the one leader of that
-//! term never takes back what it gave. So a replica that comes back with less has lost something.
-//! It is noted where the reply arrives, before openraft counts it. A reply that was on its way
-//! while the replica restarted and its log was checked is void: what it promises may be gone.
+//! Raft assumes that a replica never loses what it acknowledged, but a disk can be damaged or
+//! restored from a backup. These records detect that case when a replica restarts.
 //!
-//! Linearizable reads are confirmed here as well. Openraft credits a reply with the time of the newest request
-//! that ends at the same entry, even if that request was never sent, so its confirmation can be stale. Each read
-//! therefore begins a round, and only replies to requests sent in that round or a later one confirm it.
+//! The records also confirm linearizable reads. Openraft credits a reply with the send time of the
+//! newest request that ends at the same entry, even if that request was never sent, so its own
+//! confirmation can be stale. Each read therefore starts a new round.
+//!
+//! Invariants:
+//! - A healthy replica's term never decreases, and within one term its log never gets shorter. A
+//!   replica that restarts with less than it acknowledged has lost data.
+//! - An acknowledgement is recorded when the reply arrives, before openraft counts it.
+//! - A reply is ignored if the replica restarted and had its log checked while the reply was in
+//!   flight, because the acknowledged data may be gone.
+//! - Only replies to requests sent in a read's round, or in a later one, confirm the read.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -17,20 +22,20 @@ use floe_rpc::LogEnd;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The acknowledgements that one replica got from the others of its group.
+/// The acknowledgements that this replica received from the other replicas of its group.
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledgements {
-    /// Few: a group has a handful of replicas.
+    /// One entry per replica. A group has only a few replicas, so a vector is enough.
     replicas: Mutex<Vec<Promise>>,
-    /// The newest round of reads.
+    /// The newest round of read confirmations.
     round: AtomicU64,
     round_answered: Notify,
 }
 
-/// The moment at which a request was sent to a replica.
+/// The counters at the time when a request was sent to a replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Asked {
-    /// How often the replica's log had been checked.
+    /// The number of times that the replica's log had been checked after a restart.
     checks: u64,
     round: u64,
 }
@@ -38,20 +43,22 @@ pub(crate) struct Asked {
 #[derive(Debug)]
 struct Promise {
     replica: ReplicaId,
-    /// The newest term in which it acknowledged anything.
+    /// The newest term in which the replica acknowledged a vote or an append.
     term: Term,
-    /// The furthest entry that it acknowledged to the leader of that term, if that was us.
+    /// The last entry that the replica acknowledged in that term, if this node was the leader.
     end: Option<LogId>,
-    /// Where its log ended when it voted for us in that term, if we have that entry. If another replica wins
-    /// the term, the voter may have to truncate that entry.
+    /// The end of the replica's log when it voted for this node in that term, if the local log has
+    /// that entry. If another candidate wins the term, the voter may have to truncate the entry.
     voted_at: Option<LogId>,
     checks: u64,
-    /// The term and the round of the newest append for which it accepted this replica as its leader.
+    /// The term and read round of the newest append in which the replica accepted this node as
+    /// leader.
     followed: (Term, u64),
 }
 
 impl Acknowledgements {
-    /// To be called before `replica` is asked for what it may acknowledge.
+    /// Captures the current counters. Call this before sending a vote request or an append to
+    /// `replica`.
     pub(crate) fn ask(&self, replica: ReplicaId) -> Asked {
         let replicas = self.replicas.lock();
         let known = replicas.iter().find(|known| known.replica == replica);
@@ -61,12 +68,12 @@ impl Acknowledgements {
         }
     }
 
-    /// Begins a round for a read.
+    /// Starts a new confirmation round for a linearizable read.
     pub(crate) fn begin_round(&self) -> u64 {
         self.round.fetch_add(1, Ordering::SeqCst) + 1
     }
 
-    /// `replica` answered an append as a follower of this replica in `term`.
+    /// Records that `replica` answered an append and accepted this node as the leader of `term`.
     pub(crate) fn note_followed(&self, replica: ReplicaId, asked: Asked, term: Term) {
         let mut replicas = self.replicas.lock();
         let promised = entry(&mut replicas, replica);
@@ -76,7 +83,8 @@ impl Acknowledgements {
         }
     }
 
-    /// Waits until `is_majority` holds for the replicas that followed this one in `term` after `round` began.
+    /// Waits until a majority, as defined by `is_majority`, has accepted this node as the leader of
+    /// `term` in replies to requests of `round` or later.
     pub(crate) async fn confirmed(
         &self,
         round: u64,
@@ -101,8 +109,8 @@ impl Acknowledgements {
         }
     }
 
-    /// `replica` voted for us in `term`, and its log ended with `voted_at`, which we have. Returns
-    /// whether that counts.
+    /// Records that `replica` voted for this node in `term` with a log that ended at `voted_at`.
+    /// Returns `false` if the vote is stale because the replica has restarted since.
     pub(crate) fn note_vote(
         &self,
         replica: ReplicaId,
@@ -119,7 +127,8 @@ impl Acknowledgements {
         counts
     }
 
-    /// `replica` acknowledged in `term` its log up to `end`. Returns whether that counts.
+    /// Records that `replica` acknowledged its log up to `end` in `term`. Returns `false` if the
+    /// acknowledgement is stale because the replica has restarted since.
     pub(crate) fn note(
         &self,
         replica: ReplicaId,
@@ -140,7 +149,7 @@ impl Acknowledgements {
         true
     }
 
-    /// The furthest entry that `replica` is known to have in its log, if we lead in `term`.
+    /// The last entry that `replica` is known to have in its log, if this node leads in `term`.
     pub(crate) fn end(&self, replica: ReplicaId, term: Term) -> Option<LogId> {
         let replicas = self.replicas.lock();
         let known = replicas.iter().find(|known| known.replica == replica);
@@ -148,12 +157,13 @@ impl Acknowledgements {
         known.end.max(known.voted_at)
     }
 
-    /// Whether a restarted replica lacks anything that it acknowledged here.
+    /// Whether a restarted replica has lost a vote or entries that it acknowledged to this node.
     pub(crate) fn is_lost(&self, restarted: &LogEnd) -> bool {
         let mut replicas = self.replicas.lock();
         let promised = entry(&mut replicas, restarted.replica);
         promised.checks += 1;
-        // In a later term another leader may have had it drop what it acknowledged to us.
+        // Compare logs only within one term: a later leader may have truncated the acknowledged
+        // entries.
         restarted.term < promised.term
             || (restarted.term == promised.term && restarted.last_log_id < promised.end)
     }
@@ -220,7 +230,7 @@ mod tests {
         let acknowledged = Acknowledgements::default();
         noted(&acknowledged, 2, Some(id(2, 9)));
         assert!(!acknowledged.is_lost(&restarted(3, Some(id(2, 5)))));
-        // Nor when this node leads again: what counts is what it acknowledged in the new term.
+        // If this node leads again, only acknowledgements of the new term count.
         noted(&acknowledged, 4, Some(id(2, 4)));
         assert!(!acknowledged.is_lost(&restarted(4, Some(id(2, 5)))));
     }

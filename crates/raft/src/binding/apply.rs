@@ -1,11 +1,12 @@
-//! Applies committed entries to a group's state machine and makes and installs its snapshots.
+//! Applies committed entries to a group's state machine, and builds and installs its snapshots.
 //!
-//! Invariant: the state machine has seen exactly the entries up to `applied`, in order. The
-//! applied position that openraft is told at start is what segments and durable journal can
-//! restore, never more: a position ahead of the durable log would make openraft delete the log.
+//! A snapshot of a `Data` group (a partition) is the small state at the start of its log. A
+//! snapshot of a `State` group (metadata or offsets) is the whole state at the time of the request.
 //!
-//! A snapshot of a Data group is the small state at the log's start; of a State group, the whole
-//! state at the moment it was asked for.
+//! Invariants:
+//! - The state machine has applied exactly the entries up to `applied`, in order.
+//! - The applied position reported to openraft at startup never exceeds what the segments and the
+//!   durable journal can restore. Openraft would delete a log that ends before that position.
 
 use std::io;
 use std::sync::Arc;
@@ -27,17 +28,17 @@ use super::type_config::{
 };
 use crate::{AppliedEntry, CorruptState, StateMachine};
 
-/// Bytes of entries read at once when the state is replayed.
+/// The maximum bytes of entries per read when the log is replayed.
 const REPLAY_BYTES: usize = 4 << 20;
 
-/// The snapshot bytes that one applied entry pays for. A large state is saved less often, so that the average cost
-/// of an entry does not grow with the state.
+/// The next snapshot is due after one applied entry per this many bytes of the last snapshot. A
+/// large state is thus saved less often, and the average cost of an entry does not grow with it.
 const SNAPSHOT_BYTES_PER_ENTRY: u64 = 256;
 
-/// A state that found no room is saved again after this.
+/// The delay before a snapshot is saved again after the disk was full.
 const FULL_RETRY: Duration = Duration::from_millis(500);
 
-/// Told of every applied entry; decides when a new leader is ready.
+/// Is notified of every applied entry, in order to detect when a new leader is ready to serve.
 pub(crate) trait ApplyWatch: Send + Sync + 'static {
     /// The entry `id` is applied.
     fn applied(&self, id: LogId);
@@ -46,17 +47,17 @@ pub(crate) trait ApplyWatch: Send + Sync + 'static {
 /// The state of one replica.
 pub(crate) struct Applier {
     log: RaftGroupLog,
-    /// Never locked: openraft asks for `Sync`, which a state machine need not be.
+    /// The mutex is never locked. It only provides `Sync`, which openraft requires.
     machine: Mutex<Box<dyn StateMachine>>,
     watch: Arc<dyn ApplyWatch>,
     applied: Option<LogId>,
     membership: StoredMembership,
     next_offset: Offset,
-    /// The index from which the applied entries pay for another snapshot.
+    /// The log index at which the next snapshot is due.
     snapshot_due: LogIndex,
 }
 
-/// A state machine could not be brought to the applied position.
+/// The reason why a state machine could not be restored to the applied position.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RestoreError {
     #[error(transparent)]
@@ -66,8 +67,8 @@ pub(crate) enum RestoreError {
 }
 
 impl Applier {
-    /// Restores `machine` from the newest state file and replays the log up to the applied
-    /// position that the journal vouches for.
+    /// Restores `machine` from the newest state file, then replays the log up to the applied
+    /// position that the journal has recorded.
     pub(crate) async fn restore(
         log: RaftGroupLog,
         mut machine: Box<dyn StateMachine>,
@@ -119,11 +120,12 @@ impl Applier {
         Ok(())
     }
 
-    /// Applies one entry and tells the journal. The result is the state machine's.
+    /// Applies one entry and reports it to the journal. Returns the state machine's result.
     fn apply_one(&mut self, entry: &Entry) -> io::Result<Bytes> {
         let id = entry.log_id();
-        // Close the segment before the next entry, not right after the trim: a log always keeps its last entry,
-        // and so the segment that holds it.
+        // If a trim has removed all records, close the segment so that it can be deleted. This
+        // happens at the next entry, because a log always keeps the segment that holds its last
+        // entry.
         if !matches!(entry.body, EntryBody::Data(_)) && self.machine.get_mut().is_emptied() {
             self.close_segment();
         }
@@ -155,7 +157,7 @@ impl Applier {
         Ok(outcome)
     }
 
-    /// Has the segment closed that ends with the last applied entry.
+    /// Closes the segment that ends with the last applied entry.
     fn close_segment(&mut self) {
         let Some(applied) = self.applied else { return };
         let Self {
@@ -252,11 +254,11 @@ impl RaftStateMachine<Types> for Applier {
         let state = layout::decode_state(&snapshot).map_err(invalid_data)?;
         let starts_there = self.log.log_start() == Some(id);
         if !starts_there && self.log.log_id_at(id.index) == Some(id) {
-            // The log agrees with the snapshot up to it: applying the rest of it gives the same
-            // state and keeps what this replica acknowledged above it.
+            // The log already contains the snapshot's last entry. Applying the log up to there
+            // gives the same state, and keeps the later entries that this replica has acknowledged.
             return self.apply_log(id.index.0 + 1).await;
         }
-        // A log that starts there already holds this very state.
+        // If the log already starts at the snapshot, it holds this state and needs no reset.
         if !starts_there {
             let reset = self.log.reset(id, state.next_offset, snapshot).await;
             reset.map_err(io::Error::other)?;
@@ -290,10 +292,10 @@ fn snapshot_of(id: LogId, bytes: Bytes) -> io::Result<SnapshotOf<Types, Bytes>> 
     })
 }
 
-/// Makes one snapshot; holds what was captured when it was asked for.
+/// Builds one snapshot from the state that was captured when the snapshot was requested.
 pub(crate) struct SnapshotBuilder {
     log: RaftGroupLog,
-    /// Full state of a State group at a position.
+    /// The full state of a `State` group, with the id of the last applied entry.
     state: Option<(LogId, Bytes)>,
 }
 
@@ -305,7 +307,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
         let (id, bytes) = match self.state.take() {
             Some((id, bytes)) => match self.save(id, &bytes).await {
                 Ok(_) => (id, bytes),
-                // A newer state stands already; it is as good.
+                // A newer state has already been saved, so use that one.
                 Err(StoreError::StateBehind { .. }) => self.log.latest_state().ok_or_else(none)?,
                 Err(error) => return Err(io::Error::other(error)),
             },
@@ -316,7 +318,7 @@ impl RaftSnapshotBuilder<Types> for SnapshotBuilder {
 }
 
 impl SnapshotBuilder {
-    /// Saves a state, however long the disk stays full: an error would end the group.
+    /// Saves a state, retrying while the disk is full, because an error would stop the replica.
     async fn save(&self, id: LogId, bytes: &Bytes) -> Result<SyncReceipt, StoreError> {
         loop {
             match self.log.save_state(id, bytes.clone()).await {

@@ -1,10 +1,11 @@
-//! The tasks of one group, run as one.
+//! Runs all openraft tasks of one Raft group as a single Tokio task.
 //!
-//! Openraft has about eight tasks for each replica, and an entry wakes most of them, some more than
-//! once. As tasks of the runtime they would take turns with those of a thousand other groups, and
-//! find the memory of their group cold each time. Here they are polled one after the other until
-//! none has anything to do. Invariant: a wake is never lost: it sets the task's bit, and whoever
-//! sets the first one wakes the whole, unless the whole is being polled and looks once more.
+//! Openraft has about eight tasks per replica, and each entry wakes most of them. As separate Tokio
+//! tasks they would be interleaved with those of a thousand other groups and run with a cold CPU
+//! cache. Here they are polled one after the other until all are idle.
+//!
+//! Invariant: no wake-up is lost. A wake-up sets the task's bit in a mask. Setting the first bit
+//! wakes the Tokio task, unless that task is being polled and will check the mask again.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -23,11 +24,11 @@ use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-/// Tasks that a group may have at once; what exceeds it becomes a task of the runtime.
+/// The maximum number of tasks per group. Additional tasks are spawned on the Tokio runtime.
 const TASKS_MAX: usize = 63;
-/// Stands for tasks that were spawned and have no bit yet.
+/// The bit that signals newly spawned tasks, which do not have their own bit yet.
 const SPAWNED: u64 = 1 << TASKS_MAX;
-/// After so many rounds other tasks of the runtime have their turn.
+/// The number of polling rounds after which the group yields to other Tokio tasks.
 const ROUNDS_MAX: usize = 32;
 
 thread_local! {
@@ -44,7 +45,7 @@ pub(crate) enum TaskFailure {
     Dropped,
 }
 
-/// Waits for the result of a task, which goes on without it.
+/// A future for the result of a task. Dropping the handle does not cancel the task.
 pub(crate) struct TaskHandle<T>(oneshot::Receiver<Result<T, TaskFailure>>);
 
 impl<T> Future for TaskHandle<T> {
@@ -56,7 +57,7 @@ impl<T> Future for TaskHandle<T> {
     }
 }
 
-/// Starts `task` in the group that the caller belongs to, if any.
+/// Spawns `task` in the caller's group, or on the Tokio runtime if the caller is outside any group.
 pub(crate) fn spawn<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> TaskHandle<T> {
@@ -77,27 +78,27 @@ pub(crate) fn spawn<T: Send + 'static>(
     TaskHandle(told)
 }
 
-/// Where the randomness of the next call begins. Outside a group, where only tests of openraft's storage run, it is
-/// always the same.
+/// The next seed from the current group's random generator. Outside a group, which happens only in
+/// storage tests, the seed is 0.
 pub(crate) fn next_seed() -> u64 {
     CURRENT.with_borrow(|current| current.as_ref().map_or(0, |group| group.rng.next_u64()))
 }
 
-/// Starts a task of the runtime, whose own handle says nothing that ours does not.
+/// Spawns a Tokio task. Its join handle is dropped, because [`TaskHandle`] delivers the result.
 fn spawn_alone(task: BoxFuture<'static, ()>) {
     drop(TokioRuntime::spawn(task));
 }
 
 struct TaskScheduler {
-    /// Equal seeds give equal elections.
+    /// The source of election timeouts, so that the same seed gives the same elections.
     rng: Rng,
-    /// Tasks that may have something to do.
+    /// One bit for each task that has been woken.
     ready: AtomicU64,
-    /// The group is being polled, and looks at `ready` before it rests.
+    /// Whether the group is being polled. If so, it checks `ready` again before it returns.
     is_polled: AtomicBool,
     whole: AtomicWaker,
     spawned: Mutex<Vec<BoxFuture<'static, ()>>>,
-    /// The group is being opened and may get its first task yet.
+    /// Whether the group is still being opened, and so may not have spawned its first task yet.
     is_opening: AtomicBool,
 }
 
@@ -131,13 +132,13 @@ struct Slot {
     task: Option<BoxFuture<'static, ()>>,
 }
 
-/// All tasks of a group. Ends with the last of them.
+/// A future that polls all tasks of a group and completes when the last task has finished.
 pub(crate) struct RaftGroupTasks {
     shared: Arc<TaskScheduler>,
     slots: Vec<Slot>,
 }
 
-/// Names the group that this thread works for until it is dropped.
+/// Sets this thread's current group until the guard is dropped.
 struct CurrentRaftGroup(Option<Arc<TaskScheduler>>);
 
 impl CurrentRaftGroup {
@@ -153,7 +154,7 @@ impl Drop for CurrentRaftGroup {
 }
 
 impl RaftGroupTasks {
-    /// The tasks of a new group, and `opening`, whose tasks they will be.
+    /// Creates an empty task set and wraps `opening`, so that the tasks it spawns join the set.
     pub(crate) fn new<F: Future>(rng: Rng, opening: F) -> (Self, OpeningFuture<F>) {
         let shared = Arc::new(TaskScheduler {
             rng,
@@ -174,12 +175,12 @@ impl RaftGroupTasks {
         (tasks, opening)
     }
 
-    /// Runs them as one task of the runtime until the last has ended.
+    /// Runs the group's tasks as one Tokio task until all of them have finished.
     pub(crate) fn start(self) {
         spawn_alone(self.boxed());
     }
 
-    /// Gives new tasks their bits, and returns these.
+    /// Assigns a bit to each newly spawned task, and returns the mask of these bits.
     fn adopt(&mut self) -> u64 {
         let mut bits = 0;
         for task in std::mem::take(&mut *self.shared.spawned.lock()) {
@@ -264,7 +265,7 @@ impl Future for RaftGroupTasks {
     }
 }
 
-/// Opens a group; what it spawns belongs to the group.
+/// The future that opens a group. Tasks that it spawns belong to the group.
 pub(crate) struct OpeningFuture<F> {
     opening: Pin<Box<F>>,
     group: OpeningRaftGroup,
@@ -333,7 +334,7 @@ mod tests {
         let (first, mut second_hears) = mpsc::channel(1);
         let (second, mut first_hears) = mpsc::channel(1);
         let relay = open(async {
-            // Two tasks of one group between two of the runtime.
+            // Two tasks of one group pass a message between two ordinary Tokio tasks.
             let (inner, mut outer) = mpsc::channel(1);
             spawn(async move {
                 while let Some(message) = second_hears.recv().await {

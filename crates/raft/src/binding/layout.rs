@@ -1,14 +1,16 @@
-//! The bytes of votes, memberships and group states. Little-endian, a version byte first.
+//! The binary encoding of votes, memberships and group states.
 //!
-//! | what | bytes |
+//! Every structure starts with a version byte, and integers are little-endian.
+//!
+//! | structure | fields |
 //! |---|---|
 //! | vote | version 1, term u64, replica u64, committed u8 |
-//! | membership | version 1, config count u8, per config: count u16 and replicas u64; home count u16, per home: replica u64, node u32, disk \[16\] |
+//! | membership | version 1, config count u8, per config: count u16 and replicas u64; location count u16, per location: replica u64, node u32, disk \[16\] |
 //! | log id, optional | u8 0, or u8 1, term u64, index u64 |
 //! | state | version 1, log id of the membership (optional), membership length u32 and bytes, next offset i64, the state machine's bytes |
-//! | group meta | version 1, replica u64, timers u8, founder count u16, per founder: a home |
+//! | group meta | version 1, replica u64, timers u8, founder count u16, per founder: a location |
 //!
-//! Checksums are the container's business: journal frames, entries and state files have them.
+//! There are no checksums here: the enclosing journal frames, entries and state files have them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +24,7 @@ use super::type_config::{Home, RaftMembership, RaftVote, StoredMembership, from_
 
 const VERSION: u8 = 1;
 
-/// Bytes that do not have the layout.
+/// The reason why bytes could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LayoutError {
     /// Ends too early.
@@ -36,7 +38,7 @@ pub(crate) enum LayoutError {
         /// Its version.
         found: u8,
     },
-    /// A set of replicas that cannot be.
+    /// The membership is inconsistent.
     #[error("membership names a replica without a home")]
     Membership,
 }
@@ -90,7 +92,8 @@ pub(crate) fn encode_membership(membership: &RaftMembership) -> Bytes {
     out.into()
 }
 
-/// Replicas of a group are few (see `limits::REPLICATION_MAX`); metadata has one per node.
+/// Counts fit into 16 bits: a group has at most `limits::REPLICATION_MAX` replicas, or one per node
+/// for the metadata.
 fn count16(count: usize) -> u16 {
     u16::try_from(count).unwrap_or(u16::MAX)
 }
@@ -117,7 +120,7 @@ pub(crate) fn decode_membership(mut bytes: &[u8]) -> Result<RaftMembership, Layo
     RaftMembership::new(configs, homes).map_err(|_| LayoutError::Membership)
 }
 
-/// A group's state after one entry: what a state file and a snapshot hold.
+/// A group's state after an entry was applied, as stored in state files and snapshots.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct RaftGroupState {
     pub(crate) membership: StoredMembership,
@@ -169,7 +172,7 @@ pub(crate) fn decode_state(bytes: &Bytes) -> Result<RaftGroupState, LayoutError>
     })
 }
 
-/// What the journal keeps beside a group: what this replica of it was opened as.
+/// The identity with which a replica was first opened. The journal stores it with the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RaftGroupMeta {
     pub(crate) replica_id: ReplicaId,

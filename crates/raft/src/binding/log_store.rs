@@ -1,8 +1,11 @@
-//! Openraft's log storage over one group of the journal.
+//! Implements openraft's log storage on one group's log in the journal.
 //!
-//! What it keeps: appends complete only after their sync, in order; a vote is durable before it
-//! is answered; nothing is purged that no state file covers (the journal refuses, and the group
-//! stops loudly rather than lose data); a read starts exactly where it was asked to, or fails.
+//! Invariants:
+//! - Appends complete in order, and only after they have been synced.
+//! - A vote is durable before it is answered.
+//! - Entries are purged only if a state file covers them. Otherwise the journal refuses the purge,
+//!   and the replica stops with an error instead of losing data.
+//! - A read starts exactly at the requested index, or fails.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -28,16 +31,17 @@ use super::type_config::{
 };
 use crate::{LocallyDurableEntry, Voter};
 
-/// Bytes of entries that one read brings into memory.
+/// The maximum bytes of entries that one read loads into memory.
 const READ_BYTES_MAX: usize = 4 << 20;
-/// An append refused for lack of room is tried again after this. An error would end the group.
+/// The delay before an append is retried when the store is full. Returning an error instead would
+/// stop the replica.
 const FULL_RETRY: Duration = Duration::from_millis(10);
 
 /// The log of one replica.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: RaftGroupLog,
-    /// Why entries that a follower needs cannot be read.
+    /// The disk error that occurred while reading entries for a follower, if any.
     unreadable: Arc<OnceLock<ReadError>>,
 }
 
@@ -53,8 +57,9 @@ impl LogStore {
         &self.log
     }
 
-    /// Reads what was left unread, from exactly `range.start` on. Once the disk fails, the next
-    /// choice of entries for a follower ends this replica: another one shall lead.
+    /// Reads entries for a follower, starting exactly at `range.start`. After a disk error, the
+    /// next call of `limited_get_log_entries` stops this replica, so that a healthy one becomes
+    /// leader.
     ///
     /// # Errors
     /// See [`RaftGroupLog::read_entries`].
@@ -71,11 +76,11 @@ impl LogStore {
         read
     }
 
-    /// Begins an empty log with the founding membership; durable when this returns.
+    /// Writes the founding membership as the first entry of an empty log, and waits until it is
+    /// durable.
     ///
-    /// Every founder writes the same entry, byte for byte, before its replica runs. So a group has
-    /// its members wherever it exists, and any majority of them can elect a leader, whichever of
-    /// them is lost.
+    /// Every founding replica writes an identical entry before it starts. Each replica therefore
+    /// knows all members, and any majority can elect a leader.
     pub(crate) async fn found(&self, founders: &[Voter]) -> io::Result<()> {
         if self.last_log_id().is_some() {
             return Ok(());
@@ -123,9 +128,11 @@ impl LogStore {
         convert(entries.map_err(invalid_data)?)
     }
 
-    /// Appends, however long it takes to find room. `durable` is told how the sync went.
+    /// Appends entries, retrying while the store is full. `durable` receives the result of the
+    /// sync.
     async fn append_all(&self, entries: Vec<Entry>, durable: OnDurable) -> io::Result<()> {
-        // Shared between tries; the journal calls it once, for the try it accepts.
+        // All attempts share the callback. The journal calls it only for the attempt that it
+        // accepts.
         let durable = Arc::new(Mutex::new(Some(durable)));
         loop {
             let durable = durable.clone();
@@ -143,13 +150,13 @@ impl LogStore {
     }
 }
 
-/// Is told once whether an append became durable.
+/// A callback that receives the result of an append's sync.
 type OnDurable = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
-/// Who waits for an append to be durable.
+/// The callers that wait for an append to become durable.
 struct AppendWaiters {
     callback: IOFlushed<Types>,
-    /// Proposers of its entries that asked to be told.
+    /// The proposers that asked to be notified when their entries are on the local disk.
     local: Vec<(oneshot::Sender<LocallyDurableEntry>, LocallyDurableEntry)>,
 }
 
@@ -157,7 +164,7 @@ impl AppendWaiters {
     fn complete(self, result: Result<(), StoreError>) {
         if result.is_ok() {
             for (waiting, durable) in self.local {
-                // A proposer that gave up needs no answer.
+                // The send fails if the proposer has stopped waiting, which is harmless.
                 drop(waiting.send(durable));
             }
         }
@@ -170,7 +177,7 @@ impl RaftLogReader<Types> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // What is there of the range, unlike the reads of replication and apply below.
+        // Clamp the range to the log. The reads for replication and apply fail instead.
         let start = self.start_of(&range).max(self.first_index());
         let end = self.end_of(&range);
         let mut entries = Vec::new();
@@ -206,8 +213,9 @@ impl RaftLogReader<Types> for LogStore {
         Box::pin(futures::StreamExt::flat_map(runs, stream::iter))
     }
 
-    /// Entries for a follower. If they are no longer in memory, this returns unread placeholders for the first
-    /// and the last, because whether the follower needs them is known only when they are sent.
+    /// Returns entries for a follower. If they are no longer in memory, this returns placeholders
+    /// for the first and the last entry. The disk is read later, and only if the follower needs the
+    /// entries.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         if start >= end {
             return Ok(Vec::new());
@@ -224,8 +232,9 @@ impl RaftLogReader<Types> for LogStore {
         let range = LogIndex(start)..LogIndex(end);
         match self.log.read_entries(range, READ_BYTES_MAX).await {
             Ok(entries) => convert(entries),
-            // The range was truncated by a new leader, or purged, after it was chosen. An error would stop this
-            // replica; an empty result makes openraft check whether it still leads and choose again.
+            // The range was truncated by a new leader, or purged, after openraft chose it. An error
+            // would stop this replica. An empty result makes openraft check its leadership and
+            // choose a new range.
             Err(ReadError::Gap { .. } | ReadError::Purged { .. }) => Ok(Vec::new()),
             Err(error) => Err(invalid_data(error)),
         }
@@ -274,7 +283,8 @@ impl LogStore {
         }
     }
 
-    /// Never beyond the end of the log: the trait allows ranges that reach over it.
+    /// The exclusive end of `range`, clamped to the end of the log, because openraft may ask for
+    /// more.
     fn end_of(&self, range: &impl RangeBounds<u64>) -> u64 {
         let end = match range.end_bound() {
             Bound::Included(last) => last + 1,
@@ -367,7 +377,8 @@ impl RaftLogStorage<Types> for LogStore {
         }
         let purged = self.log.purge(upto);
         if purged.is_err() && self.log.log_id_at(upto.index) == Some(upto) {
-            // No state covers entries that are all here: keeping them is harmless.
+            // No state file covers these entries yet. They are all still present, and keeping them
+            // is harmless.
             return Ok(());
         }
         purged.map_err(|error| {

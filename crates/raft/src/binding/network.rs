@@ -1,8 +1,10 @@
-//! Openraft's network: one client per replica to reach, all over the node's links.
+//! Implements openraft's network interface, with one client per remote replica, on the peer links.
 //!
-//! Appends of one group to one replica are pipelined, see [`appends`]. A link that is down parks
-//! their stream instead of failing it, so that a dead node costs its groups no retries. A parked
-//! stream makes way for a purge: openraft keeps what it may be sending.
+//! Appends to a replica are pipelined; see [`appends`]. While a link is down, the append stream
+//! waits instead of failing, so a failed node causes no retries in its groups.
+//!
+//! Invariant: a waiting stream does not block a log purge indefinitely. Openraft keeps the entries
+//! that a stream may be sending, so the stream fails when a purge is overdue.
 
 mod appends;
 mod commit_delay;
@@ -41,25 +43,25 @@ use crate::links::Links;
 use crate::liveness::Need;
 use crate::recovery::Recovery;
 
-/// Least time for a vote or transfer to be answered.
+/// The minimum timeout of a vote request or a leadership transfer request.
 const CONTROL_TIMEOUT: Duration = Duration::from_millis(500);
-/// Bytes of one piece of a snapshot; a bulk frame holds it.
+/// The size of one snapshot chunk. A chunk must fit into one frame of the bulk channel.
 const CHUNK_BYTES: usize = 512 << 10;
-/// Time for one piece of a snapshot to be taken; the last one includes its installation.
+/// The timeout for sending one snapshot chunk. For the last chunk it includes the installation.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A parked stream looks once in this time if it keeps entries from being purged.
+/// How often a stream that waits for its link checks whether it is blocking a purge.
 const PARKED_CHECK: Duration = Duration::from_secs(3);
 
-/// Tells something about the replica on this node.
+/// A condition on the local replica that is evaluated on demand.
 pub(crate) type Fact = Arc<dyn Fn() -> bool + Send + Sync>;
 
-/// Reports how much the group's commits depend on its replica on a node.
+/// Reports how much the group's commits depend on the replica on a given node.
 pub(crate) type NeedOf = Arc<dyn Fn(NodeId) -> Need + Send + Sync>;
 
 type RpcResult<T> = Result<T, RPCError<Types>>;
 
-/// Makes the clients of one replica.
+/// Creates the clients with which the local replica reaches the other replicas.
 pub(crate) struct RaftGroupNetwork {
     pub(crate) group: RaftGroupId,
     pub(crate) replica_id: ReplicaId,
@@ -69,10 +71,10 @@ pub(crate) struct RaftGroupNetwork {
     pub(crate) acknowledged: Arc<Acknowledgements>,
     pub(crate) store: LogStore,
     pub(crate) clock: Arc<dyn Clock>,
-    /// It may ask for votes.
+    /// Whether the local replica may request votes.
     pub(crate) may_ask: Fact,
     pub(crate) need_of: NeedOf,
-    /// It holds entries that should be purged by now.
+    /// Whether the local log holds entries that should have been purged by now.
     pub(crate) purge_overdue: Fact,
 }
 
@@ -103,7 +105,7 @@ impl RaftNetworkFactory<Types> for RaftGroupNetwork {
     }
 }
 
-/// Reaches one replica.
+/// The client for one remote replica.
 pub(crate) struct ReplicaClient {
     route: Route,
     home: Home,
@@ -113,9 +115,11 @@ pub(crate) struct ReplicaClient {
     acknowledged: Arc<Acknowledgements>,
     store: LogStore,
     clock: Arc<dyn Clock>,
-    /// Log index up to which probes were answered without the replica.
+    /// The log index up to which openraft's probes were answered locally, without asking the
+    /// replica.
     probed: AtomicU64,
-    /// The replica's log was found to differ from what it is known to have.
+    /// Set when the replica reports a conflict, after which its earlier acknowledgements are not
+    /// trusted.
     is_doubted: AtomicBool,
     may_ask: Fact,
     need_of: NeedOf,
@@ -129,11 +133,11 @@ impl ReplicaClient {
             .ok_or_else(|| unreachable(&LinkError::Down))
     }
 
-    /// Waits for the link, as long as that keeps nothing from being purged.
+    /// Waits until the link is up.
     ///
     /// # Errors
-    /// Unreachable when a purge is overdue: openraft purges only once nothing is in flight. The replica then
-    /// gets a snapshot for the entries that it lacks.
+    /// `Unreachable` when a purge is overdue, because openraft purges only while no append is in
+    /// flight. The replica later receives a snapshot instead of the purged entries.
     async fn up(&self) -> RpcResult<PeerLink> {
         let mut up = std::pin::pin!(self.links.up(self.home.node_id));
         loop {
@@ -145,14 +149,14 @@ impl ReplicaClient {
         }
     }
 
-    /// Whether the log of this replica, as the candidate or leader of `term`, has the entry `id`.
-    /// Then another log that has it is the same up to there (Raft paper, section 5.3).
+    /// Whether the local log has the entry `id` while this replica is still in `term`. If so, any
+    /// other log with that entry is identical up to it (Raft paper, section 5.3).
     fn has_in_term(&self, id: LogId, term: Term) -> bool {
         self.store.log().log_id_at(id.index) == Some(id) && self.is_still_in(term)
     }
 
-    /// Whether the saved vote is still of `term`, which proves that earlier reads saw the log of `term`: terms
-    /// only grow, and a later leader's vote is saved before that leader changes the log.
+    /// Whether the saved vote is still in `term`. If so, earlier reads saw the log of `term`,
+    /// because a later leader's vote is saved before that leader changes the log.
     fn is_still_in(&self, term: Term) -> bool {
         let vote = self
             .store
@@ -162,7 +166,7 @@ impl ReplicaClient {
         matches!(vote, Some(Ok(vote)) if vote.leader_id.term == term.0)
     }
 
-    /// How far the replica's log is known to be the same as ours.
+    /// The last entry up to which the remote replica's log is known to match the local log.
     fn known_end(&self, term: Term) -> Option<LogId> {
         let is_doubted = self.is_doubted.load(Ordering::Relaxed);
         self.acknowledged
@@ -170,15 +174,17 @@ impl ReplicaClient {
             .filter(|_| !is_doubted)
     }
 
-    /// Notes that the replica is asked whether it has `prev`, and returns whether for the first time.
+    /// Records a probe for the entry `prev`. Returns whether it goes beyond all earlier probes.
     fn note_probe(&self, prev: Option<LogId>) -> bool {
         let next = prev.map_or(0, |prev| prev.index.0 + 1);
         self.probed.fetch_max(next, Ordering::Relaxed) < next
     }
 
-    /// Openraft gives a new leader's streams no commit until an entry of the new term is on a majority. A
-    /// follower that is far behind could then apply nothing, and would run out of memory before it reached that
-    /// entry. Everything that this replica has applied is committed, so the follower may apply it too.
+    /// The commit position to send with an append.
+    ///
+    /// Openraft sends no commit position until a majority has an entry of the new leader's term. A
+    /// follower that is far behind could apply nothing and would run out of memory before reaching
+    /// that entry. Locally applied entries are committed, so the applied position is sent instead.
     fn commit_to_send(&self, commit: Option<LogId>, term: Term) -> Option<LogId> {
         if commit.is_some_and(|commit| commit.term == term) {
             return commit;
@@ -235,7 +241,8 @@ impl ReplicaClient {
             last_log_id: request.last_log_id.as_ref().map(from_raft),
             leadership_transfer: request.leadership_transfer,
         };
-        // Openraft's own timers know nothing of logs that are still to be checked.
+        // Openraft's election timer does not know that a restarted replica must have its log
+        // checked first.
         if !(self.may_ask)() {
             return Err(unreachable(&AnyError::error("this replica may not stand")));
         }
@@ -286,7 +293,7 @@ impl ReplicaClient {
             return Err(unreachable(&AnyError::error("a snapshot of nothing")));
         };
         let data = snapshot.snapshot;
-        // A snapshot keeps nothing from being purged.
+        // Wait without a timeout: sending a snapshot does not block a purge.
         let link = self.links.up(self.home.node_id).await;
         let transfer_id = self.transfers.fetch_add(1, Ordering::Relaxed);
         let term = Term(vote.leader_id.term);
@@ -312,7 +319,7 @@ impl ReplicaClient {
             match reply {
                 SnapshotReply::Accepted(vote) if end == data.len() => {
                     let vote = read_vote(&vote)?;
-                    // A higher vote refuses the snapshot.
+                    // A reply with a higher term means that the replica rejected the snapshot.
                     let taken = vote.leader_id.term == term.0;
                     if taken && !self.acknowledged.note(to, asked, term, Some(last_log_id)) {
                         return Err(void());
@@ -461,7 +468,8 @@ fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
-/// The error for an acknowledgement sent before the replica restarted: what it acknowledged may be lost.
+/// The error for an acknowledgement that the replica sent before it restarted. The acknowledged
+/// data may have been lost.
 fn void() -> RPCError<Types> {
     unreachable(&AnyError::error("acknowledged before a restart"))
 }

@@ -1,7 +1,7 @@
-//! Carries the outcome of a proposal from openraft to its proposer.
+//! Delivers the outcome of a proposal from openraft to the proposer.
 //!
-//! Each proposal holds its share of the byte budgets until it is answered; a responder that is
-//! dropped unanswered (the group stopped) frees the share and reads as *outcome unknown*.
+//! A proposal holds its share of the byte budgets until it is answered. If the replica stops, the
+//! responder is dropped: the share is released and the proposer sees an unknown outcome.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -14,18 +14,18 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use super::type_config::Types;
 use crate::AppliedEntry;
 
-/// Openraft's answer before it is put in our words.
+/// The outcome of a proposal, as reported by openraft.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     /// Committed and applied.
     Applied(AppliedEntry),
-    /// Never appended: this replica did not lead in the expected term.
+    /// The entry was not appended, because this replica was not the leader in the expected term.
     NotLeader,
-    /// Appended, then replaced or covered by another leader's log.
+    /// The entry was appended, but then overwritten or covered by another leader's log.
     Unknown,
 }
 
-/// What a proposal holds of the budgets of its group and, for records, of the node.
+/// A proposal's permits from its group's byte budget and, for records, from the node's budget.
 pub(crate) type Share = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 
 /// Answers one proposal.
@@ -47,12 +47,13 @@ impl<T> ProposalResponder<T> {
 
 impl<T: Send + 'static> Responder<Types, T> for ProposalResponder<T> {
     fn on_complete(self, result: T) {
-        // Openraft asks for a responder of any result; writes are the only ones that use ours.
+        // Openraft requires a responder for any result type, but uses this one only for write
+        // results.
         let mut result = Some(result);
         let result =
             (&mut result as &mut dyn Any).downcast_mut::<Option<ClientWriteResult<Types>>>();
         if let Some(result) = result.and_then(Option::take) {
-            // A proposer that gave up needs no answer.
+            // The send fails if the proposer has stopped waiting, which is harmless.
             drop(self.answer.send(outcome(result)));
         }
     }

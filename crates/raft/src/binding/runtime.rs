@@ -1,4 +1,7 @@
-//! Openraft's runtime: tokio's, but that the tasks of a group run as one and draw from the node's randomness.
+//! The async runtime given to openraft.
+//!
+//! It is Tokio with two changes: the tasks of a Raft group run as one task, and random numbers come
+//! from the node's generator.
 
 use std::future::Future;
 use std::time::Duration;

@@ -1,10 +1,11 @@
-//! Openraft's configuration for the two ways in which groups are kept alive.
+//! Builds openraft's configuration for groups with and without election timers.
 //!
-//! Groups without timers are elected by the node's detector: openraft's ticks are off, and its
-//! leases are a day long so that an idle leader goes on accepting writes. Their liveness rests on
-//! `floe-raft`'s detector, vote hook and election queue. Groups with timers (metadata) run
-//! ordinary Raft timers, pre-vote and leases; only their heartbeats ride on the node's tick, which
-//! also stops openraft's while it hears their leader.
+//! Groups without timers rely on the node's failure detector to trigger elections. Openraft's tick
+//! is disabled for them, and their leases last a day, so that an idle leader keeps accepting
+//! writes.
+//!
+//! Groups with timers (the metadata group) use ordinary Raft timers, pre-vote and leases. The
+//! node's own tick sends their heartbeats, and it pauses openraft's tick while the leader is heard.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 
 use crate::RaftConfig;
 
-/// Lease of leaders and followers without timers.
+/// The lease of leaders and followers in groups without timers.
 const LEASE_MS: u64 = 86_400_000;
 
 pub(crate) fn openraft_config(config: &RaftConfig, kind: LogKind, timers: bool) -> Config {
@@ -26,7 +27,7 @@ pub(crate) fn openraft_config(config: &RaftConfig, kind: LogKind, timers: bool) 
         snapshot_policy,
         max_in_snapshot_log_to_keep: match kind {
             LogKind::Data => 0,
-            // A follower that is a little behind catches up from the log, not by a snapshot.
+            // Keep some entries, so that a slightly lagging follower does not need a snapshot.
             LogKind::State => config.state_entries,
         },
         replication_lag_threshold: 1000,
@@ -43,8 +44,8 @@ pub(crate) fn openraft_config(config: &RaftConfig, kind: LogKind, timers: bool) 
     };
     if timers {
         Config {
-            // The node's own tick sends the heartbeats. This sets openraft's tick, 13/64 of it,
-            // and so how exactly an election is due. It is off while a leader is heard.
+            // The node's own tick sends the heartbeats. `heartbeat_interval` only sets openraft's
+            // tick (13/64 of the interval), and thus the precision of election timeouts.
             enable_heartbeat: false,
             heartbeat_interval: millis(config.suspect_after) * 3 / 4,
             election_timeout_min: millis(config.suspect_after),
@@ -57,9 +58,9 @@ pub(crate) fn openraft_config(config: &RaftConfig, kind: LogKind, timers: bool) 
             enable_tick: false,
             enable_heartbeat: false,
             enable_elect: false,
-            // Only the time an AppendEntries call may take.
+            // With ticks disabled, this is only the timeout of an append call.
             heartbeat_interval: 1000,
-            // Only the time a vote call may take.
+            // With ticks disabled, this is only the timeout of a vote call.
             election_timeout_min: 2000,
             election_timeout_max: LEASE_MS,
             ..base

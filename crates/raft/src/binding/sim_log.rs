@@ -1,4 +1,4 @@
-//! A group's log in a journal on a simulated disk, for the tests of what is bound to it.
+//! Test support: a group's log in a journal on a simulated disk.
 
 #![allow(clippy::unwrap_used)]
 
@@ -38,7 +38,7 @@ pub(super) async fn create(journal: &Journal) -> RaftGroupLog {
         .unwrap()
 }
 
-/// A log of ten entries that are no longer in memory: the journal was opened anew.
+/// Creates a log of ten entries and reopens the journal, so that the entries are only on disk.
 pub(super) async fn reopened(vfs: &SimVfs) -> (Journal, RaftGroupLog) {
     let env = sim_env(vfs);
     let journal = open(&env).await;

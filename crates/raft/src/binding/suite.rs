@@ -31,7 +31,7 @@ impl ApplyWatch for NoWatch {
     fn applied(&self, _: LogId) {}
 }
 
-/// Counts entries; enough to see that a snapshot carries the state.
+/// A state machine that counts entries, which is enough to show that a snapshot carries the state.
 #[derive(Default)]
 struct Counter(u64);
 
@@ -56,8 +56,8 @@ impl StateMachine for Counter {
     }
 }
 
-/// The store, made to take what only the suite does: logs that do not start at index 0, and
-/// purges of entries that no state covers.
+/// Adapts the log store to two things that only the test suite does: starting a log at an index
+/// above 0, and purging entries that no state file covers.
 struct SuiteStore {
     store: LogStore,
     log: RaftGroupLog,
@@ -114,7 +114,8 @@ impl RaftLogStorage<Types> for SuiteStore {
             machine: Bytes::from_static(&[0; 8]),
         });
         if self.log.log_id_at(id.index) == Some(id) {
-            // A log is purged only behind a state of durable entries; the suite does not wait.
+            // A purge needs a saved state of durable entries. The suite does not wait for the sync,
+            // so wait here.
             let (synced, until_synced) = tokio::sync::oneshot::channel();
             let done = Box::new(move |result| drop(synced.send(result)));
             self.log
@@ -124,7 +125,7 @@ impl RaftLogStorage<Types> for SuiteStore {
                 .await
                 .map_err(io::Error::other)?
                 .map_err(io::Error::other)?;
-            // A state can only be of entries that were applied.
+            // A state can be saved only for entries that have been applied.
             for index in std::mem::replace(&mut self.applied, id.index.0 + 1)..=id.index.0 {
                 let id = self.log.log_id_at(LogIndex(index)).unwrap();
                 self.log.applied(id, &mut Bytes::new);
@@ -143,12 +144,11 @@ impl RaftLogStorage<Types> for SuiteStore {
 
 struct Builder {
     next: AtomicU64,
-    /// Only what is in the log can be saved as a state; only some cases build snapshots.
+    /// Whether to append applied entries to the log. The cases that build snapshots need this.
     logs_applied: bool,
 }
 
-/// The state machine, made to take what only the suite applies: entries that never were in the
-/// log.
+/// Adapts the state machine to the test suite, which applies entries that were never in the log.
 struct SuiteMachine {
     applier: Applier,
     logs_applied: bool,
@@ -156,7 +156,7 @@ struct SuiteMachine {
 }
 
 impl SuiteMachine {
-    /// Puts an entry, and what is missing before it, into the log.
+    /// Appends blank entries to the log up to `id`.
     async fn log_up_to(&mut self, id: RaftLogId) -> io::Result<Vec<LogEntry>> {
         let first = self.store.next_index();
         if !self.logs_applied || id.index() < first {
@@ -260,7 +260,7 @@ impl StoreBuilder<Types, SuiteStore, SuiteMachine, (TempDir, Journal)> for Build
 
 type StoreSuite = Suite<Types, SuiteStore, SuiteMachine, Builder, (TempDir, Journal)>;
 
-/// Runs cases of the suite, each on a fresh group, and names those that failed.
+/// Runs cases of the suite, each on a new group, and returns the names of those that failed.
 macro_rules! failures {
     ($builder:expr, $($case:ident)*) => {{
         let mut failed = Vec::new();

@@ -1,4 +1,4 @@
-//! The ways in which the storage contract could lose data, each shut.
+//! Regression tests for the ways in which openraft's storage contract could lose data.
 
 #![allow(clippy::unwrap_used)]
 
@@ -54,8 +54,8 @@ async fn a_purge_that_no_state_covers_deletes_nothing() {
     assert_eq!(state.last_purged_log_id, None);
 }
 
-/// Openraft applies what is submitted, not what is flushed: after a crash the applied position
-/// must not be ahead of the log, or openraft would delete the log to close the gap.
+/// Openraft applies entries before they are synced. After a crash the applied position must not be
+/// ahead of the log, or openraft would delete the log to close the gap.
 #[tokio::test]
 async fn applied_is_never_ahead_of_the_durable_log_after_a_crash() {
     let vfs = SimVfs::new(Rng::from_seed(7), 1 << 30);
@@ -67,7 +67,7 @@ async fn applied_is_never_ahead_of_the_durable_log_after_a_crash() {
     let mut applier = Applier::restore(log.clone(), machine, Arc::new(EmptyMachine))
         .await
         .unwrap();
-    // Submitted and applied, and the machine stops before any of it is synced.
+    // These entries are appended and applied, but the machine crashes before they are synced.
     log.append((10..20).map(entry).collect(), Box::new(|_| {}))
         .unwrap();
     let entries = LogStore::new(log).try_get_log_entries(0..20).await.unwrap();
@@ -91,8 +91,8 @@ async fn applied_is_never_ahead_of_the_durable_log_after_a_crash() {
     );
 }
 
-/// A new leader looks for the ends of its followers' logs from the middle of its own: hundreds of
-/// groups at once would read from disk what no follower needs.
+/// A new leader probes its followers' logs starting from the middle of its own. Without
+/// placeholders, hundreds of groups would read entries from disk that no follower needs.
 #[tokio::test]
 async fn what_is_no_longer_in_memory_is_not_read_before_it_is_sent() {
     let (_journal, log) = reopened(&SimVfs::new(Rng::from_seed(1), 1 << 30)).await;
@@ -103,7 +103,7 @@ async fn what_is_no_longer_in_memory_is_not_read_before_it_is_sent() {
     assert!(entries.into_iter().all(|entry| entry.into_entry().is_err()));
 }
 
-/// A healthy replica shall lead instead, and this one be replaced.
+/// The replica stops, so that a healthy replica becomes leader and this one is replaced.
 #[tokio::test]
 async fn a_leader_that_cannot_read_what_a_follower_needs_ends() {
     let vfs = SimVfs::new(Rng::from_seed(1), 1 << 30);

@@ -1,7 +1,9 @@
-//! Openraft's type parameters for Floe, and the way between its log entries and ours.
+//! Openraft's type parameters for Floe, and the conversion between its log entries and Floe's.
 //!
-//! One leader per term (`leader_id_std`), so that a term is a leader epoch. A replica is named by
-//! its replica id; its home (node and disk) travels in the membership and never changes.
+//! Invariants:
+//! - A term has at most one leader (`leader_id_std`), so a term can serve as a Kafka leader epoch.
+//! - Openraft identifies a replica by its replica id. The replica's node and disk are stored in the
+//!   membership and never change.
 
 use std::fmt;
 use std::io;
@@ -50,7 +52,7 @@ pub(crate) type RaftVote = VoteOf<Types>;
 pub(crate) type RaftMembership = openraft::Membership<u64, Home>;
 pub(crate) type StoredMembership = StoredMembershipOf<Types>;
 
-/// Where a replica lives, fixed when it is added to a group.
+/// The node and disk of a replica. They are fixed when the replica is added to a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Home {
     pub(crate) node_id: NodeId,
@@ -62,7 +64,8 @@ pub(crate) struct Home {
 pub(crate) struct Command {
     pub(crate) appended_at_ms: i64,
     pub(crate) body: CommandBody,
-    /// Told once this node's journal has it durable. Only on the proposing leader's way there.
+    /// Notifies the proposer when the entry is durable in the local journal. Set only on the
+    /// leader.
     pub(crate) local: Option<oneshot::Sender<LocallyDurableEntry>>,
 }
 
@@ -70,7 +73,7 @@ pub(crate) struct Command {
 pub(crate) enum CommandBody {
     Data(Vec<StampedBatch>),
     Control(Bytes),
-    /// In the log, and not read from there.
+    /// A placeholder for an entry that is in the log but has not been read from disk.
     Unread,
 }
 
@@ -84,7 +87,7 @@ impl fmt::Display for Command {
     }
 }
 
-/// A log entry as openraft handles it. `base_offset` is -1 until the journal has stamped it.
+/// A log entry in openraft's form. `base_offset` is -1 until the journal assigns the offset.
 #[derive(Debug)]
 pub(crate) struct LogEntry {
     log_id: RaftLogId,
@@ -93,7 +96,7 @@ pub(crate) struct LogEntry {
     payload: EntryPayload<Command, u64, Home>,
 }
 
-/// An offset that the journal has still to assign.
+/// The value of an offset that the journal has not assigned yet.
 const UNSTAMPED: Offset = Offset(-1);
 
 impl fmt::Display for LogEntry {
@@ -109,7 +112,7 @@ impl RaftEntry for LogEntry {
     fn new(log_id: RaftLogId, payload: Self::Payload) -> Self {
         let appended_at_ms = match &payload {
             EntryPayload::Normal(command) => command.appended_at_ms,
-            // The journal raises it to the log time of the entry before.
+            // The journal replaces 0 with the append time of the previous entry.
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         };
         Self {
@@ -137,7 +140,7 @@ impl RaftEntry for LogEntry {
 }
 
 impl LogEntry {
-    /// Takes the one who waits for this entry to be on this node's disk.
+    /// Takes the sender that notifies the proposer when this entry is on the local disk.
     pub(crate) fn take_local(&mut self) -> Option<oneshot::Sender<LocallyDurableEntry>> {
         match &mut self.payload {
             EntryPayload::Normal(command) => command.local.take(),
@@ -149,7 +152,7 @@ impl LogEntry {
         from_raft(&self.log_id)
     }
 
-    /// Stands for an entry of the log that need not be read yet.
+    /// Creates a placeholder for a log entry that does not need to be read yet.
     pub(crate) fn unread(id: LogId) -> Self {
         let command = Command {
             appended_at_ms: 0,
@@ -159,10 +162,10 @@ impl LogEntry {
         Self::new(to_raft(id), EntryPayload::Normal(command))
     }
 
-    /// The entry as the journal and the wire have it.
+    /// Converts the entry to the form used in the journal and on the wire.
     ///
     /// # Errors
-    /// It was left unread.
+    /// The entry is an unread placeholder.
     pub(crate) fn into_entry(self) -> io::Result<Entry> {
         let LogId { term, index } = from_raft(&self.log_id);
         Ok(Entry {
@@ -184,10 +187,10 @@ impl LogEntry {
         })
     }
 
-    /// The entry as openraft has it.
+    /// Converts a stored entry to openraft's form.
     ///
     /// # Errors
-    /// The membership in it cannot be read.
+    /// The entry contains a membership that cannot be decoded.
     pub(crate) fn from_entry(entry: Entry) -> Result<Self, layout::LayoutError> {
         let log_id = to_raft(entry.log_id());
         let command = |body| {

@@ -1,8 +1,11 @@
-//! The watch channels between the tasks of a replica.
+//! A lightweight watch channel for the tasks of one replica.
 //!
-//! Openraft publishes some twenty values for each entry, most of them to nobody. Tokio's channel is made for
-//! thousands of receivers and takes eight locks to wake them; this one takes one. Invariant: a receiver asks to
-//! be woken before it looks at the version, so it misses no change.
+//! Openraft publishes about twenty values per entry, most of which have no waiting receiver.
+//! Tokio's watch channel is designed for thousands of receivers and takes eight locks to wake them.
+//! This channel takes one.
+//!
+//! Invariant: a receiver registers for a wake-up before it reads the version, so it misses no
+//! change.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
@@ -17,7 +20,7 @@ pub(crate) struct ReplicaWatch;
 
 struct Channel<T> {
     value: RwLock<T>,
-    /// Counts the changes. It grows only while `value` is locked for writing.
+    /// The number of changes. It is incremented only while `value` is locked for writing.
     version: AtomicU64,
     senders: AtomicUsize,
     receivers: AtomicUsize,
@@ -108,7 +111,8 @@ impl<T> Receiver<T> {
     async fn next_change(&mut self) -> Result<(), RecvError> {
         loop {
             let change = self.channel.change.notified();
-            // In this order the last value of a sender that has gone is still seen.
+            // Read `senders` before `version`, so that a value sent just before the channel closed
+            // is seen.
             let is_closed = self.channel.senders.load(SeqCst) == 0;
             let version = self.channel.version.load(SeqCst);
             if std::mem::replace(&mut self.seen_version, version) != version {
@@ -124,7 +128,8 @@ impl<T> Receiver<T> {
 
 impl<T: OptionalSend + OptionalSync> WatchReceiver<ReplicaWatch, T> for Receiver<T> {
     fn changed(&mut self) -> impl Future<Output = Result<(), RecvError>> + Send {
-        // A loop around a closed channel must let other tasks run.
+        // Yield cooperatively, so that a caller that loops on a closed channel does not starve
+        // other tasks.
         tokio::task::coop::cooperative(self.next_change())
     }
 

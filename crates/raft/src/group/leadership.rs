@@ -1,8 +1,12 @@
-//! Leadership of one group: handing it over and giving it up.
+//! Leader transfer: moves the leadership of a Raft group to another replica.
 //!
-//! Invariant: a transfer that has begun ends, by the follower's election or by a vote for nobody,
-//! whoever waits for it: during one openraft takes no writes. There is one at a time, of one
-//! leadership: what another asked late would stop the writes of the next leadership for ever.
+//! Openraft accepts no writes during a transfer and never aborts one, so this module must end it.
+//!
+//! Invariants:
+//! - A transfer always ends, even if the caller stops waiting: either the target is elected or the
+//!   leader steps down.
+//! - One transfer runs at a time, within one term. A late request would block the next term's
+//!   writes forever.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,22 +20,22 @@ use super::RaftGroup;
 use crate::binding::type_config::{RaftVote, to_raft};
 use crate::{ChangeError, Role, RoleState, Voter};
 
-/// Time for a follower to take over before it is asked again.
+/// How long the leader waits for the target to take over before it repeats the request.
 const TRANSFER_RETRY: Duration = Duration::from_millis(100);
-/// Times that a follower is asked.
+/// The number of transfer requests after which the leader gives up and steps down.
 const TRANSFER_TRIES: u32 = 10;
-/// Votes for nobody that are tried: the first may know too little of the log.
+/// The number of attempts to step down. The first may be rejected for an outdated last log id.
 const STEP_DOWN_TRIES: u32 = 5;
-/// No replica: their ids begin at one.
+/// A replica id that is never assigned. The leader steps down by voting for it.
 const NOBODY: ReplicaId = ReplicaId(0);
 
 impl RaftGroup {
-    /// Hands leadership to the replica on `node` and waits until it leads. Goes on to its end when
-    /// the caller waits no more.
+    /// Transfers leadership to the replica on `node` and waits for the new leader. The transfer
+    /// continues if the caller drops the future.
     ///
     /// # Errors
-    /// See [`ChangeError`]; after `Timeout` this replica leads no more and any voter may be
-    /// elected.
+    /// See [`ChangeError`]. After `Timeout` this replica is no longer the leader, and any voter may
+    /// be elected.
     pub fn transfer_to(&self, node: NodeId) -> BoxFuture<'_, Result<(), ChangeError>> {
         Box::pin(async move {
             let voter = self
@@ -51,7 +55,8 @@ impl RaftGroup {
             }
             let (done, outcome) = oneshot::channel();
             let group = self.clone();
-            // A transfer that is given up half way would leave a leader that takes no writes.
+            // Run the transfer in its own task. If it were cancelled halfway, the leader would
+            // accept no writes.
             self.core.spawn(async move {
                 let handed_over = group.hand_over(voter, before.epoch, role).await;
                 drop(turn);
@@ -67,12 +72,13 @@ impl RaftGroup {
         epoch: LeaderEpoch,
         mut role: watch::Receiver<Role>,
     ) -> Result<(), ChangeError> {
-        // A follower that has heard nothing since its restart does not count its log as synced, and would not
-        // stand. Once the transfer has begun, openraft sends no heartbeats.
+        // Send a heartbeat first: a follower that has not heard from the leader since its restart
+        // would not start an election, and openraft sends no heartbeats during a transfer.
         let beat = self.replica.raft.trigger().heartbeat().await;
         beat.map_err(|_| ChangeError::ShuttingDown)?;
         for _ in 0..TRANSFER_TRIES {
-            // Openraft asks the follower once, and a follower whose log lags does not stand.
+            // Repeat the request: openraft sends it only once, and a follower whose log lags
+            // ignores it.
             let asked = self.replica.raft.trigger();
             let asked = asked.transfer_leader(voter.replica_id.0).await;
             asked.map_err(|_| ChangeError::ShuttingDown)?;
@@ -88,7 +94,7 @@ impl RaftGroup {
         Err(ChangeError::Timeout(TRANSFER_RETRY * TRANSFER_TRIES))
     }
 
-    /// Waits for the next leader when this leadership is over.
+    /// Waits until a leader of the new term is known.
     async fn see_successor(&self, mut role: watch::Receiver<Role>) -> Result<(), ChangeError> {
         let limit = TRANSFER_RETRY * TRANSFER_TRIES;
         let led = role.wait_for(|role| role.leader.is_some());
@@ -105,10 +111,12 @@ impl RaftGroup {
         Err(ChangeError::Timeout(limit))
     }
 
-    /// Ends this replica's leadership. Openraft refuses writes from the first attempt to transfer
-    /// on and never gives up on it, nor does a leader stand again; but like any replica it
-    /// follows a higher vote. It must be for nobody: a replica that is told of a vote for itself
-    /// takes itself for its candidate, and one that led before would never stand again.
+    /// Ends this replica's leadership after a failed transfer.
+    ///
+    /// Openraft refuses writes once a transfer has started, and a leader never starts a new
+    /// election. It does follow a higher vote, however, so this casts a vote for [`NOBODY`] in the
+    /// next term. Naming a real replica would make that replica consider itself a candidate, and a
+    /// former leader in that state would never start another election.
     async fn step_down(&self) -> Result<(), ChangeError> {
         let mut vote = self.replica.raft.metrics().borrow_watched().vote;
         let mut last = self.replica.log.last_log_id().map(to_raft);
@@ -130,7 +138,7 @@ impl RaftGroup {
         Err(ChangeError::InProgress)
     }
 
-    /// Hands leadership to any live voter, the one that has most first.
+    /// Transfers leadership to a live voter, trying the most up-to-date voter first.
     pub(crate) async fn transfer_away(&self) {
         let me = self.core.config.node_id;
         let mut others: Vec<_> = self

@@ -1,6 +1,6 @@
-//! The members of one group, and changes of them.
+//! Reads and changes the Raft membership of one group.
 //!
-//! Invariant: one change at a time, committed before the next one begins.
+//! Invariant: a membership change is committed before the next one starts.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -18,7 +18,7 @@ use crate::binding::type_config::{Home, Types, from_raft};
 use crate::replica::members;
 use crate::{ChangeError, Voter};
 
-/// Time for a change of members to be committed.
+/// The timeout for committing a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl RaftGroup {
@@ -32,20 +32,23 @@ impl RaftGroup {
             .collect()
     }
 
-    /// All members in the newest membership, with what the leader knows of them.
+    /// All members in the newest membership. On the leader, this includes their replication
+    /// progress.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         members_in(&self.replica.raft.metrics().borrow_watched())
     }
 
-    /// Whether a change of the voters began and has not come to its end. One whose leader died in the
-    /// middle waits for the next leader to call [`change_membership`](Self::change_membership).
+    /// Whether the group is in joint consensus, that is, a change of voters has started but not
+    /// finished. If the leader failed midway, the next leader must call
+    /// [`change_membership`](Self::change_membership) again.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         is_joint(&self.replica.raft.metrics().borrow_watched())
     }
 
-    /// All members, once the newest membership is committed and no change of it is under way.
+    /// Waits until the newest membership is committed and no change is in progress, then returns
+    /// all members.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -72,8 +75,8 @@ impl RaftGroup {
         })
     }
 
-    /// Adds a replica that follows without a vote. Returns once the membership is committed;
-    /// whether it caught up shows in [`members`](Self::members).
+    /// Adds a non-voting replica and returns when the new membership is committed. Use
+    /// [`members`](Self::members) to see whether the learner has caught up.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -91,9 +94,9 @@ impl RaftGroup {
         })
     }
 
-    /// Makes exactly these replicas the voters; each must be a member. Voters left out are
-    /// removed from the group. The leader must hand over before it is left out. Nothing changes
-    /// unless this replica leads in `epoch`.
+    /// Makes exactly these replicas the voters, and removes the other voters from the group. Each
+    /// new voter must already be a member, and the leader must be among them. Nothing changes
+    /// unless this replica is the leader in `epoch`.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -134,9 +137,9 @@ impl RaftGroup {
         })
     }
 
-    /// Takes this replica out of its group if its log turned out to be damaged, as a read may be
-    /// the first to see: it leads and counts no more, also after a restart, and others go on.
-    /// Returns whether it is.
+    /// Stops this replica if a read has found its log damaged, and returns whether it is damaged. A
+    /// damaged replica neither leads nor votes, even after a restart, and the group continues
+    /// without it.
     pub fn withdraw_damaged(&self) -> bool {
         let is_damaged = self.replica.log.is_damaged().is_some();
         if is_damaged {

@@ -1,8 +1,9 @@
-//! Who claims to lead which group: what this node tells its peers, and what each peer told it.
+//! Tracks leadership claims: the groups that this node and each of its peers say they lead.
 //!
-//! A claim is withdrawn by the node that made it, or falls with that node's incarnation. The
-//! frames of one peer are a sequence: frame 0 carries all claims, the others only what changed,
-//! so that thousands of idle groups cost nothing.
+//! Claims travel in liveness beats, which are numbered per peer. Beat 0 carries all claims and
+//! later beats only the changes, so thousands of idle groups add no traffic.
+//!
+//! A claim ends when its node withdraws it or restarts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,12 +11,13 @@ use std::time::Duration;
 use floe_model::{Incarnation, LeaderEpoch, RaftGroupId};
 use floe_rpc::{Beat, BeatReply, Claim};
 
-/// What this node leads, and in which order it changed.
+/// The groups that this node claims to lead, with a log of the changes.
 #[derive(Debug, Default)]
 pub(crate) struct OwnClaims {
     version: u64,
     leading: BTreeMap<RaftGroupId, LeaderEpoch>,
-    /// The newest change of each group, by version; its mirror finds it by group.
+    /// The group that each version changed. Only a group's newest change is kept; `changed_at` is
+    /// the reverse index.
     changes: BTreeMap<u64, RaftGroupId>,
     changed_at: BTreeMap<RaftGroupId, u64>,
 }
@@ -28,7 +30,8 @@ pub(crate) struct PeerKnowledge {
 }
 
 impl OwnClaims {
-    /// Claims `group` or withdraws it. Returns whether that changed anything.
+    /// Claims `group` in `epoch`, or withdraws the claim if `epoch` is `None`. Returns whether
+    /// anything changed.
     pub(crate) fn set(&mut self, group: RaftGroupId, epoch: Option<LeaderEpoch>) -> bool {
         let before = match epoch {
             Some(epoch) => self.leading.insert(group, epoch),
@@ -49,12 +52,13 @@ impl OwnClaims {
         self.leading.len()
     }
 
-    /// Whether a peer that was told this has nothing to learn.
+    /// Whether a peer that has received `told` knows all current claims.
     pub(crate) fn is_known(&self, told: PeerKnowledge) -> bool {
         told.seq > 0 && told.version == self.version
     }
 
-    /// The next frame for a peer, and what it will have been told then.
+    /// Builds the next beat for a peer, and returns it with what the peer will know after receiving
+    /// it.
     pub(crate) fn frame(
         &self,
         told: PeerKnowledge,
@@ -97,13 +101,14 @@ pub(crate) struct PeerClaims {
     leading: BTreeMap<RaftGroupId, LeaderEpoch>,
     /// When the peer's last beat was answered.
     answered_at: Option<Duration>,
-    /// When a beat last showed that the answer before it had arrived.
+    /// When a beat last proved that the peer had received the previous reply.
     confirmed_at: Option<Duration>,
 }
 
 impl PeerClaims {
-    /// Notes that `beat` is answered `now`. Frames are sent one by one, each after the answer to
-    /// the one before: a later one shows that this answer arrived. Returns when it was given.
+    /// Records that `beat` is answered at `now`. A peer sends its next beat only after it has
+    /// received the previous reply, so this returns the send time of the reply that is now known to
+    /// have arrived.
     pub(crate) fn answered(
         &mut self,
         beat: &Beat,
@@ -118,13 +123,13 @@ impl PeerClaims {
         before
     }
 
-    /// When the peer last showed that it hears this node.
+    /// When the peer last proved that it receives this node's replies.
     pub(crate) fn confirmed_at(&self) -> Option<Duration> {
         self.confirmed_at
     }
 
-    /// Takes a frame. Groups that it withdrew, explicitly or by leaving them out of frame 0, are
-    /// added to `withdrawn`.
+    /// Applies the claims in a beat. Groups that the peer has withdrawn, explicitly or by omitting
+    /// them from beat 0, are added to `withdrawn`.
     pub(crate) fn take(&mut self, beat: &Beat, withdrawn: &mut Vec<RaftGroupId>) -> BeatReply {
         if beat.seq == 0 {
             let all = beat.claims.iter().map(|claim| (claim.group, claim.epoch));

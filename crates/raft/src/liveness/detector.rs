@@ -1,9 +1,12 @@
-//! Which peers are alive, by what was heard of them and by what reached them.
+//! The failure detector, which tracks whether each peer is alive and reachable.
 //!
-//! *Suspected*: nothing was heard for a while, or its port refuses connections. *Reached*: it
-//! answered one of our beats lately; only that proves to a leader that it can be heard. Time in
-//! which this process itself got no CPU is not held against a peer, so it moves what was heard
-//! on; it does count against our own right to lead, so what was reached stays where it was.
+//! A peer is *suspected* if nothing has arrived from it for a while, or its port refuses
+//! connections. A peer is *reached* if it has recently answered a liveness beat. Only an answer
+//! proves to a leader that its own messages arrive.
+//!
+//! Invariants:
+//! - Time in which this process got no CPU does not count toward suspecting a peer.
+//! - That time does count toward fencing, because another leader may have been elected meanwhile.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,30 +15,31 @@ use floe_model::{Incarnation, NodeId, NodeUuid};
 
 use crate::RaftConfig;
 
-/// A peer that answers nothing for so long answers nothing soon.
+/// A peer that has answered no beat for this long is not expected to answer soon.
 const ANSWERLESS_AFTER: Duration = Duration::from_secs(4);
 
 /// What is known of one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeHealth {
-    /// Its current start, once heard.
+    /// The peer's current incarnation, or `None` until it has been heard from.
     pub incarnation: Option<Incarnation>,
-    /// Taken for dead.
+    /// Whether the peer is suspected of having failed.
     pub suspected: bool,
-    /// It answered a beat lately.
+    /// Whether the peer has recently answered a liveness beat.
     pub reached: bool,
 }
 
 #[derive(Debug)]
 struct Peer {
     health: NodeHealth,
-    /// The disk it runs on: incarnations of another one are not comparable.
+    /// The peer's disk. Incarnations are comparable only on the same disk.
     disk: Option<NodeUuid>,
     heard: Duration,
     reached: Option<Duration>,
-    /// For how long it has been heard and answered no beat, without time in which we were starved.
+    /// How long the peer has been sending messages without answering any beat. Time in which this
+    /// process got no CPU does not count.
     answerless: Duration,
-    /// Since when it is taken for dead, if it is.
+    /// When the peer last became suspected.
     suspected_at: Duration,
 }
 
@@ -49,16 +53,16 @@ pub(crate) struct Detector {
     peers: BTreeMap<NodeId, Peer>,
 }
 
-/// What a reading changed.
+/// A change in the health of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HealthChange {
-    /// Now taken for dead.
+    /// The peer is now suspected.
     Suspected(NodeId),
-    /// Heard again.
+    /// A suspected peer was heard from again.
     Heard(NodeId),
-    /// It runs as another process than before.
+    /// The peer has restarted.
     Restarted(NodeId),
-    /// It answers beats now, or no more.
+    /// A peer has started or stopped answering beats.
     Reach,
 }
 
@@ -73,7 +77,7 @@ impl Detector {
         }
     }
 
-    /// Adds a peer, alive until proven otherwise.
+    /// Adds a peer, which initially counts as alive.
     pub(crate) fn add(&mut self, node: NodeId, now: Duration) {
         self.peers.entry(node).or_insert(Peer {
             health: NodeHealth {
@@ -106,7 +110,7 @@ impl Detector {
             .is_some_and(|peer| peer.health.reached)
     }
 
-    /// Whether it has answered nothing for so long that it may be heard and yet be out of reach.
+    /// Whether the peer has answered no beat for a long time. Its own messages may still arrive.
     pub(crate) fn is_answerless(&self, node: NodeId) -> bool {
         let peer = self.peers.get(&node);
         peer.is_none_or(|peer| peer.answerless >= ANSWERLESS_AFTER)
@@ -123,7 +127,7 @@ impl Detector {
         peers.map(|(&node, peer)| (node, peer.health)).collect()
     }
 
-    /// `node` runs on this disk. After a change its incarnations start anew.
+    /// Records the disk of `node`. If the disk has changed, the known incarnation is reset.
     pub(crate) fn runs_on(&mut self, node: NodeId, disk: NodeUuid) -> Vec<HealthChange> {
         let Some(peer) = self.peers.get_mut(&node) else {
             return Vec::new();
@@ -136,8 +140,8 @@ impl Detector {
         }
     }
 
-    /// A handshake showed an earlier incarnation of `node` on the same disk, so the disk was restored from a
-    /// copy. The latest handshake comes from the newest process, so its incarnation is accepted.
+    /// Accepts a lower incarnation of `node` on the same disk, which means that the disk was
+    /// restored from a backup. The latest handshake always comes from the newest process.
     pub(crate) fn went_back(&mut self, node: NodeId, to: Incarnation) -> Vec<HealthChange> {
         let peer = self.peers.get_mut(&node);
         let known = peer.and_then(|peer| peer.health.incarnation.replace(to));
@@ -147,7 +151,7 @@ impl Detector {
             .collect()
     }
 
-    /// Something of this incarnation of `node` arrived.
+    /// Records that a message from this incarnation of `node` has arrived.
     pub(crate) fn heard(
         &mut self,
         node: NodeId,
@@ -177,8 +181,8 @@ impl Detector {
         changes
     }
 
-    /// `node` answered a beat that was sent at `sent`. It may be the only sign of life that a peer
-    /// gives: one sent after it was taken for dead proves that it is not.
+    /// Records that `node` answered a beat that was sent at `sent`. If the beat was sent after the
+    /// peer became suspected, the answer clears the suspicion.
     pub(crate) fn reached(&mut self, node: NodeId, sent: Duration) -> Vec<HealthChange> {
         let mut changes = Vec::new();
         let Some(peer) = self.peers.get_mut(&node) else {
@@ -197,7 +201,7 @@ impl Detector {
         changes
     }
 
-    /// Nobody listens at the peer's port: its process is gone.
+    /// Records that the peer's port refused a connection, which means that its process has ended.
     pub(crate) fn refused(&mut self, node: NodeId, now: Duration) -> Vec<HealthChange> {
         let mut changes = Vec::new();
         if let Some(peer) = self.peers.get_mut(&node) {
@@ -213,9 +217,10 @@ impl Detector {
         changes
     }
 
-    /// Looks at the time. To be called every beat interval.
+    /// Checks the timeouts of all peers. Must be called once per beat interval.
     pub(crate) fn tick(&mut self, now: Duration) -> Vec<HealthChange> {
-        // Two missed looks: we were starved, and what peers sent meanwhile may not be read yet.
+        // After two missed ticks, assume that this process got no CPU and has not yet read its
+        // peers' messages.
         let last = self.last_tick.unwrap_or(now);
         let elapsed = now.saturating_sub(last);
         let (elapsed, starved) = match elapsed > self.beat_interval * 2 {
@@ -227,7 +232,8 @@ impl Detector {
         for (&node, peer) in &mut self.peers {
             peer.heard = (peer.heard + starved).min(now);
             let silent = now.saturating_sub(peer.heard) >= self.suspect_after;
-            // A peer that comes back gets the full time to answer again.
+            // Reset the timer of an unreachable peer, so that it gets the full time to answer when
+            // it returns.
             peer.answerless = match silent {
                 true => Duration::ZERO,
                 false => peer.answerless + elapsed,
@@ -309,12 +315,12 @@ mod tests {
         let changes = [HealthChange::Suspected(PEER), HealthChange::Reach];
         assert_eq!(detector.refused(PEER, ms(20)), changes);
         assert_eq!(detector.refused(PEER, ms(30)), []);
-        // An answer from before it ended proves nothing.
+        // An answer to a beat sent before the process ended does not prove that the peer is alive.
         detector.reached(PEER, ms(25));
         assert!(detector.suspects(PEER));
     }
 
-    /// Of a pair only one beats: of the other there are answers and nothing else.
+    /// Only one node of a pair sends beats, so the other node's answers are its only sign of life.
     #[test]
     fn a_peer_that_slept_and_answers_again_is_alive() {
         let mut detector = detector();
@@ -322,7 +328,7 @@ mod tests {
         let slept = (50..1000).step_by(50);
         let changes: Vec<_> = slept.flat_map(|now| detector.tick(ms(now))).collect();
         assert_eq!(changes, [HealthChange::Suspected(PEER)]);
-        // The beat that was under way all the time is answered first.
+        // The oldest outstanding beat is answered first.
         assert_eq!(detector.reached(PEER, ms(50)), [HealthChange::Reach]);
         assert!(detector.suspects(PEER));
         let changes = detector.reached(PEER, ms(1000));

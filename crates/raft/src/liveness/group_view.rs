@@ -1,4 +1,4 @@
-//! What the detector must know of one group of this node.
+//! The state that liveness monitoring keeps for each local Raft group.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,20 +8,21 @@ use floe_rpc::LogEnd;
 
 use crate::Voter;
 
-/// The facts of a group, told by its replica whenever they change.
+/// The Raft state of a group. The replica reports it whenever it changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RaftGroupFacts {
     /// This node's replica.
     pub(crate) replica_id: ReplicaId,
     /// The node that leads, as far as known.
     pub(crate) leader: Option<NodeId>,
-    /// The newest term seen, as an epoch: of a leader, or of a candidate without success.
+    /// The newest term seen, as a leader epoch. It may belong to a candidate that was not elected.
     pub(crate) epoch: LeaderEpoch,
     /// This replica leads, fenced or not.
     pub(crate) leads: bool,
-    /// This replica may be a candidate: a voter, neither damaged nor stopped.
+    /// Whether this replica may start an election: it is a voter and is neither damaged nor
+    /// stopped.
     pub(crate) may_stand: bool,
-    /// The voters of each config; two configs while members change.
+    /// The voters of each configuration. There are two configurations during joint consensus.
     pub(crate) configs: Vec<BTreeSet<ReplicaId>>,
     /// Every member's home.
     pub(crate) members: Vec<Voter>,
@@ -52,14 +53,14 @@ impl RaftGroupFacts {
             })
     }
 
-    /// Whether the group is so young that nobody stood for leader yet.
+    /// Whether the group is new, that is, no election has been started yet.
     pub(crate) fn is_new(&self) -> bool {
         self.epoch == LeaderEpoch(0)
     }
 
-    /// Every voter, in the order in which they stand. In a new group that is the order of their
-    /// ids, the preferred leader's first; later it is one that differs between groups, so that the
-    /// groups of a dead node spread evenly over the survivors, whichever node it is.
+    /// All voters, in the order in which they start elections. A new group sorts them by replica
+    /// id, so the preferred leader is first. Later the order is a hash that differs between groups,
+    /// so that a failed node's leaderships spread evenly over the remaining nodes.
     pub(crate) fn order(&self, group: RaftGroupId) -> Vec<Voter> {
         let is_voter =
             |member: &&Voter| self.configs.iter().any(|c| c.contains(&member.replica_id));
@@ -71,7 +72,8 @@ impl RaftGroupFacts {
     }
 }
 
-/// Mixes the bits of an id: ids and preferred leaders are both handed out in turn. (`SplitMix64`.)
+/// Hashes an id with `SplitMix64`. Ids and preferred leaders are both assigned round-robin, so the
+/// raw ids would correlate with the nodes.
 fn mixed(id: u64) -> u64 {
     let mixed = id.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -79,28 +81,30 @@ fn mixed(id: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// A group as the detector keeps it.
+/// The liveness state of one group.
 #[derive(Debug)]
 pub(crate) struct RaftGroupView {
     pub(crate) facts: RaftGroupFacts,
-    /// When the present leadership was learned, and the leader's incarnation then.
+    /// When this node learned of the current leader. The next field is the leader's incarnation at
+    /// that time.
     pub(crate) since: Duration,
     pub(crate) leader_incarnation: Option<Incarnation>,
-    /// Its place in the election queue.
+    /// When the group's leadership is next checked, if it is in the election queue.
     pub(crate) queued: Option<Duration>,
-    /// How often others still heard its leader, since it was queued.
+    /// How often the other voters have replied that the leader is alive since the group was queued.
     pub(crate) refusals: u32,
-    /// Its place in the heartbeat queue.
+    /// When the group's next heartbeat is due.
     pub(crate) poke: Option<Duration>,
-    /// Leads but must not serve: it did not reach a majority, and no round since has confirmed
-    /// that nobody else was elected meanwhile.
+    /// This replica is the leader but must not serve. It lost contact with a majority, and no
+    /// majority has confirmed its leadership since.
     pub(crate) fenced: bool,
-    /// Leads but its proposals get no answer: the data link or the journal is stuck.
+    /// This replica is the leader, but its proposals make no progress because a data link or the
+    /// journal hangs.
     pub(crate) stuck: bool,
-    /// Leads in an epoch that is over: a voter has entries of a later one.
+    /// This replica considers itself the leader, but a voter has entries of a later epoch.
     pub(crate) superseded: bool,
-    /// Nothing was learned of it yet since it was opened.
+    /// No facts have been reported since the group was opened.
     pub(crate) fresh: bool,
-    /// The end of the log when it was opened, if it existed before this start.
+    /// The end of the log at opening, if the log existed before this process started.
     pub(crate) restarted_with: Option<LogEnd>,
 }

@@ -1,10 +1,14 @@
-//! Whether a restarted replica still has what it acknowledged.
+//! Checks that a restarted replica still has the votes and entries that it acknowledged.
 //!
-//! A replica whose log existed before this start tells its end to every peer, members or not: the
-//! disk may be so old that it knows neither the present members nor any. One that got more from
-//! it answers *damaged*. Until every peer that can be reached has looked, the replica gives no
-//! vote, and takes nothing from those that have not. A peer looks once, however often it is removed
-//! and added: later it would compare the end at the start with what it got since.
+//! A replica whose log existed before the restart reports its log end to every peer. It includes
+//! non-members, because an old disk may not know the current members. A peer that received an
+//! acknowledgement beyond that end answers that the replica is damaged.
+//!
+//! Invariants:
+//! - The replica does not vote until every reachable peer has checked its log.
+//! - The replica accepts nothing from a peer that has not checked its log.
+//! - Each peer checks once, even if it is removed and added again. A second check would compare the
+//!   log end at startup with later acknowledgements.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +18,8 @@ use floe_rpc::LogEnd;
 use super::Liveness;
 
 impl Liveness {
-    /// Whether every reachable peer has checked the end of this replica's log. One that is heard but cannot
-    /// be asked, for its address is wrong or closed, must not stop all elections.
+    /// Whether every reachable peer has checked this replica's log end. A peer that sends messages
+    /// but cannot be called is skipped, so that one wrong address does not block all elections.
     pub(crate) fn may_vote(&self, group: RaftGroupId) -> bool {
         let unchecked_by = |(node, groups): (&NodeId, &BTreeSet<RaftGroupId>)| {
             groups.contains(&group) && !self.suspects(*node) && !self.detector.is_answerless(*node)
@@ -23,17 +27,18 @@ impl Liveness {
         self.groups.contains_key(&group) && !self.unchecked.iter().any(unchecked_by)
     }
 
-    /// The same for a candidate on `node`. It must have looked too, even if it is not heard
-    /// otherwise: a vote promises more than the log had at the start, so that a look after it
-    /// would find the log short.
+    /// Whether this replica may vote for a candidate on `node`. That node must have checked the log
+    /// even if it is otherwise unreachable, because a check after the vote would wrongly report
+    /// lost data.
     pub(crate) fn may_vote_for(&mut self, group: RaftGroupId, node: NodeId) -> bool {
         self.may_vote(group) && self.may_take_from(group, node)
     }
 
-    /// Whether this replica may accept entries, a snapshot or a vote request from `node`. It may only after
-    /// `node` has checked its log, which a node that is not yet a peer cannot have done. The metadata group
-    /// accepts from such a node anyway, or this node might never learn its peers; it is then too late for the
-    /// check.
+    /// Whether this replica may accept entries, a snapshot or a vote request from `node`.
+    ///
+    /// Normally `node` must have checked the log first, which requires it to be a known peer. The
+    /// metadata group also accepts from unknown nodes, because this node learns its peers from the
+    /// metadata. The check by such a node is then skipped.
     pub(crate) fn may_take_from(&mut self, group: RaftGroupId, node: NodeId) -> bool {
         if self.met.contains(&node) {
             return !self.is_unchecked(group, node);
@@ -56,15 +61,15 @@ impl Liveness {
         ends.take(max).collect()
     }
 
-    /// Whether a peer has still to check the end of this replica's log.
+    /// Whether `node` has yet to check this replica's log end.
     pub(super) fn is_unchecked(&self, group: RaftGroupId, node: NodeId) -> bool {
         let groups = self.unchecked.get(&node);
         groups.is_some_and(|groups| groups.contains(&group))
     }
 
-    /// The groups in `asked` that `node` has not checked yet and whose reported log ends still apply. When its
-    /// link is replaced, `node` is asked over both links, and the second answer may already count entries
-    /// appended after the first.
+    /// The groups in `asked` that `node` has not checked yet and whose reported log ends still
+    /// apply. When a link is replaced, the request can be sent twice, and the second reply must be
+    /// ignored.
     pub(crate) fn still_unchecked(&self, node: NodeId, asked: &[LogEnd]) -> Vec<RaftGroupId> {
         let is_open = |end: &&LogEnd| {
             let view = self.groups.get(&end.group);
@@ -80,7 +85,7 @@ impl Liveness {
         }
     }
 
-    /// Every replica that existed before this start is to be checked by a new peer.
+    /// Requires a new peer to check every log that existed before this process started.
     pub(super) fn check_all_by(&mut self, node: NodeId) {
         let restarted = self.groups.iter();
         let restarted = restarted.filter(|(_, view)| view.restarted_with.is_some());
@@ -93,7 +98,7 @@ impl Liveness {
         }
     }
 
-    /// A replica that existed before this start is to be checked by every peer.
+    /// Requires every peer to check a log that existed before this process started.
     pub(super) fn check_by_all(&mut self, group: RaftGroupId) {
         for node in &self.met {
             self.unchecked.entry(*node).or_default().insert(group);

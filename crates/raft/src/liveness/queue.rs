@@ -1,8 +1,7 @@
-//! Which groups have no leader, whose turn it is to stand, and when to look again.
+//! The election queue, which decides when this node starts an election for a leaderless group.
 //!
-//! Only groups whose leadership is in doubt stand in the queue, by the moment of their next look.
-//! A group leaves it in one way only: the node that it knows to lead claims it and is alive, and
-//! no former leader does.
+//! Only groups whose leadership is in doubt are queued, ordered by the time of their next check. A
+//! group is settled when its known leader is alive and claims it, and no former leader claims it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,9 +18,9 @@ use super::{
 enum Doubt {
     /// A live leader.
     None,
-    /// A live leader; the one before it, on that node, claims the group still.
+    /// The leader is alive, but a former leader on this node still claims the group.
     Outdated(NodeId),
-    /// The leader has until then to claim the group.
+    /// The leader has until this time to claim the group.
     Until(Duration),
     /// No leader.
     Leaderless,
@@ -30,7 +29,7 @@ enum Doubt {
 impl Liveness {
     // -- leaderless groups
 
-    /// Whether this node holds the group to be without a leader.
+    /// Whether this node considers the group leaderless.
     pub(crate) fn is_leaderless(&self, group: RaftGroupId, now: Duration) -> bool {
         let Some(view) = self.groups.get(&group) else {
             return false;
@@ -41,7 +40,7 @@ impl Liveness {
     /// Whether a candidate on `node` may bypass this replica's leader lease.
     pub(crate) fn lets_pass(&self, group: RaftGroupId, node: NodeId, now: Duration) -> bool {
         let leader = self.groups.get(&group).and_then(|view| view.facts.leader);
-        // A leader that stands again deposes nobody but itself.
+        // The current leader may always be re-elected, because that displaces no other leader.
         leader == Some(node) || self.is_leaderless(group, now)
     }
 
@@ -57,7 +56,7 @@ impl Liveness {
             return former.map_or(Doubt::None, Doubt::Outdated);
         }
         if self.claimed_by_a_live_peer(group, epoch) {
-            // It leads, or is about to, but has not yet reached this replica.
+            // A peer claims the group, but its first append has not reached this replica yet.
             return Doubt::Until(now + self.config.claim_grace);
         }
         let gone = match view.facts.leader {
@@ -72,10 +71,10 @@ impl Liveness {
                     && self.detector.incarnation(node) != view.leader_incarnation;
                 self.suspects(node) || restarted
             }
-            // There was never a leader to wait for.
+            // A new group has never had a leader, so there is no reason to wait.
             None => view.facts.is_new(),
         };
-        // A vote was given or leadership learned lately: its candidate has time to claim.
+        // After a recent vote or leader change, give the new leader time to claim the group.
         if gone || now >= settled {
             Doubt::Leaderless
         } else {
@@ -91,15 +90,17 @@ impl Liveness {
         claimed >= Some(epoch) && !self.suspects(node)
     }
 
-    /// Among claims the highest epoch wins; one below what is known here is void.
+    /// Whether a live peer claims the group in `epoch` or later. Claims of older epochs are
+    /// ignored.
     fn claimed_by_a_live_peer(&self, group: RaftGroupId, epoch: LeaderEpoch) -> bool {
         self.peer_claims
             .keys()
             .any(|&node| self.claims(node, group, epoch))
     }
 
-    /// The successor of a leader may be unable to reach it, and an idle leader meets no other
-    /// replica that could tell it.
+    /// Finds a live peer that still claims the group in an older epoch. This can last if the new
+    /// leader cannot reach that peer, because an idle leader sends nothing and so never learns of
+    /// the new term.
     fn claimed_by_a_former_leader(&self, group: RaftGroupId, epoch: LeaderEpoch) -> Option<NodeId> {
         let mut live = self
             .peer_claims
@@ -109,23 +110,24 @@ impl Liveness {
         former.map(|(&node, _)| node)
     }
 
-    /// Puts a group whose leadership is in doubt into the queue, at this node's turn.
+    /// Queues a group whose leadership is in doubt, for the time when it is this node's turn to
+    /// campaign.
     pub(super) fn doubt(&mut self, group: RaftGroupId, now: Duration) {
         let Some(view) = self.groups.get(&group) else {
             return;
         };
-        // Whose turn it is cannot be told before the members are known.
+        // The order of candidates is unknown until the membership is known.
         if view.facts.configs.is_empty() {
             return;
         }
         let turn = match self.turn(group, view) {
-            // Nobody else's turn is near.
+            // A new group needs no jitter, because its candidates are seconds apart.
             turn if view.facts.is_new() => turn,
             turn => self.rng.jitter(turn, SPREAD),
         };
         let at = match self.leadership_doubt(group, view, now) {
             Doubt::None => return,
-            // It may have withdrawn, and its next beat says so.
+            // The former leader may already have withdrawn its claim, so wait for its next beat.
             Doubt::Outdated(_) => now + self.config.claim_grace,
             Doubt::Until(at) => at + turn,
             Doubt::Leaderless => now + turn,
@@ -139,7 +141,7 @@ impl Liveness {
         }
     }
 
-    /// How long better placed candidates come first.
+    /// How long this node waits for higher-ranked candidates before it starts an election.
     fn turn(&self, group: RaftGroupId, view: &RaftGroupView) -> Duration {
         let order = view.facts.order(group);
         let live = order.iter().filter(|voter| !self.suspects(voter.node_id));
@@ -155,7 +157,8 @@ impl Liveness {
         stagger.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX))
     }
 
-    /// Up to `max` things that are due. Groups still in doubt stay queued for a retry.
+    /// Returns up to `max` actions that are due. Groups that are still in doubt stay queued for a
+    /// retry.
     pub(crate) fn due(&mut self, now: Duration, max: usize) -> Vec<DueAction> {
         let mut due = Vec::new();
         while due.len() < max
@@ -173,7 +176,8 @@ impl Liveness {
         {
             self.pokes.pop_first();
             if let Some(view) = self.groups.get_mut(&group) {
-                // A superseded leader repeats soon: the voter that knows its successor may be unreachable now.
+                // A superseded leader retries soon, because the voter that knows the new leader may
+                // be unreachable now.
                 let half = if view.superseded {
                     self.config.election_retry
                 } else {
@@ -188,7 +192,7 @@ impl Liveness {
         due
     }
 
-    /// Looks at a group taken from the queue.
+    /// Checks a group that was taken from the queue, and requeues it if necessary.
     fn look(&mut self, group: RaftGroupId, now: Duration) -> Option<DueAction> {
         let view = self.groups.get_mut(&group)?;
         view.queued = None;
@@ -200,7 +204,7 @@ impl Liveness {
         let (again, due) = match self.leadership_doubt(group, view, now) {
             Doubt::None => return None,
             Doubt::Outdated(former) => (retry, Some(DueAction::Notify(group, former))),
-            // The fence puts it back once there is something to confirm.
+            // `update_fence` queues the group again when this leader can reach a majority.
             Doubt::Leaderless if view.facts.leads && !self.may_lead(group, view) => return None,
             Doubt::Leaderless if view.facts.leads => (retry, Some(DueAction::Confirm(group))),
             Doubt::Until(at) => (at + self.rng.jitter(self.turn(group, view), SPREAD), None),
@@ -208,7 +212,8 @@ impl Liveness {
                 retry,
                 self.may_vote(group).then_some(DueAction::Stand(group)),
             ),
-            // A new fact of the group (it became a voter) puts it back.
+            // The group is queued again when its facts change, for example when this replica
+            // becomes a voter.
             Doubt::Leaderless => return None,
         };
         if let Some(view) = self.groups.get_mut(&group) {
@@ -217,7 +222,7 @@ impl Liveness {
         due
     }
 
-    /// A candidate learned that another voter's log is longer: that one stands first.
+    /// Postpones this node's election, because another voter has a longer log and should go first.
     pub(crate) fn yield_turn(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group) {
             let at = now + self.rng.jitter(2 * self.config.election_retry, STAGGER);
@@ -225,8 +230,9 @@ impl Liveness {
         }
     }
 
-    /// Too few other voters agree that the group is leaderless. When a node has died they may be a
-    /// moment behind; a node that alone cannot hear the leader asks ever more rarely.
+    /// Schedules a retry after too few voters agreed that the group is leaderless. The first retry
+    /// is quick, because the others may be about to notice the failure. Later retries back off
+    /// exponentially.
     pub(crate) fn ask_again(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group)
             && let Some(queued) = view.queued
@@ -238,10 +244,12 @@ impl Liveness {
         }
     }
 
-    /// Handles a voter that does not know that this node leads a group. The voter has not heard of this leader,
-    /// or lost an election and is a term ahead, or follows a successor. An idle group sends nothing by itself,
-    /// so this schedules a heartbeat: it informs the voter in the first case and makes way for a new election
-    /// in the second. A log that ends in a later epoch than this leader's proves the third.
+    /// Handles a voter that does not recognize this node as the group's leader.
+    ///
+    /// An idle group sends nothing, so this schedules a heartbeat. There are three cases:
+    /// - The voter has not heard of this leader yet. The heartbeat informs it.
+    /// - The voter lost an election and is a term ahead. Its reply leads to a new election.
+    /// - The voter's log ends in a later epoch. This leader has been replaced and fences itself.
     pub(crate) fn is_not_known_to_lead(
         &mut self,
         group: RaftGroupId,
@@ -259,7 +267,7 @@ impl Liveness {
         effects
     }
 
-    /// Makes this replica stand at once, because the peer that asked to stand has a shorter log.
+    /// Starts an election at once, because the peer that wanted to campaign has a shorter log.
     pub(crate) fn stand_soon(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group) {
             move_queued(&mut self.queue, group, view, Some(now));

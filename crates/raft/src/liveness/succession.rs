@@ -1,15 +1,14 @@
-//! Former leaders that do not know of their successors, and what they are told.
+//! Informs former leaders that they have been replaced.
 //!
-//! A former leader hears of its successor in the answer to its own beat: the one thing that arrives
-//! where nobody gets a connection to it. Until then it would serve what is out of date, since its
-//! beats are answered.
+//! If no node can open a connection to a former leader, its own liveness beats are still answered,
+//! and it would keep serving stale data. The reply to a beat therefore names the newer epochs.
 
 use floe_model::{NodeId, RaftGroupId};
 use floe_rpc::Claim;
 
 use super::Liveness;
 
-/// Successors told in one answer; the others follow in the next.
+/// The maximum number of replaced leaderships in one reply. The rest follow in later replies.
 const SUCCESSORS_MAX: usize = 1000;
 
 impl Liveness {
@@ -26,7 +25,7 @@ impl Liveness {
         }
     }
 
-    /// The leaders that came after `former` in groups that it claims still.
+    /// The newer epochs of the groups that `former` still claims.
     pub(super) fn successors_of(&mut self, former: NodeId) -> Vec<Claim> {
         let (first, last) = (RaftGroupId(0), RaftGroupId(u64::MAX));
         let noted = self.former_leaders.range((former, first)..=(former, last));
@@ -39,7 +38,8 @@ impl Liveness {
                 (Some(claimed), Some(facts)) if claimed < facts.epoch => {
                     let epoch = facts.epoch;
                     let is_claimed = |leader| self.claims(leader, group, epoch);
-                    // A candidate without success has an epoch, too.
+                    // A failed election also raises the epoch, so report it only if the epoch has a
+                    // leader.
                     if facts.leads || facts.leader.is_some_and(is_claimed) {
                         successors.push(Claim { group, epoch });
                     }

@@ -81,7 +81,7 @@ fn beat(incarnation: u64, seq: u64, claims: &[(RaftGroupId, i32)]) -> Beat {
     }
 }
 
-/// All peers but `dead` go on living until `now`.
+/// Advances time to `now` while all peers except `dead` keep sending beats.
 fn live_until(liveness: &mut Liveness, dead: Option<NodeId>, from: u64, now: u64) -> Effects {
     let mut all = Effects::default();
     for at in (from..=now).step_by(50) {
@@ -129,7 +129,7 @@ fn a_suspected_nodes_groups_are_leaderless_and_due_at_this_nodes_turn() {
         .into_iter()
         .map(group_of)
         .collect();
-    // About half of the groups are this node's turn, the rest the other survivor's.
+    // This node campaigns first in about half of the groups, and the other survivor in the rest.
     assert!((5..25).contains(&at_once.len()), "{}", at_once.len());
     let later: BTreeSet<_> = liveness
         .due(ms(450) + 2 * STAGGER, 100)
@@ -332,7 +332,7 @@ fn voters_that_still_hear_the_leader_are_asked_again_soon_and_then_rarely() {
     assert!(pauses[5..].iter().all(|pause| *pause >= 300), "{pauses:?}");
 }
 
-/// A group that nobody led yet, founded on these nodes in the order of preference.
+/// A group that has never had a leader, founded on these nodes in order of preference.
 fn new_group(founders: [NodeId; 3]) -> RaftGroupFacts {
     let place = |node| {
         founders
@@ -354,7 +354,7 @@ fn new_group(founders: [NodeId; 3]) -> RaftGroupFacts {
 
 #[test]
 fn a_new_group_is_first_stood_for_by_its_preferred_leader() {
-    // Several groups: later on, each begins with another of its voters.
+    // Use several groups, because after the first election each group has its own order of voters.
     for group in (1000..1010).map(RaftGroupId) {
         let mut liveness = liveness();
         liveness.open(group, None);
@@ -454,7 +454,7 @@ fn a_peer_that_is_heard_and_cannot_be_asked_holds_up_no_vote_for_long() {
         drop(liveness.tick(ms(now)));
         may_vote.push((now, liveness.may_vote(GROUP)));
     }
-    // One that comes back may be asked again first.
+    // A peer that returns gets another chance to check the log first.
     may_vote.dedup_by_key(|(_, may)| *may);
     let changes = [(0, false), (4000, true), (9000, false), (12_950, true)];
     assert_eq!(may_vote, changes);
@@ -487,7 +487,7 @@ fn a_restarted_replica_takes_nothing_from_nodes_that_it_does_not_know() {
     }
     assert!(!liveness.may_take_from(GROUP, STRANGER) && !liveness.may_vote_for(GROUP, STRANGER));
     assert!(liveness.may_take_from(new, STRANGER));
-    // Who the peers are is in the metadata.
+    // A node learns its peers from the metadata, so the metadata group accepts from unknown nodes.
     assert!(liveness.may_take_from(metadata, STRANGER));
     liveness.add_peer(STRANGER, ms(0));
     assert_eq!(liveness.logs_to_check(STRANGER, 10), [log_end(GROUP)]);
@@ -525,7 +525,7 @@ fn of_a_pair_with_nothing_to_tell_the_lower_id_beats_for_both() {
         "something to tell"
     );
     assert!(liveness.must_beat(ME, told, ms(260)), "its beats stopped");
-    // What it reached counts from the answer that is known to have arrived.
+    // The peer counts as reached from the last reply that is known to have arrived.
     for at in (100..500).step_by(50) {
         drop(liveness.tick(ms(at)));
     }
@@ -576,7 +576,8 @@ fn a_leader_that_a_voter_does_not_follow_sends_a_heartbeat() {
     assert_eq!(liveness.due(ms(200), 10), []);
 }
 
-/// Its successor does not reach it, and the group is idle: only a third node can tell.
+/// The new leader cannot reach the former one and the group is idle, so a third node must inform
+/// it.
 #[test]
 fn a_former_leader_that_claims_a_group_still_is_notified() {
     let mut liveness = liveness();
@@ -607,7 +608,7 @@ fn a_leader_whose_voter_has_entries_of_a_later_epoch_is_fenced_until_it_follows(
     let effects = liveness.is_not_known_to_lead(GROUP, Some(LeaderEpoch(2)), ms(100));
     assert_eq!(effects.fences, [GROUP]);
     assert!(!liveness.confirmed(GROUP, LeaderEpoch(1)));
-    // No answer to the first heartbeat: there are more.
+    // The first heartbeat gets no answer, so it is repeated.
     for _ in 0..3 {
         let due = liveness.next_due().unwrap();
         assert!(due < ms(3000), "{due:?}");
@@ -618,7 +619,7 @@ fn a_leader_whose_voter_has_entries_of_a_later_epoch_is_fenced_until_it_follows(
     assert!(!liveness.is_leaderless(GROUP, ms(3000)));
 }
 
-/// Nobody may get a connection to it, but its own beats arrive.
+/// No node can connect to the former leader, but its own beats still arrive.
 #[test]
 fn a_former_leader_hears_of_its_successor_in_the_answer_to_its_beat() {
     for successor in [ME, THIRD] {

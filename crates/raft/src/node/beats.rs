@@ -1,12 +1,12 @@
-//! The sign of life to each peer, and the watch over theirs.
+//! Sends liveness beats to the peers and drives the failure detector.
 //!
-//! One task per peer sends a beat every interval, over the control connection, with what this
-//! node leads; the answer proves that the peer hears us. Of a pair with nothing to tell, the node
-//! with the lower id does it for both: its next beat proves that it got our answer. What a
-//! restarted replica's log ends with is told to each peer along the way.
+//! One task per peer sends a beat every interval over the control connection. The beat lists the
+//! groups that this node leads, and the reply proves that the peer is reachable. While nothing
+//! changes, only the node with the lower id sends beats; each beat also proves that the previous
+//! reply arrived. After a restart, the same task asks the peer to check the local log ends.
 //!
-//! An idle node does little else, so wake-ups are its whole cost: one timer per node looks at the
-//! time, looks after the groups with timers, and wakes the peers' tasks.
+//! Wake-ups are nearly the whole CPU cost of an idle node. A single timer per node therefore drives
+//! the failure detector, the groups with timers and the per-peer tasks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,15 +23,15 @@ use crate::liveness::PeerKnowledge;
 
 /// A beat without an answer for this long has failed.
 const BEAT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time for a peer to check the ends of some logs.
+/// The timeout of a request to check log ends.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Least time between beats that do not wait for the interval.
+/// The minimum time between beats that are sent ahead of the regular interval.
 const EARLY_PACE: Duration = Duration::from_millis(10);
 /// Logs checked in one call.
 const CHECK_MAX: usize = 1000;
 
-/// The node's clock: looks at the time for the detector and wakes what is due, until the node
-/// stops.
+/// Runs the node's tick until the node stops. Each tick drives the failure detector and triggers
+/// the beats.
 pub(crate) async fn keep_time(core: Arc<NodeCore>) {
     let period = core.config.beat_interval;
     let mut ticks = tokio::time::interval(period);
@@ -46,7 +46,7 @@ pub(crate) async fn keep_time(core: Arc<NodeCore>) {
         let effects = core.liveness.lock().tick(now);
         core.carry_out(&effects);
         core.beat_turn.send_replace(());
-        // Half a tick early rather than a whole one late.
+        // Send the heartbeats half a tick early rather than a whole tick late.
         if now + period / 2 >= heartbeat_at {
             heartbeat_at = now + core.config.heartbeat_interval();
             keep_timed(&core);
@@ -54,10 +54,10 @@ pub(crate) async fn keep_time(core: Arc<NodeCore>) {
     }
 }
 
-/// Looks after the groups with timers, once per heartbeat: sends those of the groups that this node
-/// leads, and lets openraft's clock tick only where no leader was heard since the last look. It
-/// ticks again within two heartbeats of a leader's last word, which is before its lease ends and
-/// anybody would vote for another.
+/// Sends the heartbeats of the groups with timers that this node leads. On followers, it enables
+/// openraft's election timer only if the leader was not heard since the last call. The timer thus
+/// resumes within two heartbeat intervals of the leader's last message, before the leader's lease
+/// ends.
 fn keep_timed(core: &NodeCore) {
     for replica in core.timed() {
         let leads = matches!(
@@ -66,14 +66,14 @@ fn keep_timed(core: &NodeCore) {
         );
         let led = replica.signals.take_led();
         replica.raft.runtime_config().tick(!leads && !led);
-        // A group that does not even take the message is stuck: the next one will tell.
+        // Do not wait for a group whose queue is full. The next call sends another heartbeat.
         if leads && let Some(Err(error)) = replica.raft.trigger().heartbeat().now_or_never() {
             tracing::debug!(group = %replica.spec.group, %error, "no heartbeat");
         }
     }
 }
 
-/// Beats to one peer until its link is replaced or the node stops.
+/// Sends beats to one peer until its link is replaced or the node stops.
 pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
     let mut turns = core.beat_turn.subscribe();
     let mut state = link.state();
@@ -96,7 +96,8 @@ pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
                     continue;
                 }
             }
-            // A replica was opened: its log is to be checked before it can be added to.
+            // A replica was opened. The peer must check its log end before it can append to that
+            // log.
             _ = early.changed() => {
                 early.borrow_and_update();
                 tokio::time::sleep(EARLY_PACE).await;
@@ -112,7 +113,8 @@ pub(crate) async fn beat_to(core: Arc<NodeCore>, node: NodeId, link: PeerLink) {
     }
 }
 
-/// A handshake proves life; a refused connection proves the end of the process.
+/// Reports a change of the link to the failure detector. A handshake proves that the peer is alive,
+/// and a refused connection proves that its process has ended.
 fn note_link(core: &NodeCore, node: NodeId, state: &watch::Receiver<LinkState>) {
     let now = core.now();
     let effects = match &*state.borrow() {
@@ -158,7 +160,7 @@ async fn beat(
     next
 }
 
-/// Lets the replicas on `node` check the ends of logs that existed before this start.
+/// Asks `node` to check the ends of the local logs that existed before this process started.
 async fn check_logs(core: &NodeCore, node: NodeId, link: &PeerLink) {
     let open = core.liveness.lock().logs_to_check(node, CHECK_MAX);
     if open.is_empty() {

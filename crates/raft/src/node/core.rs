@@ -1,7 +1,7 @@
-//! What all parts of a node's Raft share.
+//! The state that all parts of a node's Raft layer share.
 //!
-//! The mutexes guard short synchronous sections only, and none is taken while another is held,
-//! but for `replicas`, under which nothing else happens at all.
+//! Invariant: the synchronous mutexes guard only short sections, and none is taken while another is
+//! held. The exception is `replicas`, under which no other lock is ever taken.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -27,7 +27,8 @@ use crate::recovery::Recovery;
 use crate::replica::Replica;
 use crate::{RaftConfig, RoleState, StartError};
 
-/// Groups are opened and closed one at a time per lane; different lanes run side by side.
+/// The number of locks that serialize opening and closing. Groups that map to different locks open
+/// concurrently.
 const OPENING_LANES: usize = 32;
 
 pub(crate) struct NodeCore {
@@ -40,13 +41,13 @@ pub(crate) struct NodeCore {
     pub(crate) cluster: Arc<dyn ClusterHandler>,
     pub(crate) liveness: Mutex<Liveness>,
     replicas: Mutex<BTreeMap<RaftGroupId, Arc<Replica>>>,
-    /// Those of groups with timers.
+    /// The replicas of the groups that use election timers.
     timed: Mutex<BTreeMap<RaftGroupId, Arc<Replica>>>,
     changed: Mutex<BTreeSet<RaftGroupId>>,
     pub(crate) changed_wake: Notify,
-    /// The election task has something new to look at.
+    /// Wakes the election task when the election queue may have changed.
     pub(crate) queue_wake: Notify,
-    /// Changes when peers should hear of this node before the next interval.
+    /// Triggers a liveness beat ahead of the regular interval.
     pub(crate) beat_early: watch::Sender<()>,
     /// Changes when beats are due.
     pub(crate) beat_turn: watch::Sender<()>,
@@ -57,9 +58,10 @@ pub(crate) struct NodeCore {
     pub(crate) budget: Arc<Semaphore>,
     pub(crate) transfers: Arc<AtomicU64>,
     pub(crate) recovery: Arc<Recovery>,
-    /// Held by the one proposer that polls for room in the store; the others queue behind it.
+    /// Held by the one proposer that polls the store for capacity. The other proposers wait for
+    /// this lock.
     pub(crate) room_queue: tokio::sync::Mutex<()>,
-    /// How often the first group in that queue has polled in vain.
+    /// The total number of polls that found no capacity.
     pub(crate) room_polls: AtomicU64,
     pub(crate) openings: Vec<tokio::sync::Mutex<()>>,
     openraft_configs: BTreeMap<(LogKind, bool), Arc<openraft::Config>>,
@@ -124,9 +126,9 @@ impl NodeCore {
         self.env.clock.now()
     }
 
-    /// Starts a task of this node; shutdown waits for it.
+    /// Spawns a task that the node's shutdown waits for.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        // The tracker waits for it; its handle would say no more.
+        // The task tracker joins the task, so the handle is not needed.
         drop(self.env.spawn.task(self.tasks.track_future(task)));
     }
 
@@ -168,7 +170,8 @@ impl NodeCore {
 
     /// How much the commits of a group that this node leads depend on its replica on `node`.
     pub(crate) fn need_of(&self, group: RaftGroupId, node: NodeId) -> Need {
-        // A leader takes no writes during a transfer, until its successor has the whole log.
+        // A leader accepts no writes during a transfer until the target has the whole log, so every
+        // voter counts as essential.
         let is_transferring = self
             .replica(group)
             .is_some_and(|replica| replica.transfer.available_permits() == 0);
@@ -180,7 +183,7 @@ impl NodeCore {
 
     // -- roles
 
-    /// Recomputes a replica's role and tells the detector and the broker.
+    /// Recomputes a replica's role and reports it to liveness monitoring and to the broker.
     pub(crate) fn refresh(&self, replica: &Replica) {
         let metrics = replica.raft.server_metrics();
         let reading = replica.read(&metrics.borrow_watched(), self.config.node_id);
@@ -213,7 +216,7 @@ impl NodeCore {
             .collect()
     }
 
-    /// Does what a liveness event asks for.
+    /// Wakes the tasks that are affected by a liveness event.
     pub(crate) fn carry_out(&self, effects: &Effects) {
         for group in &effects.fences {
             if let Some(replica) = self.replica(*group) {

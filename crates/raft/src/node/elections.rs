@@ -1,8 +1,10 @@
-//! Makes leaders for leaderless groups: asks for agreement, stands, renews leases.
+//! Runs elections for leaderless groups, and sends the heartbeats that renew idle leaders' leases.
 //!
-//! One task works off the detector's queue. Before a replica stands it asks the group's other
-//! voters: only when a majority holds the group to be leaderless may a leader be deposed, so
-//! that one node with a broken view disturbs nobody.
+//! One task processes the election queue. Before a replica starts an election, it asks the group's
+//! other voters whether they also consider the group leaderless.
+//!
+//! Invariant: an election starts only if a majority agrees, so a single node with a broken link
+//! cannot depose a healthy leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,14 +21,14 @@ use super::core::NodeCore;
 use crate::liveness::DueAction;
 use crate::{RoleState, Voter};
 
-/// Groups taken up together: one question to each node is for all of them.
+/// The number of groups that are handled together, with one request per peer for all of them.
 const WAVE: usize = 16;
-/// Groups at work at once: enough to keep the journals busy. Thousands of elections side by side
-/// would all end with the last of them.
+/// The maximum number of concurrent elections. This is enough to keep the journals busy. If
+/// thousands ran at once, all of them would finish late.
 const AT_ONCE: usize = 128;
-/// Time for a voter to say whether it agrees.
+/// The timeout for asking a voter whether a group is leaderless.
 const AGREE_TIMEOUT: Duration = Duration::from_millis(200);
-/// Time for one group to take what it is told, and for an election to end.
+/// The timeout of one heartbeat, leadership confirmation or election.
 const WORK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Longest sleep without anything due.
 const IDLE: Duration = Duration::from_secs(3600);
@@ -34,7 +36,7 @@ const IDLE: Duration = Duration::from_secs(3600);
 pub(crate) async fn elect_leaders(core: Arc<NodeCore>) {
     let core = &*core;
     let mut waves = FuturesUnordered::new();
-    // A group whose core is stuck must not hold up the others.
+    // Each action has a timeout, so that a stuck group does not block the others.
     let mut work: FuturesUnordered<Timeout<BoxFuture<'_, ()>>> = FuturesUnordered::new();
     loop {
         let has_room = loop {
@@ -85,7 +87,7 @@ async fn heartbeat(core: &NodeCore, group: RaftGroupId) {
     }
 }
 
-/// Asks a majority whether this node still leads; then the fence of the group comes down.
+/// Asks a majority whether this node is still the leader, and lifts the group's fence if so.
 async fn confirm(core: &NodeCore, group: RaftGroupId) {
     let Some(replica) = core.replica(group) else {
         return;
@@ -98,8 +100,8 @@ async fn confirm(core: &NodeCore, group: RaftGroupId) {
     }
 }
 
-/// Asks a former leader whether its group is leaderless: the question shows how this replica's
-/// log ends, and so that there is a successor.
+/// Informs a former leader that it has been replaced, by asking whether its group is leaderless.
+/// The request carries this replica's last log id, which shows the newer epoch.
 async fn notify(core: &NodeCore, group: RaftGroupId, former: NodeId) {
     let mut questions = questions_of(core, group).into_iter();
     if let Some((node, question)) = questions.find(|(node, _)| *node == former) {
@@ -108,8 +110,8 @@ async fn notify(core: &NodeCore, group: RaftGroupId, former: NodeId) {
     }
 }
 
-/// Asks the other voters of all `groups`, one call per node, and returns those where a majority
-/// agrees.
+/// Asks the other voters, with one call per node, whether `groups` are leaderless. Returns the
+/// groups for which a majority agrees.
 async fn candidates(core: &NodeCore, mut groups: Vec<RaftGroupId>) -> Vec<RaftGroupId> {
     let mut questions: BTreeMap<NodeId, Vec<LeaderlessQuestion>> = BTreeMap::new();
     for group in &groups {
@@ -149,7 +151,7 @@ async fn candidates(core: &NodeCore, mut groups: Vec<RaftGroupId>) -> Vec<RaftGr
     groups
 }
 
-/// Stands for leader and waits until the group has one that may serve.
+/// Starts an election and waits until the group has a leader that is ready to serve.
 async fn elect(core: &NodeCore, group: RaftGroupId) {
     let Some(replica) = core.replica(group) else {
         return;
@@ -163,11 +165,11 @@ async fn elect(core: &NodeCore, group: RaftGroupId) {
     }
     let not_ready = RoleState::Leader { ready: false };
     let led = role.wait_for(|role| role.epoch > before && role.state != not_ready);
-    // A replica that was closed needs no leader.
+    // The wait fails if the replica was closed, in which case no leader is needed.
     drop(led.await);
 }
 
-/// What to ask the other voters of a group, as far as they may be alive.
+/// Builds the "is this group leaderless?" request for each other voter that is not suspected.
 fn questions_of(core: &NodeCore, group: RaftGroupId) -> Vec<(NodeId, LeaderlessQuestion)> {
     let Some(replica) = core.replica(group) else {
         return Vec::new();

@@ -1,8 +1,8 @@
 //! Opens and closes the replicas of a node.
 //!
-//! A replica is opened in an order that leaves nothing half true: its CREATE is durable, then the
-//! founding membership, its state is restored, the detector knows it, and only then do messages
-//! find it.
+//! Invariant: a replica receives messages only when it is completely open. Before that, its
+//! creation and its founding membership are made durable, its state machine is restored, and it is
+//! registered for liveness monitoring.
 
 use std::cmp::Ordering;
 use std::io;
@@ -56,8 +56,8 @@ impl NodeCore {
         self.run(spec, log, existed, machine).await
     }
 
-    /// Opens a replica in the place of an earlier one of the same disk, which is over: what that
-    /// one left is set aside, and no message reaches it any more.
+    /// Opens a replica that replaces an earlier replica of the group on this disk. The earlier
+    /// replica's files are set aside, and it receives no more messages.
     pub(crate) async fn open_successor(
         self: &Arc<Self>,
         spec: RaftGroupSpec,
@@ -72,7 +72,8 @@ impl NodeCore {
         let former = self.journal.group(group);
         let ours = former.as_ref().map(stored_replica).transpose()?;
         match ours.map(|ours| (ours, ours.cmp(&spec.replica_id))) {
-            // The successor's log exists already: an earlier attempt, in this process or another, stopped there.
+            // An earlier attempt, possibly before a restart, has already created the new replica's
+            // log.
             Some((_, Ordering::Equal)) => {
                 let log = self.log_of(&spec).await?;
                 return self.run(spec, log, true, machine).await;
@@ -93,7 +94,7 @@ impl NodeCore {
         self.run(spec, log, false, machine).await
     }
 
-    /// Runs a replica whose log may have `existed` before this start.
+    /// Starts a replica. `existed` says whether its log was already on disk.
     async fn run(
         self: &Arc<Self>,
         spec: RaftGroupSpec,
@@ -239,7 +240,7 @@ impl NodeCore {
     }
 }
 
-/// What the journal keeps of a replica's identity.
+/// Encodes the replica's identity for storage in the journal.
 fn meta_of(spec: &RaftGroupSpec) -> Bytes {
     layout::encode_meta(&RaftGroupMeta {
         replica_id: spec.replica_id,
@@ -258,7 +259,7 @@ fn stored_replica(log: &RaftGroupLog) -> Result<ReplicaId, OpenRaftGroupError> {
     Ok(meta.replica_id)
 }
 
-/// What the log of a replica that was here before this start ends with.
+/// The term and last log id of a replica that existed before this process started.
 fn end_of(spec: &RaftGroupSpec, log: &RaftGroupLog) -> Result<LogEnd, OpenRaftGroupError> {
     let vote = log.vote().map(|vote| layout::decode_vote(&vote));
     let vote = vote.transpose().map_err(|error| OpenRaftGroupError::Log {
@@ -292,7 +293,7 @@ fn same_replica(ours: &RaftGroupSpec, asked: &RaftGroupSpec) -> Result<(), OpenR
     }
 }
 
-/// Keeps the role of one replica current until it is closed or openraft stops.
+/// Keeps the role of one replica up to date until the replica is closed or openraft stops.
 async fn watch_role(core: Arc<NodeCore>, replica: Arc<Replica>) {
     let mut server = replica.raft.server_metrics();
     loop {

@@ -1,9 +1,12 @@
-//! Accepts the other nodes' connections.
+//! Accepts connections from other nodes.
 //!
-//! Anybody who reaches the port can connect, so what is held is bounded: connections that have
-//! not said who they are, all connections together, and one per peer and channel. A peer dials
-//! again only when its old connection is lost to it, so the newest one is the one that lives; the
-//! other end of the old one may not know for a while.
+//! Anyone who can reach the port can connect, so the resources held for connections are bounded.
+//!
+//! Invariants:
+//! - The number of connections is limited, and so is the number that have not completed the
+//!   handshake.
+//! - Each peer has at most one connection per channel. A peer reconnects only after it has lost a
+//!   connection, so the newest connection replaces the older one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,24 +26,25 @@ use super::service::PeerService;
 
 /// Time to wait before accepting again after the listener failed.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Connections before their handshake is done, which takes them two seconds at most. The oldest makes way.
+/// The maximum number of connections that have not completed the handshake, which takes at most two
+/// seconds. At the limit, the oldest one is closed.
 const STRANGERS_MAX: usize = 256;
-/// Connections in all: three of each of some hundred nodes.
+/// The maximum number of connections. Each peer needs three, so this allows a few hundred nodes.
 const CONNECTIONS_MAX: usize = 1024;
 
 /// The accepted connections.
 pub(crate) struct PeerConnections {
     strangers: Strangers,
     all: Arc<Semaphore>,
-    /// The newest connection of each peer on each channel, and the way to end it.
+    /// The newest connection of each peer on each channel.
     newest: Mutex<BTreeMap<(NodeId, Channel), PeerConnection>>,
 }
 
-/// A connection of a peer that said who it is.
+/// A peer connection that has completed the handshake.
 struct PeerConnection {
     /// Ends it.
     stop: CancellationToken,
-    /// What the peer's build reads.
+    /// The highest feature level that the peer supports.
     level_newest: Level,
 }
 
@@ -53,13 +57,14 @@ impl PeerConnections {
         }
     }
 
-    /// Room for one more connection, and for one that is not known yet.
+    /// Admits a new connection if the connection limit allows it, and registers it as unidentified.
     fn admit(&self, stop: CancellationToken) -> Option<(OwnedSemaphorePermit, StrangerPlace)> {
         let place = self.all.clone().try_acquire_owned().ok()?;
         Some((place, self.strangers.enter(stop)))
     }
 
-    /// A peer said who it is: its connection before this one on the channel ends.
+    /// Registers a connection after its handshake, and closes the peer's previous one on the same
+    /// channel.
     fn identified(&self, peer: &PeerIdentity, channel: Channel, stop: &CancellationToken) {
         let mut newest = self.newest.lock();
         // Drop closed connections, or a peer that invents node ids could grow this map without bound.
@@ -73,7 +78,7 @@ impl PeerConnections {
         }
     }
 
-    /// Ends the connections of peers whose builds do not read this level.
+    /// Closes the connections of peers that do not support this feature level.
     pub(crate) fn end_below(&self, level: Level) {
         let newest = self.newest.lock();
         for accepted in newest.values().filter(|one| one.level_newest < level) {
@@ -115,14 +120,14 @@ async fn serve(
     stop: CancellationToken,
 ) {
     let (me, peer_addr) = (core.links.me(), connection.peer_addr);
-    // However it ends, its place on its channel is free then.
+    // Cancel the token on every exit path, so that the connection's entry in `newest` is dropped.
     let _ended = stop.clone().drop_guard();
     let verify = |peer: &PeerIdentity, _: Channel| core.admit(peer);
     let make_handler = |peer: PeerIdentity, channel: Channel| {
         drop(stranger);
         core.connections.identified(&peer, channel, &stop);
         core.links.note_caller(&peer);
-        // A handshake is a sign of life, and tells of a restart before the first beat does.
+        // A handshake is a sign of life, and it reveals a restart earlier than the first beat does.
         let now = core.now();
         let effects = core.liveness.lock().met(&peer, now);
         core.carry_out(&effects);
@@ -155,9 +160,11 @@ async fn serve(
 }
 
 impl NodeCore {
-    /// Whether a peer may connect: its disk must be the one on record. Without a record a new disk is
-    /// let in, but not beside one that runs as the same node; nor is a copy of a disk beside the
-    /// process that answers where the node is known to listen.
+    /// Decides whether a peer may connect.
+    ///
+    /// The peer's disk must be the one that the metadata records for its node id, or else the one
+    /// that is currently connected under that id. A second process on a copy of a disk is refused
+    /// while the original process is alive.
     fn admit(&self, peer: &PeerIdentity) -> Result<(), Refusal> {
         let node_id = peer.node_id;
         let known = self
@@ -175,7 +182,8 @@ impl NodeCore {
                 actual: peer.node_uuid,
             });
         }
-        // The connection to a process that died with its machine stays up until it is suspected.
+        // After a power loss the old connection still looks open, so also require that the old
+        // process is not suspected.
         let is_copy = running.is_some_and(|running| {
             running.incarnation != peer.incarnation
                 && self.liveness.lock().hears(node_id, running.incarnation)

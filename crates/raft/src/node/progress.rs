@@ -1,8 +1,8 @@
-//! Withdraws leaderships whose proposals get no answer.
+//! Fences leaders whose proposals make no progress.
 //!
-//! A leader whose control connections work but whose data link or journal hangs would keep its
-//! claim while nothing commits. Only groups with proposals waiting are looked at, so idle groups
-//! cost nothing.
+//! If a leader's data link or journal hangs while its control connections work, it would keep
+//! claiming the group although nothing commits. Only groups with unanswered proposals are checked,
+//! so idle groups cost nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use floe_model::RaftGroupId;
 use super::core::NodeCore;
 use crate::replica::Replica;
 
-/// How often the waiting groups are looked at.
+/// How often the groups with unanswered proposals are checked.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Proposals without any answer for this long mean that the leader is stuck.
+/// A leader counts as stuck if it has unanswered proposals and applies nothing for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
 impl NodeCore {
-    /// Remembers that a group has proposals that wait.
+    /// Registers a group as having unanswered proposals.
     pub(crate) fn note_waiting(&self, replica: &Replica) {
         if !replica.signals.watched.swap(true, Ordering::AcqRel) {
             self.waiting.lock().insert(replica.spec.group);
@@ -34,7 +34,7 @@ impl NodeCore {
     }
 }
 
-/// Where a group stood at some time.
+/// A group's count of applied entries, and the time when it last made progress.
 #[derive(Clone, Copy)]
 struct ProgressMark {
     applied: u64,

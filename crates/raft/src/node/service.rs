@@ -1,9 +1,10 @@
-//! Answers the other nodes.
+//! Serves the Raft and liveness requests of other nodes.
 //!
-//! A message names the replica and the disk it is for; one for an unknown, deleted or other
-//! replica is refused and creates nothing. Appends are handed to openraft in the order in which
-//! they arrive on the connection: within the call of [`PeerService::handle`], before the future
-//! it returns is first polled.
+//! Invariants:
+//! - A message names its target replica and disk. A message for an unknown, deleted or different
+//!   replica is refused and creates nothing.
+//! - Appends reach openraft in the order in which they arrive on the connection.
+//!   [`PeerService::handle`] queues them before it returns its future.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,9 +29,11 @@ use crate::binding::layout::{self, LayoutError};
 use crate::binding::type_config::{LogEntry, Types, from_raft, to_raft};
 use crate::replica::Replica;
 
-/// Time for one append to be durable, less than its caller waits.
+/// The timeout for an append to become durable. It is shorter than the leader's timeout for the
+/// call.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(1);
-/// An append that ends more than this many entries before the leader's commit is part of a recovery.
+/// An append counts as replica recovery if it ends more than this many entries before the leader's
+/// commit position.
 const RECOVERY_LAG_ENTRIES: u64 = 64;
 
 /// Serves one connection of one peer.
@@ -40,7 +43,7 @@ pub(crate) struct PeerService {
     peer: PeerIdentity,
 }
 
-/// An append that openraft has, or that was refused.
+/// An append that was either refused or queued in openraft.
 enum AppendAttempt {
     Refused(AppendOutcome),
     Queued(BoxFuture<'static, AppendOutcome>),
@@ -51,7 +54,7 @@ impl PeerService {
         Self { core, peer }
     }
 
-    /// Takes a request in arrival order and returns its answer to come.
+    /// Accepts a request, preserving arrival order, and returns a future for the response.
     pub(crate) fn handle(
         &self,
         context: Context,
@@ -70,10 +73,12 @@ impl PeerService {
         let begin = |request: AppendEntries| (request.route.group, self.begin_append(request));
         let attempts: Vec<_> = requests.into_iter().map(begin).collect();
         let replies = async move {
-            // A stuck group must not hold up the others in its call for longer.
+            // One deadline covers the whole call, so that a stuck group cannot delay the other
+            // replies for long.
             let mut deadline = std::pin::pin!(tokio::time::sleep(APPEND_TIMEOUT));
             let mut replies = Vec::with_capacity(attempts.len());
-            // Openraft has them all already, so waiting for one after the other delays none.
+            // All appends are already queued in openraft, so awaiting them in sequence delays none
+            // of them.
             for (group, attempt) in attempts {
                 let outcome = match attempt {
                     AppendAttempt::Refused(outcome) => outcome,
@@ -101,8 +106,8 @@ impl PeerService {
         if !self.core.liveness.lock().may_take_from(group, sender) {
             return AppendAttempt::Refused(AppendOutcome::Busy);
         }
-        // A store without room keeps voting and committing what it has, but takes no more entries: those that
-        // wait for room behind openraft would fill the memory instead.
+        // When the store has no capacity, drop the entries but still process the term and commit
+        // position. Entries that waited inside openraft would fill the memory.
         let left_out = !request.entries.is_empty() && !self.has_room(&replica, &request);
         if left_out {
             request.entries.clear();
@@ -148,14 +153,15 @@ impl PeerService {
         log.keeps_up_with_sent(is_recovery)
     }
 
-    /// The replica that a message is for, if it is here and on this disk.
+    /// The replica that a message is addressed to, if it is open here and the disk id matches.
     fn replica(&self, route: &Route) -> Option<Arc<Replica>> {
         let replica = self.core.replica(route.group)?;
         let ours = self.core.journal.identity().node_uuid == route.to_node_uuid;
         (ours && replica.spec.replica_id == route.to).then_some(replica)
     }
 
-    /// A replica that may vote for one on the peer's node: not damaged, and its log checked.
+    /// The addressed replica, if it may vote for this peer: it must be running and its log must
+    /// have been checked.
     fn voter(&self, route: &Route) -> Result<Arc<Replica>, VoteReply> {
         let replica = self.replica(route).ok_or(VoteReply::UnknownReplica)?;
         let checked = self
@@ -186,7 +192,8 @@ impl PeerService {
             .liveness
             .lock()
             .lets_pass(group, self.peer.node_id, now);
-        // Skips the leases, which are a day long; never the checks of log and term.
+        // The transfer flag bypasses the day-long leader lease. Raft's checks of log and term still
+        // apply.
         vote_request.leadership_transfer = request.leadership_transfer || passes;
         let decision = if pre_vote {
             replica.raft.pre_vote(vote_request).await
@@ -232,7 +239,7 @@ impl PeerService {
         LeaderlessVerdict::Agreed
     }
 
-    /// Whether the asking replica acknowledged more than it has.
+    /// Whether a restarted replica has lost a vote or entries that it acknowledged to this node.
     fn has_lost(&self, end: &LogEnd) -> bool {
         let replica = self.core.replica(end.group);
         replica.is_some_and(|replica| replica.acknowledged.is_lost(end))
@@ -273,8 +280,9 @@ impl PeerService {
         let Ok(response) = replica.raft.install_full_snapshot(vote, snapshot).await else {
             return SnapshotReply::Failed;
         };
-        // Openraft accepts a snapshot at once if it holds the same entries, even if they are only in memory. The
-        // leader would count them as durable, and take this replica for damaged after a crash.
+        // Openraft accepts a snapshot at once if the log has the same entries, even if they are not
+        // synced yet. The leader would count them as durable and, after a crash, report this
+        // replica as damaged.
         let is_durable = replica.log.durable_log_id() >= Some(chunk.last_log_id);
         if response.vote.leader_id.term == term && !is_durable {
             return SnapshotReply::Failed;
@@ -283,8 +291,8 @@ impl PeerService {
     }
 }
 
-/// Polls `append` once, so that its message stands in openraft's queue when this returns. The
-/// queue is first come first served even when it is full.
+/// Polls `append` once, so that the message is in openraft's queue when this returns. The queue
+/// preserves arrival order even when it is full.
 fn queue_now(
     mut append: BoxFuture<'static, AppendOutcome>,
 ) -> Result<BoxFuture<'static, AppendOutcome>, AppendOutcome> {

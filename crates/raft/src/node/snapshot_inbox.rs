@@ -1,9 +1,10 @@
-//! Puts a snapshot together from its pieces. One at a time per replica, bounded in bytes.
+//! Reassembles a snapshot from its chunks. A replica receives one snapshot at a time, of bounded
+//! size.
 
 use bytes::{Bytes, BytesMut};
 use floe_model::ReplicaId;
 
-/// Largest snapshot that is taken: states are kept small by design.
+/// The maximum size of an accepted snapshot. Real snapshots are much smaller.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
 /// The snapshot that is being received.
@@ -13,19 +14,20 @@ pub(crate) struct SnapshotInbox {
     bytes: BytesMut,
 }
 
-/// What became of a piece.
+/// The result of receiving a chunk.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Piece {
-    /// Taken; more to come.
+    /// The chunk was accepted, and more chunks follow.
     More,
-    /// Taken, and it was the last.
+    /// The chunk completed the snapshot.
     Whole(Bytes),
-    /// It does not continue what is here.
+    /// The chunk does not continue the current transfer, so the sender must start again.
     Restart,
 }
 
 impl SnapshotInbox {
-    /// Takes the piece at `offset` of transfer `(from, id)`.
+    /// Adds the chunk at `offset`. A transfer is identified by the sending replica and a transfer
+    /// id.
     pub(crate) fn take(
         &mut self,
         transfer: (ReplicaId, u64),

@@ -1,4 +1,4 @@
-//! Replicas where the caller wants them, and settings edited one by one.
+//! Explicit replica assignments, and edits of single topic settings.
 
 use super::*;
 use crate::{AssignmentFault, ConfigEdit, ConfigError, places_alive};
@@ -175,7 +175,7 @@ fn new_replicas_avoid_dead_nodes_while_there_are_others() {
         let topic = new_topic(1, 77);
         apply(&mut state.clone(), Command::CreateTopicAt { topic, nodes }).unwrap();
     }
-    // Too few, or refused anyway.
+    // There are too few live nodes, or the request is invalid anyway.
     assert_eq!(places_alive(&state, 1, Some(4), alive), None);
     assert_eq!(places_alive(&state, 0, None, alive), None);
 }

@@ -1,4 +1,4 @@
-//! Damaged replicas: when they get a successor, and when not.
+//! When damaged replicas are replaced, and when they are not.
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn replica_on(state: &State, group: RaftGroupId, id: u32) -> ReplicaId {
     set.replica_on(NodeId(id)).unwrap().replica_id
 }
 
-/// Reports a membership of all wanted replicas but `without`.
+/// Reports a membership of all assigned replicas except `without`.
 fn members_without(state: &mut State, group: RaftGroupId, index: u64, without: &[ReplicaId]) {
     let wanted = state.replica_set(group).unwrap().replicas.iter();
     let ids = wanted.map(|one| one.replica_id);
@@ -57,7 +57,7 @@ fn a_damaged_replica_is_replaced_once_its_group_goes_on_without_it() {
     let damaged = damage(&mut state, 2, group);
     assert!(state.is_damaged(damaged));
     assert_eq!(replica_on(&state, group, 2), damaged);
-    // A membership with it changes nothing of that.
+    // A membership that still contains the replica changes nothing.
     members_without(&mut state, group, 5, &[]);
     assert!(state.is_damaged(damaged));
     members_without(&mut state, group, 6, &[damaged]);
@@ -75,7 +75,7 @@ fn a_damaged_replica_is_replaced_once_its_group_goes_on_without_it() {
         let is_same = one.replica_id == other.replica_id;
         assert_eq!(is_same, one.node_id != NodeId(2));
     }
-    // Told again, late: it is another one now.
+    // A late duplicate of the report is ignored, because the replica has been replaced.
     let version = state.layout_version();
     let late = reported(&state, 2, &[(group, damaged)]);
     assert_eq!(apply(&mut state, late), Ok(MetadataEffect::Done));
@@ -112,7 +112,7 @@ fn only_the_process_that_runs_there_says_that_its_own_replica_is_damaged() {
     };
     let unchanged = state.clone();
     assert_eq!(apply(&mut state, own), Ok(MetadataEffect::Done));
-    // The metadata group cannot be mended this way.
+    // A metadata replica cannot be replaced this way.
     let metadata = reported(&state, 2, &[(RaftGroupId::METADATA, ReplicaId(2))]);
     assert_eq!(apply(&mut state, metadata), Ok(MetadataEffect::Done));
     assert_eq!(state, unchanged);

@@ -1,4 +1,4 @@
-//! What an operator wants of a node: it gets nothing more, and what was leaving it comes back.
+//! A draining node gets no new replicas, and cancelling the drain moves its replicas back.
 
 use floe_model::Level;
 

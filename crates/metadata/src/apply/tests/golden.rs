@@ -1,4 +1,4 @@
-//! The bytes of every command and of a small snapshot. They are the log and disk format: a
+//! Golden bytes of every command and of a small snapshot. They are the log and disk format, so a
 //! change here breaks every existing cluster.
 
 use super::*;
@@ -339,13 +339,13 @@ fn golden_bytes_of_a_snapshot() {
     )
     .unwrap();
     let snapshot = state.snapshot();
-    // The whole is long; its length and a checksum over it pin it as well.
+    // The snapshot is long, so only its length and checksum are pinned.
     let checksum = snapshot.iter().fold(0_u64, |sum, &byte| {
         (sum.rotate_left(5) ^ u64::from(byte)).wrapping_mul(0x517c_c1b7_2722_0a95)
     });
     assert_eq!((snapshot.len(), checksum), (673, 1_107_664_320_113_321_689));
     assert_eq!(State::from_snapshot(&snapshot).unwrap(), state);
-    // At the next level the same state comes in sections, and with what was decided since.
+    // At the next feature level, the same state is encoded in sections and includes the new fields.
     let (level, at_ms) = (Level::OPERATIONS, 9);
     apply(&mut state, Command::RaiseLevel { level, at_ms }).unwrap();
     let wish = NodeWish::Drain;
@@ -364,6 +364,6 @@ fn golden_bytes_of_a_snapshot() {
         assert!(State::from_snapshot(&sections[..length]).is_err());
     }
     state = State::from_snapshot(&snapshot).unwrap();
-    // Snapshots from before have no answered requests at their end.
+    // Snapshots of the oldest format do not end with the answered requests.
     assert_eq!(State::from_snapshot(&snapshot[1..672]).unwrap(), state);
 }

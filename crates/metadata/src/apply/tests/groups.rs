@@ -108,7 +108,8 @@ fn a_deleted_group_never_starts_over() {
         group: group(),
         coordinator_epoch: LeaderEpoch(1),
     };
-    // Outsiders only: what they committed is fenced by generation 0, the next is another.
+    // Only standalone consumers committed, in generation 0. The deletion must fence those commits
+    // too.
     apply(&mut state, delete()).unwrap();
     assert_eq!(state.generation_of(&group()), Generation(1));
     assert_eq!(

@@ -1,5 +1,5 @@
-//! Random histories of commands, most of them plausible: counters only grow, refusals change
-//! nothing, ids are unique, and the same commands give the same bytes.
+//! Property tests over random command histories: counters only increase, refusals change nothing,
+//! ids are unique, and the same commands give the same bytes.
 
 use proptest::prelude::*;
 
@@ -110,8 +110,8 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Aims most reports of damage at a replica that is wanted, and those of moves at the one under
-/// way: few ids are.
+/// Rewrites most damage and move reports to name an existing replica or reassignment, which random
+/// ids rarely do.
 fn aimed(mut command: Command, state: &State) -> Command {
     if let Command::ReportMoved {
         raft_group,

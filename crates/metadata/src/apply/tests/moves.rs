@@ -1,4 +1,4 @@
-//! Replicas that move: what is wanted, what is kept, and when a move is over.
+//! Reassignments: the desired replicas, the leaving replicas, and completion.
 
 use super::*;
 use crate::{AssignmentFault, ConfigError, ReplicaSet};
@@ -44,7 +44,7 @@ fn leaving(state: &State) -> Vec<NodeId> {
     leaving.map(|one| one.node_id).collect()
 }
 
-/// The leader reports the present move as over, with these voters.
+/// Reports the current reassignment as complete, with these voters.
 fn end(state: &mut State, index: u64, voters: &[ReplicaId]) -> Outcome {
     let set = set(state);
     let command = Command::ReportMoved {
@@ -98,7 +98,7 @@ fn a_replica_that_leaves_is_kept_until_its_group_goes_on_without_it() {
             .hosted_by(NodeId(3))
             .any(|set| set.raft_group == group)
     );
-    // Back again it is another replica.
+    // Moving back to the node creates a new replica.
     order(&mut state, Some(&[1, 2, 3])).unwrap();
     assert!(replica(&state, 3) > fresh);
 }
@@ -112,7 +112,7 @@ fn a_cancelled_move_goes_back_with_the_replicas_that_were_there() {
     assert_eq!(order(&mut state, None), not_moving);
     let before = set(&state).replicas.clone();
     order(&mut state, Some(&[4, 5])).unwrap();
-    // Another one over the running one.
+    // A second reassignment replaces the one in progress.
     order(&mut state, Some(&[5, 2])).unwrap();
     assert_eq!(leaving(&state), ids(&[4, 1, 3]));
     let added = (replica(&state, 4), replica(&state, 5));
@@ -246,7 +246,7 @@ fn disks_that_are_replaced_or_rot_during_a_move_end_as_without_it() {
     let mut state = placed();
     order(&mut state, Some(&[1, 2, 4])).unwrap();
     let (group, on_third) = (set(&state).raft_group, replica(&state, 3));
-    // Of what leaves, nothing is to be made good.
+    // A leaving replica on a replaced disk gets no replacement.
     register(&mut state, node(3, 33)).unwrap();
     assert_eq!(leaving(&state), []);
     assert!(state.dead_replicas().any(|(id, _)| id == on_third));
@@ -261,7 +261,7 @@ fn disks_that_are_replaced_or_rot_during_a_move_end_as_without_it() {
     };
     apply(&mut state, report).unwrap();
     assert!(state.is_damaged(damaged));
-    // Wanted again and out of the group already, it gets a successor at once.
+    // The damaged replica is assigned again but has left the membership, so it is replaced at once.
     let without = MembershipReport {
         epoch: LeaderEpoch(1),
         log_index: LogIndex(5),

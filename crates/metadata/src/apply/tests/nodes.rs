@@ -134,7 +134,7 @@ fn a_wiped_disk_kills_its_replicas_and_names_their_successors() {
         assert_eq!(set.replicas.len(), 3);
     }
     assert!(state.is_retired(&NodeUuid([2; 16])));
-    // A membership without the dead replica ends its mention.
+    // A membership without the dead replica removes its record.
     let set = state
         .partition(&partition(1, 0))
         .unwrap()

@@ -1,4 +1,4 @@
-//! Levels, metadata voters, groups that move by plan, nodes that leave.
+//! Feature levels, metadata voters, planned reassignments and node removal.
 
 use floe_model::Level;
 
@@ -12,7 +12,8 @@ fn risen(nodes: u32) -> State {
     state
 }
 
-/// The first release skips such an entry: it must not change anything, not even what is remembered.
+/// The first release skips such an entry, so it must change nothing, including the answered
+/// requests.
 #[test]
 fn a_command_above_the_level_changes_nothing() {
     let mut state = formed(3);

@@ -1,4 +1,4 @@
-//! Topics that are made, changed, led and deleted.
+//! Creating, altering and deleting topics, and reporting their leaders.
 
 use super::*;
 
@@ -230,7 +230,7 @@ fn only_newer_leaders_are_taken() {
     assert_eq!(state.version(), version);
 }
 
-/// Deletes a topic, as far as every node confirms it.
+/// Deletes a topic and confirms the deletion for every node.
 fn delete(state: &mut State, tag: u8) {
     let topic_id = topic_id(tag);
     apply(state, Command::DeleteTopic { topic_id, at_ms: 9 }).unwrap();
@@ -260,7 +260,7 @@ fn a_late_attempt_to_make_a_topic_does_not_bring_it_back() {
         made,
         "a lost answer"
     );
-    // Who wants to make another of that name hears that there is one, and has heard it for ever.
+    // A request that was refused because the topic existed keeps that outcome when it is repeated.
     let other = NewTopic {
         name: new_topic(1, 1).name,
         ..new_topic(2, 1)
@@ -290,12 +290,12 @@ fn a_late_attempt_to_change_a_topic_does_not_undo_what_was_changed_since() {
     };
     alter(&mut state, 1, "1000").unwrap();
     alter(&mut state, 2, "2000").unwrap();
-    // Also for a node that begins with a snapshot.
+    // The same holds on a node that starts from a snapshot.
     state = State::from_snapshot(&state.snapshot()).unwrap();
     assert_eq!(alter(&mut state, 1, "1000"), Ok(MetadataEffect::Done));
     let retention_ms = |state: &State| state.topic(&topic_id(1)).unwrap().config.retention_ms();
     assert_eq!(retention_ms(&state), Some(2000));
-    // What cannot be remembered for ever is bounded.
+    // The size of a remembered outcome is bounded.
     let overlong = "x".repeat(100_000);
     for request in 3..=255 {
         assert!(alter(&mut state, request, &overlong).is_err());

@@ -1,11 +1,11 @@
-//! Random clusters: every plan ends, a second order moves nothing, and a node is drained or that was
-//! refused before the first move.
+//! Property tests on random clusters: every plan terminates, a second run moves nothing, and a
+//! drain either completes or is refused before the first move.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// What is wrong with a node, mostly nothing.
+/// The fault of a node. Most nodes have none.
 #[derive(Clone, Copy, Debug)]
 enum Trouble {
     None,

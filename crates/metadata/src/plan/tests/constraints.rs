@@ -1,4 +1,4 @@
-//! Each rule on a small cluster.
+//! Tests of each placement constraint on a small cluster.
 
 use super::*;
 
@@ -43,14 +43,14 @@ fn two_lost_nodes_wait_for_an_order_unless_they_share_a_rack() {
     assert_eq!(apart, (ids(&[1, 3, 4]), ids(&[2, 3, 4])));
     let in_one = at(&[Some(1), Some(1), Some(2), Some(3), Some(4)]);
     assert_eq!(in_one, (ids(&[5, 3, 4]), ids(&[5, 3, 4])));
-    // An order to remove them is clear.
+    // An explicit decommission moves the replicas even if several nodes have failed.
     let mut world = World::new(&[None; 5]);
     world.add_topic(1, &[&[1, 3, 4], &[2, 3, 4]], GIB);
     for node in [1, 2] {
         world.silence(node, MINUTE);
         world.wish(node, NodeWish::Remove);
     }
-    // Coordinators that had a majority of their replicas there are lost.
+    // Offsets partitions that had a majority of their replicas on these nodes are lost.
     let stuck = world.forecast().stuck;
     assert!(
         stuck
@@ -160,7 +160,7 @@ fn a_nearly_full_disk_gives_the_smallest_replica_that_is_enough() {
     world.add_topic(3, &[&[1]], 5 * GIB);
     assert_eq!(world.next(), [], "it is not that full");
     world.condition(NodeId(1)).disk_free_bytes = 60 * GIB;
-    // The emptiest has no room below 80 %.
+    // The move would fill the emptiest disk beyond 80%.
     world.condition(NodeId(2)).disk_free_bytes = 230 * GIB;
     world.condition(NodeId(3)).disk_free_bytes = 220 * GIB;
     world.condition(NodeId(4)).disk_free_bytes = 500 * GIB;
@@ -261,7 +261,8 @@ fn a_new_node_is_filled_by_order_only() {
     }
 }
 
-/// For each node, how many of the partitions it holds and of how many it is the preferred leader.
+/// For each node, the number of these partitions that it holds and the number that it prefers to
+/// lead.
 fn load(world: &World, partitions: std::ops::Range<u64>) -> (Vec<usize>, Vec<usize>) {
     let placed: Vec<_> = partitions.map(|at| world.placed(at)).collect();
     let nodes = world.facts.nodes.keys();
@@ -281,7 +282,7 @@ fn new_nodes_get_their_share_of_each_topic_and_of_the_leaders_on_nearly_empty_di
     let partitions = [&[1_u32, 2, 3][..], &[2, 3, 1], &[3, 1, 2]].repeat(5);
     world.add_topic(1, &partitions, 0);
     world.add_topic(2, &partitions, 2 << 20);
-    // The operating system takes more of the new disks than the data takes of the old ones.
+    // The operating system uses more of the new disks than the data uses of the old ones.
     for node in [4, 5] {
         world.condition(NodeId(node)).disk_free_bytes -= 100 * GIB;
     }

@@ -1,14 +1,15 @@
-//! The appends of one leader to one replica, pipelined on one link.
+//! Pipelines a leader's appends to one replica over one link.
 //!
-//! One stream owns both the requests still to come and the replies, so that the request stream dies
-//! with the reply stream: left alive, it would hold openraft's stream mutex and stall replication to
-//! that replica.
+//! Two kinds of message that openraft would send are avoided:
+//! - Entries that the replica is known to have. A new leader finds the end of each follower's log
+//!   by binary search, although the follower reported it with its vote. Such entries are neither
+//!   read from disk nor sent.
+//! - Appends that only advance the commit position. At a low, steady rate they would double the
+//!   number of messages. They are delayed until new entries can carry the position, or until they
+//!   can be sent together with those of other groups.
 //!
-//! Two things are not sent that openraft would send:
-//! - What the replica is known to have. A new leader looks for the end of each follower's log by
-//!   halves, though the follower said with its vote where it ends. Nor is that read from disk.
-//! - A commit alone, for a moment: at a steady trickle every record would cost each follower two
-//!   messages. It goes with the next entries, or with the commits of all other groups.
+//! Invariant: the request stream is dropped together with the reply stream. Otherwise it would keep
+//! holding openraft's stream mutex and stall replication to the replica.
 
 use std::future::ready;
 use std::pin::Pin;
@@ -29,10 +30,10 @@ use crate::binding::type_config::{LogEntry, RaftVote, Types, from_raft};
 use crate::liveness::Need;
 use crate::recovery::{CommitStall, LogGrowth, Piece, size_bytes};
 
-/// Appends from memory of one group to one replica that may wait for their replies. Appends from disk are
-/// bounded in bytes, by the peer's recovery window.
+/// The maximum number of unacknowledged appends from memory, per group and replica. Appends read
+/// from disk are limited in bytes instead, by the peer's recovery window.
 const WINDOW: usize = 8;
-/// A throttled read checks this often whether commits have begun to wait for its replica.
+/// How often a throttled read checks whether commits have started to wait for its replica.
 const RECHECK_THROTTLE: Duration = Duration::from_millis(100);
 
 type Reply = RpcResult<StreamAppendResult<Types>>;
@@ -50,12 +51,12 @@ struct AppendRead {
     append: Append,
     last: LogId,
     piece: BoxFuture<'static, Result<Piece, ReadError>>,
-    /// While the read is throttled: when to check whether it still may be.
+    /// The timer for checking whether a throttled read should still be throttled.
     recheck: Option<Pin<Box<Sleep>>>,
 }
 
 impl AppendRead {
-    /// Reads the next piece of the entries up to and including `last` when it may be sent.
+    /// Starts reading the next chunk of the entries up to `last`, as soon as the throttle permits.
     fn new(client: &ReplicaClient, append: Append, last: LogId, is_throttled: bool) -> Self {
         let next = append.prev.map_or(LogIndex(0), |prev| prev.index.next());
         let (store, recovery) = (client.store.clone(), client.recovery.clone());
@@ -146,9 +147,9 @@ where
         link: &PeerLink,
         request: AppendEntriesRequest<Types>,
     ) {
-        // Every request has the newest commit.
+        // The new request carries the newest commit position, so a delayed one is obsolete.
         self.commit = None;
-        // Alone in its stream it is a heartbeat or a probe.
+        // A request that is the only one in its stream is a heartbeat or a probe.
         let is_alone = self.is_last();
         let mut append = Append {
             prev: request.prev_log_id.as_ref().map(from_raft),
@@ -167,8 +168,8 @@ where
         };
         let known = client.known_end(Term(append.vote.leader_id.term));
         if is_alone && known >= Some(last) && client.note_probe(append.prev) {
-            // The replica is known to have the previous entry, so answer the probe locally. The answer is no
-            // sign of life from the replica.
+            // The replica is known to have the previous entry, so answer the probe locally. This
+            // answer does not count as a sign of life from the replica.
             let matches = Ok(Ok(request.prev_log_id));
             self.in_flight.push_back(Box::pin(ready(matches)));
             return;
@@ -200,7 +201,8 @@ where
             self.growth.spend(size_bytes(&entries));
         }
         if !client.is_still_in(Term(append.vote.leader_id.term)) {
-            // These may be the entries of a successor, which do not follow the entry before.
+            // The term has changed, so the entries that were read may belong to a later leader's
+            // log.
             self.open = false;
             return;
         }
@@ -241,8 +243,8 @@ where
         });
     }
 
-    /// Whether the next piece waits for the throttle. Metadata and committed offsets never do: they are small,
-    /// and everything else depends on them.
+    /// Whether the next chunk must wait for the throttle. Metadata and committed offsets are never
+    /// throttled, because they are small and everything else depends on them.
     fn is_throttled(&mut self, client: &ReplicaClient) -> bool {
         let log = client.store.log();
         if log.kind() != LogKind::Data || self.growth.covers_piece(log.size_bytes()) {
@@ -258,7 +260,7 @@ where
         }
     }
 
-    /// Whether nothing follows the request just taken.
+    /// Whether the request stream has ended after the request that was just taken.
     fn is_last(&mut self) -> bool {
         let next = Pin::new(&mut self.input).peek().now_or_never();
         next.is_some_and(|next| next.is_none())
@@ -270,7 +272,8 @@ where
     }
 }
 
-/// The piece that is being read, or `None` when it is time to check the throttle again.
+/// Waits for the chunk that is being read. Returns `None` when it is time to check the throttle
+/// again.
 async fn piece_of(reading: &mut Option<AppendRead>) -> Option<Result<Piece, ReadError>> {
     let Some(AppendRead { piece, recheck, .. }) = reading else {
         return std::future::pending().await;

@@ -1,21 +1,22 @@
-//! How long a partition's commit waits for entries to travel with.
+//! Decides how long a leader delays an append that carries only a new commit position.
 //!
-//! A commit that travels alone costs leader and follower nearly as much as an entry. A partition that is written
-//! steadily has its next entry soon, so its commit waits for that one. Invariant: no commit waits longer than
-//! [`STEADY_WAIT_MAX`] and one [`PERIOD`].
+//! Such an append costs leader and follower nearly as much as one with entries. If a partition is
+//! written steadily, its next entry comes soon and can carry the commit position.
+//!
+//! Invariant: the delay never exceeds [`STEADY_WAIT_MAX`] plus one [`PERIOD`].
 
 use std::time::Duration;
 
-/// Commits that found no entry leave at the multiples of this time, those of all groups together.
+/// Delayed commit positions are sent at multiples of this period, so that all groups send together.
 const PERIOD: Duration = Duration::from_millis(200);
-/// A partition whose entries are further apart is not written steadily.
+/// A partition counts as steadily written if its entries are less than this far apart.
 const STEADY_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The rhythm in which one follower is sent entries.
+/// Tracks the intervals at which entries are sent to one follower.
 #[derive(Default)]
 pub(super) struct CommitDelay {
     sent_at: Option<Duration>,
-    /// The longest of the recent gaps between entries; zero after a long silence.
+    /// The longest recent interval between entries, or zero after a long idle period.
     gap: Duration,
 }
 
@@ -26,7 +27,7 @@ impl CommitDelay {
         self.gap = steady.map_or(Duration::ZERO, |gap| gap.max(self.gap / 2));
     }
 
-    /// The time from `now` until a commit leaves alone.
+    /// The time from `now` until the commit position must be sent without entries.
     pub(super) fn left(&self, now: Duration) -> Duration {
         let overdue_at = self.sent_at.unwrap_or(now) + (2 * self.gap).min(STEADY_WAIT_MAX);
         let earliest = overdue_at.max(now);
@@ -40,7 +41,7 @@ impl CommitDelay {
 mod tests {
     use super::*;
 
-    /// When the commit of the last of these entries leaves alone.
+    /// The time at which the commit position of the last entry is sent on its own.
     fn leaves_at_ms(entries_at_ms: &[u64]) -> u128 {
         let mut delay = CommitDelay::default();
         let mut now = Duration::ZERO;
@@ -62,7 +63,7 @@ mod tests {
     fn the_commit_of_a_steady_partition_waits_for_its_next_entry() {
         assert_eq!(leaves_at_ms(&[50, 350, 650]), 1_400);
         assert_eq!(leaves_at_ms(&[50, 1_050, 2_050]), 4_200);
-        // One entry that comes early does not end the rhythm.
+        // A single early entry does not reset the measured interval.
         assert_eq!(leaves_at_ms(&[50, 1_050, 1_060]), 2_200);
     }
 

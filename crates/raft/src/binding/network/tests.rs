@@ -33,7 +33,7 @@ fn identity(node: u32) -> PeerIdentity {
     }
 }
 
-/// What node 2 got of its peer.
+/// The appends that node 2 received.
 type ReceivedAppends = mpsc::Receiver<AppendEntries>;
 
 /// Node 2, whose log ends with entry 9 of the first term. It answers every append with `outcome`.
@@ -180,14 +180,14 @@ async fn next<T>(stream: impl Future<Output = Option<T>>) -> T {
         .unwrap()
 }
 
-/// Openraft waits for the mutex that the input stream holds before it opens the next stream: an
-/// input that outlives a failed reply stalls replication to that follower for ever.
+/// Openraft takes the mutex that the input stream holds before it opens the next stream. An input
+/// stream that outlives a failed reply would stall replication to that follower forever.
 #[tokio::test]
 async fn the_input_of_appends_is_gone_once_a_reply_failed() {
     let mut pair = pair(AppendOutcome::Busy, log_of(0..10).await).await;
     let held = Arc::new(());
     let holds = held.clone();
-    // One request, and then new log is awaited, as openraft does.
+    // Like openraft, send one request and then wait for new entries.
     let input = stream::iter([request(9, 10..10)]).chain(stream::pending());
     let input = input.inspect(move |_| assert!(Arc::strong_count(&holds) > 0));
     let mut replies = send(&mut pair.client, input).await;
@@ -207,8 +207,7 @@ async fn vote(client: &mut ReplicaClient) {
 async fn entries_that_a_voter_has_are_not_sent_to_it() {
     let mut pair = pair(AppendOutcome::Appended, log_of(0..12).await).await;
     vote(&mut pair.client).await;
-    // Openraft looks for the end of the replica's log from the middle of its own, until it gets no
-    // further.
+    // Openraft searches for the end of the replica's log, starting from the middle of its own log.
     for matching in [5, 8] {
         let mut replies = send(&mut pair.client, stream::iter([request(5, 6..9)])).await;
         let reply = next(replies.next()).await.unwrap().unwrap();
@@ -222,7 +221,7 @@ async fn entries_that_a_voter_has_are_not_sent_to_it() {
     assert_eq!((new.prev, new.entries.len()), (Some(id(9)), 2));
 }
 
-/// It lost something, and nobody has found out yet.
+/// The replica has lost entries, and the loss has not been detected yet.
 #[tokio::test]
 async fn a_voter_that_lacks_what_it_had_is_asked_as_openraft_would() {
     let mut pair = pair(AppendOutcome::Conflict, log_of(0..12).await).await;
@@ -236,7 +235,7 @@ async fn a_voter_that_lacks_what_it_had_is_asked_as_openraft_would() {
     assert_eq!((asked.prev, asked.entries.len()), (Some(id(5)), 3));
 }
 
-/// Its log may differ from the leader's anywhere before its end.
+/// The replica's log may differ from the leader's anywhere before its end.
 #[tokio::test]
 async fn a_voter_whose_last_entry_the_leader_lacks_is_sent_everything() {
     let mut pair = pair(AppendOutcome::Appended, log_of(0..9).await).await;
@@ -255,7 +254,7 @@ async fn a_commit_goes_with_the_entries_that_follow_it() {
         let matching = next(replies.next()).await.unwrap().unwrap();
         assert_eq!(matching, Some(to_raft(id(11))));
     }
-    // The last one has nothing to go with, and leaves alone.
+    // No entry follows the last commit position, so it is sent on its own.
     assert_eq!(next(pair.got.recv()).await.entries.len(), 2);
     assert_eq!(next(pair.got.recv()).await.entries.len(), 0);
 }
@@ -270,7 +269,7 @@ fn unread(first: u64, last: u64) -> AppendEntriesRequest<Types> {
 #[tokio::test]
 async fn what_was_left_on_disk_is_read_for_a_replica_that_lacks_it() {
     let reopened = reopened(&SimVfs::new(Rng::from_seed(1), 1 << 30)).await;
-    // A read ends where the part in memory begins; the rest is read then.
+    // The first read ends where the in-memory tail begins, and a second read fetches the rest.
     sim_log::append(&reopened.1, 10..14).await;
     let mut pair = pair(AppendOutcome::Appended, reopened).await;
     let requests = stream::iter([unread(4, 11), request(11, 12..14)]);
@@ -297,7 +296,7 @@ async fn what_is_read_after_a_successor_was_elected_is_not_sent() {
     assert!(pair.got.try_recv().is_err());
 }
 
-/// Openraft has no commit for a new leader's stream until the follower reaches the end of the log.
+/// Openraft gives a new leader's stream no commit position until the follower reaches the log end.
 #[tokio::test]
 async fn a_new_leader_reports_what_it_has_applied_as_committed() {
     let (journal, log) = log_of(0..12).await;
