@@ -4,17 +4,17 @@
 //! consumer itself only takes what is ready. Invariant: the messages of a partition come in order,
 //! each once, from when it is assigned until it is revoked, lost or sought.
 
+mod assignment;
 mod builder;
-mod current;
+mod current_batch;
 mod events;
 mod fetcher;
-mod holding;
 mod membership;
 mod partition;
 mod shared;
 
 pub use builder::{ConsumerBuilder, OutOfRange, ReaderBuilder, Start};
-pub(crate) use current::records_of;
+pub(crate) use current_batch::records_of;
 pub use events::{RebalanceEvent, RebalanceEvents};
 
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ use futures::Stream;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
-use self::current::CurrentBatch;
+use self::current_batch::CurrentBatch;
 use self::fetcher::Fetcher;
 use self::membership::Membership;
 use self::partition::StartPosition;

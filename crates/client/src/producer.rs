@@ -10,7 +10,7 @@ mod buffers;
 mod builder;
 mod delivery;
 mod flushing;
-mod lane;
+mod partition_queue;
 mod sender;
 mod undelivered;
 
@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::buffers::Buffers;
 use self::flushing::FlushGuard;
-use self::lane::SealedBatch;
+use self::partition_queue::SealedBatch;
 use self::sender::Sender;
 use crate::error::Cause;
 use crate::routing::topic_name;

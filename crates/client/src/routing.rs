@@ -4,10 +4,10 @@
 //! Invariant: an attempt follows another only after a retriable failure, and a later attempt knows
 //! whether an earlier one may have been carried out (`Call::is_unsure`).
 
-mod newer;
+mod attempts;
+mod newer_requests;
 mod offsets;
 mod refresh;
-mod tries;
 
 use std::future::Future;
 use std::time::Duration;
@@ -18,8 +18,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 
-pub(crate) use self::newer::NewerQuestions;
-pub(crate) use self::tries::{Tries, is_final};
+pub(crate) use self::attempts::{Tries, is_final};
+pub(crate) use self::newer_requests::NewerQuestions;
 use crate::connection::Connections;
 use crate::error::{Attempt, Cause};
 use crate::{Client, Error};

@@ -5,6 +5,13 @@
 //! share a journal write. Every other request begins when all before it on its connection are
 //! answered, as on a Kafka broker: a client may rely on the effects of the one before.
 
+pub(crate) mod addresses;
+pub(crate) mod frame_reader;
+pub(crate) mod frame_writer;
+pub(crate) mod limits;
+pub(crate) mod request_budget;
+pub(crate) mod throttle;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +26,14 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::GatewayLimits;
-use crate::addresses::AddressPlace;
 use crate::api::produce::Producer;
+use crate::connection::addresses::AddressPlace;
+use crate::connection::frame_reader::{FrameReader, ReadEnd, RequestFrame};
+use crate::connection::frame_writer::write_frame;
+use crate::connection::request_budget::RequestRoom;
 use crate::context::{GatewayCore, RequestContext};
 use crate::dispatch::{self, Answer};
-use crate::frame_reader::{FrameReader, ReadEnd, RequestFrame};
-use crate::frame_writer::write_frame;
-use crate::login::{Admission, Login};
-use crate::request_room::RequestRoom;
+use crate::security::authentication::{Admission, Login};
 
 /// The longest time that a connection above `connection_creation_rate` is held before it is closed, as in Kafka.
 const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(1);

@@ -9,13 +9,13 @@ use floe_broker::{AuditedChange, Broker, OpenSession, WarningPace};
 use floe_env::{Env, Strangers};
 use tokio_util::sync::CancellationToken;
 
-use crate::addresses::Addresses;
-use crate::endpoints::Endpoints;
-use crate::fetch_sessions::FetchSessions;
-use crate::missing_topics::MissingTopics;
-use crate::pattern_subscription::PatternSubscription;
-use crate::standalone_commits::StandaloneCommits;
-use crate::throttle::Pause;
+use crate::api::fetch::sessions::FetchSessions;
+use crate::api::offset_commit::standalone::StandaloneCommits;
+use crate::connection::addresses::Addresses;
+use crate::connection::throttle::Pause;
+use crate::lookup::endpoints::Endpoints;
+use crate::lookup::missing_topics::MissingTopics;
+use crate::security::pattern_subscription::PatternSubscription;
 
 /// What all connections of a gateway share.
 pub(crate) struct GatewayCore {

@@ -5,6 +5,9 @@
 //! fatal. What is the same fact to the node may need different codes for different clients, so
 //! the map knows who asks: see [`RequestFamily`].
 
+pub(crate) mod admin;
+pub(crate) mod group;
+
 use floe_kafka_codec::KafkaError;
 use floe_model::ErrorCode;
 

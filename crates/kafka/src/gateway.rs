@@ -9,12 +9,12 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::GatewayLimits;
-use crate::addresses::Addresses;
+use crate::api::fetch::sessions::FetchSessions;
+use crate::connection::addresses::Addresses;
+use crate::connection::request_budget::RequestRoom;
 use crate::connection::{ConnectionSetting, serve};
 use crate::context::GatewayCore;
-use crate::fetch_sessions::FetchSessions;
-use crate::missing_topics::MissingTopics;
-use crate::request_room::RequestRoom;
+use crate::lookup::missing_topics::MissingTopics;
 
 /// Connections that have not logged in to a closed cluster.
 const STRANGERS_MAX: usize = 1024;

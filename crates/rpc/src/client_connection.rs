@@ -13,8 +13,8 @@ use floe_model::limits::FRAME_BYTES_MAX;
 use tarpc::client::RpcError;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::dial::{ConnectError, dial, dial_with_login, open};
-use crate::handshake::Hello;
+use crate::transport::dial::{ConnectError, dial, dial_with_login, open};
+use crate::transport::handshake::Hello;
 use crate::{
     CallError, CallStub, ClientApiClient, ClientApiRequest, ClientApiResponse, ClientLogin,
     Context, PeerIdentity, Refusal,

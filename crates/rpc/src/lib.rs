@@ -11,27 +11,15 @@ mod call;
 mod client_api;
 mod client_connection;
 mod cluster_api;
-mod codec;
-mod dial;
 mod entry_form;
-mod frame;
-mod handshake;
-mod health_report;
-mod in_flight;
 mod limits;
-mod line;
 mod link;
-mod login;
-mod node_facts;
 mod payload;
 mod peer_api;
-mod pump;
-mod refusal;
 #[cfg(test)]
 mod samples;
 mod server;
-mod session;
-mod tls;
+mod transport;
 pub mod wire;
 
 pub use call::{CallError, CallStub, TimedRequest};
@@ -43,20 +31,20 @@ pub use cluster_api::{
     ClusterReply, ClusterRequest, Founder, FoundingRecord, LogPosition, MetadataGroup,
     MetadataReplica, SeedState, StopVerdict, StoredReplicas,
 };
-pub use dial::ConnectError;
 pub use entry_form::WireEntry;
-pub use frame::FrameError;
-pub use handshake::{Channel, HandshakeError, Levels, PROTOCOL_VERSION, PeerIdentity};
-pub use health_report::HealthReport;
 pub use limits::{LinkLimits, ServerLimits};
+pub use link::health_report::HealthReport;
+pub use link::node_facts::{NodeFacts, PeerGuard};
 pub use link::{LinkError, LinkState, PeerCalls, PeerLink, PeerTarget};
-pub use login::{Caller, ClientGate, ClientLogin, LoginClaim, LoginFault};
-pub use node_facts::{NodeFacts, PeerGuard};
 pub use payload::Payload;
 pub use peer_api::*;
-pub use refusal::Refusal;
+pub use server::session::ReadGate;
 pub use server::{ClientPort, ConnectionError, serve_client, serve_peer};
-pub use session::ReadGate;
 pub use tarpc::ServerError;
 pub use tarpc::context::Context;
 pub use tarpc::server::Serve;
+pub use transport::dial::ConnectError;
+pub use transport::frame::FrameError;
+pub use transport::handshake::{Channel, HandshakeError, Levels, PROTOCOL_VERSION, PeerIdentity};
+pub use transport::login::{Caller, ClientGate, ClientLogin, LoginClaim, LoginFault};
+pub use transport::refusal::Refusal;

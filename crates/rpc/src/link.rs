@@ -4,6 +4,11 @@
 //! Invariant: nothing that cannot be sent soon is kept: while a connection is down its messages
 //! fail at once, and what waits is bounded in bytes. The link's tasks end with it.
 
+pub(crate) mod connection;
+pub(crate) mod health_report;
+pub(crate) mod node_facts;
+pub(crate) mod pump;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +24,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout as within;
 use tokio_util::sync::CancellationToken;
 
-use crate::line::Line;
-use crate::pump::{Pump, QueuedAppend, Waiter};
+use crate::link::connection::Line;
+use crate::link::pump::{Pump, QueuedAppend, Waiter};
 use crate::{
     AppendEntries, AppendReply, CallError, CallStub, Channel, Context, LinkLimits, PeerApiClient,
     PeerApiRequest, PeerApiResponse, PeerIdentity, Refusal,

@@ -1,5 +1,8 @@
 //! Accepted connections: handshake, then a session.
 
+pub(crate) mod in_flight;
+pub(crate) mod session;
+
 use std::future::{Future, pending};
 use std::sync::Arc;
 
@@ -8,12 +11,13 @@ use floe_model::limits::FRAME_BYTES_MAX;
 use tarpc::ServerError;
 use tokio_util::sync::CancellationToken;
 
-use crate::frame::FrameError;
-use crate::handshake::{self, HandshakeError, Hello, same_cluster};
-use crate::session::{ReadGate, Session};
+use crate::server::session::{ReadGate, Session};
+use crate::transport::frame::FrameError;
+use crate::transport::handshake::{self, HandshakeError, Hello, same_cluster};
+use crate::transport::tls;
 use crate::{
     Caller, Channel, ClientApiRequest, ClientApiResponse, ClientGate, Context, PeerApiRequest,
-    PeerApiResponse, PeerIdentity, Refusal, ServerLimits, tls,
+    PeerApiResponse, PeerIdentity, Refusal, ServerLimits,
 };
 
 /// Why an accepted connection ended, other than by its peer closing it.

@@ -18,7 +18,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 
-use super::holding::HeldPartitions;
+use super::assignment::HeldPartitions;
 use super::{ConsumerCore, Start};
 use crate::Error;
 use crate::connection::Connections;

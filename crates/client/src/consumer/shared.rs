@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
 
+use super::assignment::{Commit, HeldPartitions};
 use super::builder::FetchSettings;
-use super::holding::{Commit, HeldPartitions};
 use super::{RebalanceEvent, Start};
 use crate::error::Cause;
 use crate::routing::{Call, Coordinator};

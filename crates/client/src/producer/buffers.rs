@@ -4,7 +4,7 @@
 //! leave in the order in which they came. While the sender works on a partition its queue is held
 //! and not offered. Memory is accounted for outside, before a record gets here.
 
-mod offered;
+mod ready;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use floe_env::Rng;
 use floe_model::PartitionIndex;
 use floe_record::{BatchBuilder, Compression};
 
-pub(super) use self::offered::Offered;
+pub(super) use self::ready::Offered;
 use super::delivery::{BatchSlot, Delivery};
 use super::undelivered::FailedBatches;
 use crate::error::Cause;

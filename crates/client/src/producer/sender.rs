@@ -24,7 +24,7 @@ use futures::stream::FuturesUnordered;
 
 use self::plan::Draft;
 use super::ProducerCore;
-use super::lane::Lane;
+use super::partition_queue::Lane;
 use crate::connection::Connections;
 use crate::error::Cause;
 use crate::layout::Layout;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use floe_model::limits;
 use floe_record::{Limits, StampedBatch, records};
 
-use super::lane::SealedBatch;
+use super::partition_queue::SealedBatch;
 use crate::{Error, Record};
 
 /// Records that could not be delivered and whose senders were not told.

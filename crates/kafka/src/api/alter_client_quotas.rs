@@ -7,10 +7,10 @@ use floe_kafka_codec::messages::{
     AlteredClientQuotaResult,
 };
 
-use crate::admin_error::{AdminError, code_and_text, repeated};
 use crate::context::RequestContext;
-use crate::needs::denied;
-use crate::quota_entity;
+use crate::errors::admin::{AdminError, code_and_text, repeated};
+use crate::security::permissions::denied;
+use crate::security::quota_entity;
 
 /// A Kafka quota that cannot be set here. Removing it succeeds, because tools such as Strimzi's user operator
 /// remove every quota that they do not set.

@@ -10,10 +10,10 @@ use floe_kafka_codec::messages::{
     AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
 };
 
-use crate::admin_error::{AdminError, code_and_text, intent, repeated, topic_name};
-use crate::config_resource::{ConfigResourceKind, refuse_change};
+use crate::configs::replication_throttle;
+use crate::configs::resource::{ConfigResourceKind, refuse_change};
 use crate::context::RequestContext;
-use crate::copy_rates;
+use crate::errors::admin::{AdminError, code_and_text, intent, repeated, topic_name};
 
 /// Neither this request nor the incremental one says how long the client waits.
 pub(super) const TIMEOUT_MS: i32 = 30_000;
@@ -57,7 +57,7 @@ async fn alter(
     let name = resource.resource_name.as_str();
     cx.may_configure(ApiKey::AlterConfigs, kind, name).await?;
     if kind == ConfigResourceKind::Broker && resource.configs.is_empty() {
-        return copy_rates::reset(cx, &resource.resource_name, validate_only).await;
+        return replication_throttle::reset(cx, &resource.resource_name, validate_only).await;
     }
     refuse_change(cx, kind, &resource.resource_name)?;
     let mut edits = BTreeMap::new();

@@ -13,9 +13,9 @@ use floe_model::{PartitionIndex, TopicName};
 use futures::stream::{self, StreamExt as _};
 
 use super::create_topics::node_ids;
-use crate::admin_error::{AdminError, code_and_text, partition_index, topic_name};
 use crate::context::RequestContext;
-use crate::needs::denied;
+use crate::errors::admin::{AdminError, code_and_text, partition_index, topic_name};
+use crate::security::permissions::denied;
 
 /// Moves decided at once.
 const CONCURRENT: usize = 64;

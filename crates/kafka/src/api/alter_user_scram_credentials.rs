@@ -13,9 +13,9 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError};
 
 use super::describe_user_scram_credentials::mechanism_code;
-use crate::admin_error::{AdminError, code_and_text};
 use crate::context::RequestContext;
-use crate::needs::denied;
+use crate::errors::admin::{AdminError, code_and_text};
+use crate::security::permissions::denied;
 
 /// By user: what is to be changed, or why it is not.
 type Outcomes = BTreeMap<String, Result<Vec<AccessEdit>, AdminError>>;

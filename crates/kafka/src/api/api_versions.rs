@@ -4,9 +4,9 @@
 use floe_kafka_codec::messages::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use floe_kafka_codec::{ApiKey, KafkaError};
 
+use crate::configs::features;
 use crate::context::RequestContext;
 use crate::dispatch::SERVED;
-use crate::features;
 
 /// From this version on clients say what they are.
 const NAMED_FROM: i16 = 3;

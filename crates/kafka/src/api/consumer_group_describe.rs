@@ -13,10 +13,10 @@ use floe_model::{MembershipKind, TopicIdPartition};
 
 use super::consumer_group_heartbeat::UNIFORM;
 use super::describe_groups::state_name;
-use crate::authorized_operations;
 use crate::context::RequestContext;
+use crate::errors::group::joined_group;
 use crate::errors::{RequestFamily, kafka_error};
-use crate::group_error::joined_group;
+use crate::security::authorized_operations;
 
 /// Member type: speaks the protocol of consumer groups.
 const CONSUMER_MEMBER: i8 = 1;

@@ -15,7 +15,7 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{PartitionIndex, TopicIdPartition, TopicName};
 
 use crate::context::RequestContext;
-use crate::group_error::{group_error, joined_group, member_id};
+use crate::errors::group::{group_error, joined_group, member_id};
 
 /// From here on members make their own ids.
 const OWN_IDS_FROM: i16 = 1;

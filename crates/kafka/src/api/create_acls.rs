@@ -4,11 +4,11 @@ use floe_access::AccessEdit;
 use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 
-use crate::acl;
-use crate::admin_error::{AdminError, code_and_text};
 use crate::context::RequestContext;
+use crate::errors::admin::{AdminError, code_and_text};
 use crate::errors::{NO_ACLS, NO_ACLS_TEXT};
-use crate::needs::denied;
+use crate::security::acl;
+use crate::security::permissions::denied;
 
 pub(crate) async fn handle(
     cx: &RequestContext,

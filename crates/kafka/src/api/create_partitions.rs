@@ -11,9 +11,9 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError};
 
 use super::create_topics::node_ids;
-use crate::admin_error::{AdminError, code_and_text, intent, topic_name};
 use crate::context::RequestContext;
-use crate::needs::denied;
+use crate::errors::admin::{AdminError, code_and_text, intent, topic_name};
+use crate::security::permissions::denied;
 
 pub(crate) async fn handle(
     cx: &RequestContext,

@@ -15,10 +15,10 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{NodeId, TopicId};
 use futures::stream::{self, StreamExt as _};
 
-use crate::admin_error::{AdminError, code_and_text, intent, repeated, topic_name};
-use crate::config_entries::topic_entries;
+use crate::configs::entries::topic_entries;
 use crate::context::RequestContext;
-use crate::needs::denied;
+use crate::errors::admin::{AdminError, code_and_text, intent, repeated, topic_name};
+use crate::security::permissions::denied;
 
 /// Topics made at once: each waits for the metadata log, which they share.
 const CONCURRENT: usize = 32;

@@ -9,9 +9,9 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError};
 
 use super::create_acls::may_change_rules;
-use crate::acl::{RuleFilter, WireRule};
-use crate::admin_error::AdminError;
 use crate::context::RequestContext;
+use crate::errors::admin::AdminError;
+use crate::security::acl::{RuleFilter, WireRule};
 
 pub(crate) async fn handle(
     cx: &RequestContext,

@@ -7,8 +7,8 @@ use floe_kafka_codec::messages::{DeletableGroupResult, DeleteGroupsRequest, Dele
 use floe_kafka_codec::{ApiKey, KafkaError};
 
 use crate::context::RequestContext;
+use crate::errors::group::group_name;
 use crate::errors::{RequestFamily, kafka_error};
-use crate::group_error::group_name;
 
 pub(crate) async fn handle(
     cx: &RequestContext,

@@ -12,9 +12,9 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{Offset, TopicId};
 use futures::stream::{self, StreamExt as _};
 
-use crate::admin_error::{AdminError, partition_error, partition_index, topic_name};
 use crate::context::RequestContext;
-use crate::needs::denied;
+use crate::errors::admin::{AdminError, partition_error, partition_index, topic_name};
+use crate::security::permissions::denied;
 
 /// Partitions trimmed at once.
 const CONCURRENT: usize = 32;

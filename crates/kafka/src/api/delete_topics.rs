@@ -10,9 +10,9 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::TopicId;
 use futures::stream::{self, StreamExt as _};
 
-use crate::admin_error::{AdminError, code_and_text, is_unknown, repeated, topic_name};
 use crate::context::RequestContext;
-use crate::needs::denied;
+use crate::errors::admin::{AdminError, code_and_text, is_unknown, repeated, topic_name};
+use crate::security::permissions::denied;
 
 /// Topics deleted at once.
 const CONCURRENT: usize = 32;

@@ -8,11 +8,11 @@ use floe_kafka_codec::messages::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
 
-use crate::acl::{RuleFilter, WireRule};
-use crate::admin_error::AdminError;
 use crate::context::RequestContext;
+use crate::errors::admin::AdminError;
 use crate::errors::{NO_ACLS, NO_ACLS_TEXT};
-use crate::needs::denied;
+use crate::security::acl::{RuleFilter, WireRule};
+use crate::security::permissions::denied;
 
 pub(crate) async fn handle(
     cx: &RequestContext,

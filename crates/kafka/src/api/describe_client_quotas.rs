@@ -6,10 +6,10 @@ use floe_kafka_codec::messages::{
     DescribeClientQuotasResponse, QuotaFilterComponent,
 };
 
-use crate::admin_error::{AdminError, repeated};
 use crate::context::RequestContext;
-use crate::needs::denied;
-use crate::quota_entity::{CLIENT_ID, IP, USER, parts};
+use crate::errors::admin::{AdminError, repeated};
+use crate::security::permissions::denied;
+use crate::security::quota_entity::{CLIENT_ID, IP, USER, parts};
 
 /// How a part of an entity is to match.
 const EXACT: i8 = 0;

@@ -6,9 +6,9 @@ use floe_kafka_codec::messages::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 
-use crate::authorized_operations;
 use crate::context::RequestContext;
-use crate::endpoints::{Endpoints, endpoint};
+use crate::lookup::endpoints::{Endpoints, endpoint};
+use crate::security::authorized_operations;
 
 /// Endpoint types.
 const BROKERS: i8 = 1;

@@ -7,12 +7,12 @@ use floe_kafka_codec::messages::{
 };
 use futures::future::join_all;
 
-use crate::admin_error::{AdminError, code_and_text, topic_name};
-use crate::config_entries::{
+use crate::configs::entries::{
     ConfigEntry, all_nodes_entries, described, group_entries, node_entries, topic_entries,
 };
-use crate::config_resource::{ConfigResourceKind, is_this_node};
+use crate::configs::resource::{ConfigResourceKind, is_this_node};
 use crate::context::RequestContext;
+use crate::errors::admin::{AdminError, code_and_text, topic_name};
 
 pub(crate) async fn handle(
     cx: &RequestContext,

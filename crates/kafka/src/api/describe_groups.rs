@@ -14,11 +14,11 @@ use floe_kafka_codec::{
 };
 use floe_model::{MembershipKind, TopicName};
 
-use crate::authorized_operations;
 use crate::context::RequestContext;
+use crate::errors::group::group_name;
 use crate::errors::{RequestFamily, kafka_error};
-use crate::group_error::group_name;
-use crate::topic_lookup::TopicNames;
+use crate::lookup::topic_lookup::TopicNames;
+use crate::security::authorized_operations;
 
 /// From here on a group that does not exist is an error; before, it is dead.
 const NOT_FOUND_FROM: i16 = 6;

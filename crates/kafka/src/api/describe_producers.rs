@@ -8,9 +8,11 @@ use floe_kafka_codec::messages::{
 };
 use floe_model::TopicId;
 
-use crate::admin_error::{AdminError, code_and_text, partition_error, partition_index, topic_name};
 use crate::context::RequestContext;
-use crate::needs::denied;
+use crate::errors::admin::{
+    AdminError, code_and_text, partition_error, partition_index, topic_name,
+};
+use crate::security::permissions::denied;
 
 /// Stands for "no transaction is open" and for "no coordinator has written".
 const NONE: i32 = -1;

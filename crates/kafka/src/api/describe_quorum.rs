@@ -8,10 +8,10 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::LogIndex;
 
-use crate::admin_error::AdminError;
 use crate::context::RequestContext;
-use crate::endpoints::kafka_id;
-use crate::needs::denied;
+use crate::errors::admin::AdminError;
+use crate::lookup::endpoints::kafka_id;
+use crate::security::permissions::denied;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 

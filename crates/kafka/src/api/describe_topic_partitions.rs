@@ -11,9 +11,9 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::TopicName;
 
-use crate::authorized_operations;
 use crate::context::RequestContext;
-use crate::endpoints::Endpoints;
+use crate::lookup::endpoints::Endpoints;
+use crate::security::authorized_operations;
 
 /// Most partitions on one page, whatever is asked.
 const PAGE_MAX: usize = 2000;

@@ -9,9 +9,9 @@ use floe_kafka_codec::messages::{
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
 
-use crate::admin_error::{AdminError, repeated};
 use crate::context::RequestContext;
-use crate::needs::denied;
+use crate::errors::admin::{AdminError, repeated};
+use crate::security::permissions::denied;
 
 pub(crate) async fn handle(
     cx: &RequestContext,

@@ -12,9 +12,9 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::PartitionIndex;
 use futures::stream::{self, StreamExt as _};
 
-use crate::admin_error::{AdminError, code_and_text, partition_index, topic_name};
 use crate::context::RequestContext;
-use crate::needs::denied;
+use crate::errors::admin::{AdminError, code_and_text, partition_index, topic_name};
+use crate::security::permissions::denied;
 
 /// Elections at once.
 const CONCURRENT: usize = 64;

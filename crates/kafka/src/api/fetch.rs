@@ -4,6 +4,8 @@
 //! that fails is answered at once, so that its client can look for the leader. So is one whose client
 //! has other records than the leader, and says so by the epoch of its last one (KIP-320).
 
+pub(crate) mod sessions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 
@@ -15,11 +17,13 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError, RecordSlices};
 use floe_model::{ErrorCode, LeaderEpoch, Offset};
 
+use crate::api::fetch::sessions::{
+    FetchedTopic, KnownBounds, Outcome, PartitionFetch, SessionFetch,
+};
 use crate::context::RequestContext;
 use crate::errors::{RequestFamily, kafka_error};
-use crate::fetch_sessions::{FetchedTopic, KnownBounds, Outcome, PartitionFetch, SessionFetch};
-use crate::leader_hints::LeaderHints;
-use crate::topic_lookup::{self, partition_key};
+use crate::lookup::leader_hints::LeaderHints;
+use crate::lookup::topic_lookup::{self, partition_key};
 
 /// From this version on topics are identified, not named.
 const IDS_FROM: i16 = 13;

@@ -8,8 +8,8 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError};
 
 use crate::context::RequestContext;
+use crate::errors::group::group_name;
 use crate::errors::{NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT};
-use crate::group_error::group_name;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;

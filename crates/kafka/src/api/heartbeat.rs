@@ -6,7 +6,7 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::Generation;
 
 use crate::context::RequestContext;
-use crate::group_error::{heartbeat_error, joined_group, member_id};
+use crate::errors::group::{heartbeat_error, joined_group, member_id};
 
 pub(crate) async fn handle(
     cx: &RequestContext,

@@ -13,10 +13,10 @@ use floe_kafka_codec::messages::{
 };
 
 use super::alter_configs::TIMEOUT_MS;
-use crate::admin_error::{AdminError, code_and_text, intent, repeated, topic_name};
-use crate::config_resource::{ConfigResourceKind, refuse_change};
+use crate::configs::replication_throttle;
+use crate::configs::resource::{ConfigResourceKind, refuse_change};
 use crate::context::RequestContext;
-use crate::copy_rates;
+use crate::errors::admin::{AdminError, code_and_text, intent, repeated, topic_name};
 
 /// Operations, by Kafka's numbers.
 pub(crate) const SET: i8 = 0;
@@ -63,9 +63,9 @@ async fn alter(
     let name = resource.resource_name.as_str();
     cx.may_configure(ApiKey::IncrementalAlterConfigs, kind, name)
         .await?;
-    if kind == ConfigResourceKind::Broker && copy_rates::are_all(&resource.configs) {
+    if kind == ConfigResourceKind::Broker && replication_throttle::are_all(&resource.configs) {
         let name = &resource.resource_name;
-        return copy_rates::alter(cx, name, &resource.configs, validate_only).await;
+        return replication_throttle::alter(cx, name, &resource.configs, validate_only).await;
     }
     refuse_change(cx, kind, &resource.resource_name)?;
     let mut edits = BTreeMap::new();

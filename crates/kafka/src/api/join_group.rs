@@ -11,7 +11,7 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::MemberId;
 
 use crate::context::RequestContext;
-use crate::group_error::{group_error, joined_group, member_id};
+use crate::errors::group::{group_error, joined_group, member_id};
 
 /// From here on a new member gets its id first and joins with it.
 const ID_FIRST_FROM: i16 = 4;

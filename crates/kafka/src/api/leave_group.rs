@@ -10,7 +10,7 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::MemberId;
 
 use crate::context::RequestContext;
-use crate::group_error::{group_error, joined_group, refusal_error};
+use crate::errors::group::{group_error, joined_group, refusal_error};
 
 /// The default reason of Java's `Admin.removeMembersFromConsumerGroup`.
 const ADMIN_REASON: &str = "member was removed by an admin";

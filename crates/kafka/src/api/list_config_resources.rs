@@ -5,9 +5,9 @@ use floe_kafka_codec::messages::{
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
 
-use crate::config_resource::ConfigResourceKind;
+use crate::configs::resource::ConfigResourceKind;
 use crate::context::RequestContext;
-use crate::endpoints::kafka_id;
+use crate::lookup::endpoints::kafka_id;
 
 /// Before this version only client metrics are listed, of which there are none.
 const TYPES_FROM: i16 = 1;

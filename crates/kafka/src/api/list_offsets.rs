@@ -15,8 +15,8 @@ use futures::future::join_all;
 
 use crate::context::RequestContext;
 use crate::errors::{RequestFamily, kafka_error};
-use crate::needs::AllowedTopics;
-use crate::topic_lookup::{self, partition_key};
+use crate::lookup::topic_lookup::{self, partition_key};
+use crate::security::permissions::AllowedTopics;
 
 /// Offsets that stand for places.
 const LATEST: i64 = -1;

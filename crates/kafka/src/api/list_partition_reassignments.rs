@@ -10,10 +10,10 @@ use floe_kafka_codec::messages::{
 };
 use floe_model::NodeId;
 
-use crate::admin_error::AdminError;
 use crate::context::RequestContext;
-use crate::endpoints::kafka_id;
-use crate::needs::denied;
+use crate::errors::admin::AdminError;
+use crate::lookup::endpoints::kafka_id;
+use crate::security::permissions::denied;
 
 pub(crate) async fn handle(
     cx: &RequestContext,

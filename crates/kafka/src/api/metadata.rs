@@ -17,11 +17,11 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{NodeId, TopicId, TopicName};
 
-use crate::authorized_operations;
 use crate::context::RequestContext;
-use crate::endpoints::{Endpoints, kafka_id};
 use crate::errors::{RequestFamily, kafka_error};
-use crate::needs::AllowedTopics;
+use crate::lookup::endpoints::{Endpoints, kafka_id};
+use crate::security::authorized_operations;
+use crate::security::permissions::AllowedTopics;
 
 /// How long an answer waits for the first leaders of new partitions.
 const LEADERS_LIMIT: Duration = Duration::from_secs(1);

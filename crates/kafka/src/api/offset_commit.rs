@@ -3,6 +3,8 @@
 //! What does not exist, or is too long, is answered by itself; the rest is stored all or none,
 //! by a member of the generation in force or while the group is empty.
 
+pub(crate) mod standalone;
+
 use std::collections::BTreeMap;
 
 use floe_access::Resource;
@@ -17,9 +19,9 @@ use floe_model::limits::OFFSET_METADATA_BYTES_MAX;
 use floe_model::{Generation, GroupName, LeaderEpoch, Offset, TopicId, TopicIdPartition};
 
 use crate::context::RequestContext;
-use crate::group_error::{group_error, group_name, member_id};
-use crate::needs::AllowedTopics;
-use crate::topic_lookup::{self, TopicExtent};
+use crate::errors::group::{group_error, group_name, member_id};
+use crate::lookup::topic_lookup::{self, TopicExtent};
+use crate::security::permissions::AllowedTopics;
 
 /// From here on the generation may be the epoch of a member of a consumer group.
 const EPOCHS_FROM: i16 = 9;

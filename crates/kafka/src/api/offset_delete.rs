@@ -12,9 +12,9 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError};
 
 use crate::context::RequestContext;
+use crate::errors::group::joined_group;
 use crate::errors::{RequestFamily, kafka_error};
-use crate::group_error::joined_group;
-use crate::topic_lookup::{self, TopicExtent};
+use crate::lookup::topic_lookup::{self, TopicExtent};
 
 pub(crate) async fn handle(
     cx: &RequestContext,

@@ -15,9 +15,9 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{Generation, TopicIdPartition, TopicName};
 
 use crate::context::RequestContext;
+use crate::errors::group::{group_error, group_name, member_id};
 use crate::errors::{RequestFamily, kafka_error};
-use crate::group_error::{group_error, group_name, member_id};
-use crate::topic_lookup::{self, TopicNames};
+use crate::lookup::topic_lookup::{self, TopicNames};
 
 type Offsets = BTreeMap<TopicIdPartition, CommittedOffset>;
 

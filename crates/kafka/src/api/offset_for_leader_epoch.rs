@@ -10,10 +10,10 @@ use floe_kafka_codec::messages::{
 use floe_model::{LeaderEpoch, TopicId};
 use futures::stream::{self, StreamExt as _};
 
-use crate::admin_error::{AdminError, partition_error, partition_index, topic_name};
 use crate::context::RequestContext;
-use crate::needs::denied;
-use crate::topic_lookup;
+use crate::errors::admin::{AdminError, partition_error, partition_index, topic_name};
+use crate::lookup::topic_lookup;
+use crate::security::permissions::denied;
 
 /// Partitions looked up at once: each asks a majority.
 const CONCURRENT: usize = 64;

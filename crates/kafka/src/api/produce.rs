@@ -6,6 +6,8 @@
 //! To `acks` 0 there is no response; if a batch is refused then, the connection ends, which is
 //! how such a client learns that it must look for the leader.
 
+pub(crate) mod validation;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,13 +23,13 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{Acks, TopicName};
 
+use crate::api::produce::validation::{Refusal, check};
+use crate::connection::request_budget::RequestRoom;
 use crate::context::RequestContext;
 use crate::errors::{NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT, RequestFamily, kafka_error};
-use crate::leader_hints::LeaderHints;
-use crate::needs::AllowedTopics;
-use crate::produced_batch::{Refusal, check};
-use crate::request_room::RequestRoom;
-use crate::topic_lookup::partition_key;
+use crate::lookup::leader_hints::LeaderHints;
+use crate::lookup::topic_lookup::partition_key;
+use crate::security::permissions::AllowedTopics;
 
 /// What follows from a produce.
 pub(crate) enum Outcome {

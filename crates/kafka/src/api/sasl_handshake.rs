@@ -1,5 +1,5 @@
 //! SaslHandshake behind a login, where logins do not end or the last is new. The first is answered by
-//! [`login`](crate::login), before requests are dispatched.
+//! [`login`](crate::security::authentication), before requests are dispatched.
 
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{SaslHandshakeRequest, SaslHandshakeResponse};

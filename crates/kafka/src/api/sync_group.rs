@@ -9,7 +9,7 @@ use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{Generation, MemberId};
 
 use crate::context::RequestContext;
-use crate::group_error::{joined_group, member_id, sync_error};
+use crate::errors::group::{joined_group, member_id, sync_error};
 
 pub(crate) async fn handle(
     cx: &RequestContext,

@@ -5,9 +5,9 @@ use floe_kafka_codec::messages::{UnregisterBrokerRequest, UnregisterBrokerRespon
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::NodeId;
 
-use crate::admin_error::{AdminError, code_and_text};
 use crate::context::RequestContext;
-use crate::needs::denied;
+use crate::errors::admin::{AdminError, code_and_text};
+use crate::security::permissions::denied;
 
 pub(crate) async fn handle(
     cx: &RequestContext,

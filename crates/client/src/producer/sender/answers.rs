@@ -10,7 +10,7 @@ use floe_rpc::{PartitionKey, ProducePartReply};
 use super::Sender;
 use crate::Error;
 use crate::error::Cause;
-use crate::producer::lane::RefreshNeeds;
+use crate::producer::partition_queue::RefreshNeeds;
 
 impl Sender {
     pub(super) fn answered(

@@ -8,7 +8,7 @@ use super::Sender;
 use crate::Error;
 use crate::error::Cause;
 use crate::producer::buffers::OpenBatch;
-use crate::producer::lane::{Lane, SealedBatch, SettledBatch};
+use crate::producer::partition_queue::{Lane, SealedBatch, SettledBatch};
 
 impl Sender {
     /// When the oldest batch expires, or earlier.

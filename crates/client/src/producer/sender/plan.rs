@@ -8,7 +8,7 @@ use floe_rpc::{PartitionKey, ProducePart};
 
 use super::Sender;
 use crate::producer::buffers::Offered;
-use crate::producer::lane::Lane;
+use crate::producer::partition_queue::Lane;
 
 /// Requests in flight to one node.
 const REQUESTS_PER_NODE_MAX: usize = 5;

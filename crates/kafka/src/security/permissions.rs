@@ -13,10 +13,10 @@ use floe_model::ErrorCode;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use crate::admin_error::AdminError;
-use crate::config_resource::ConfigResourceKind;
+use crate::configs::resource::ConfigResourceKind;
 use crate::context::RequestContext;
 use crate::dispatch::SERVED;
+use crate::errors::admin::AdminError;
 use crate::errors::{RequestFamily, kafka_error};
 
 /// What an API needs.

@@ -2,9 +2,9 @@
 
 use floe_model::NodeId;
 
-use crate::admin_error::AdminError;
 use crate::context::RequestContext;
-use crate::endpoints::kafka_id;
+use crate::errors::admin::AdminError;
+use crate::lookup::endpoints::kafka_id;
 
 /// Kinds of resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,9 +4,9 @@
 use floe_broker::api::{Effect, SETTINGS, Setting, SettingKind, TopicConfig};
 use floe_kafka_codec::messages::{DescribeConfigsResourceResult, DescribeConfigsSynonym};
 
+use crate::configs::node_settings::{NodeSetting, node_settings};
+use crate::configs::replication_throttle;
 use crate::context::RequestContext;
-use crate::copy_rates;
-use crate::node_settings::{NodeSetting, node_settings};
 
 /// Where a value comes from, by Kafka's numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,7 +143,7 @@ pub(crate) fn node_entries(cx: &RequestContext) -> Vec<ConfigEntry> {
 
 /// What is set for all nodes while they run, by name.
 pub(crate) fn all_nodes_entries(cx: &RequestContext) -> Vec<ConfigEntry> {
-    let settings = copy_rates::settings(cx, None).into_iter();
+    let settings = replication_throttle::settings(cx, None).into_iter();
     settings.map(|one| node_entry(one.name, one)).collect()
 }
 
@@ -166,7 +166,7 @@ fn node_entry(name: &'static str, setting: NodeSetting) -> ConfigEntry {
         value: setting.value,
         kind: setting.kind,
         source: setting.source,
-        read_only: !copy_rates::is_throttle(setting.name),
+        read_only: !replication_throttle::is_throttle(setting.name),
         doc: setting.doc,
     }
 }

@@ -14,10 +14,11 @@ use tarpc::RequestName;
 use tokio_util::codec::Framed;
 
 use crate::call::{CallStub, Pulse};
-use crate::codec::ClientCodec;
-use crate::handshake::{self, HandshakeError, Hello};
 use crate::limits::BUFFER_BYTES;
-use crate::{ClientLogin, LoginFault, PeerIdentity, Refusal, login, tls};
+use crate::transport::codec::ClientCodec;
+use crate::transport::handshake::{self, HandshakeError, Hello};
+use crate::transport::{login, tls};
+use crate::{ClientLogin, LoginFault, PeerIdentity, Refusal};
 
 /// Why there is no connection.
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,7 @@ use floe_access::{
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{AclCreation, DeleteAclsFilter, DescribeAclsRequest};
 
-use crate::admin_error::AdminError;
+use crate::errors::admin::AdminError;
 
 /// Stands for everything, in filters only.
 const ANY: i8 = 1;

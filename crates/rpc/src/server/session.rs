@@ -21,10 +21,10 @@ use tokio::sync::{Mutex, MutexGuard};
 use tokio_util::codec::{FramedRead, FramedWrite};
 use tokio_util::sync::CancellationToken;
 
-use crate::codec::{IncomingMessage, ReplyWriter, RequestReader};
-use crate::frame::FrameError;
-use crate::in_flight::{self, InFlight};
 use crate::limits::BUFFER_BYTES;
+use crate::server::in_flight::{self, InFlight};
+use crate::transport::codec::{IncomingMessage, ReplyWriter, RequestReader};
+use crate::transport::frame::FrameError;
 use crate::{Context, ServerLimits};
 
 /// Lets a handler stop the reading of its connection, so that later requests stay in the socket. Clones share it.

@@ -16,7 +16,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use crate::line::{Line, PeerStub};
+use crate::link::connection::{Line, PeerStub};
 use crate::{AppendEntries, AppendReply, CallError, LinkError, LinkLimits, PeerCalls};
 
 /// A full call that takes longer has queued on a saturated link, where more calls would only time out.

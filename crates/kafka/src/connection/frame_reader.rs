@@ -12,7 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use crate::GatewayLimits;
-use crate::request_room::{RequestRoom, SMALL_BYTES_MAX};
+use crate::connection::request_budget::{RequestRoom, SMALL_BYTES_MAX};
 
 /// What of a frame is read before it has room, bytes, on each connection: a small one whole.
 const TRUSTED_BYTES: usize = SMALL_BYTES_MAX;

@@ -23,10 +23,10 @@ use tarpc::{ClientMessage, Response, ServerError};
 use tokio_util::codec::{Decoder, Encoder};
 
 use crate::call::{Pulse, TimedRequest};
-use crate::frame::{self, FrameError};
-use crate::in_flight::RequestLoad;
 use crate::limits::TTL_MAX;
 use crate::payload::PinPolicy;
+use crate::server::in_flight::RequestLoad;
+use crate::transport::frame::{self, FrameError};
 use crate::wire::{self, WireError};
 
 const REQUEST: u8 = 0;

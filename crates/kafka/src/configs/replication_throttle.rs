@@ -7,12 +7,12 @@ use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::IncrementalAlterableConfig;
 use floe_model::NodeId;
 
-use crate::admin_error::AdminError;
 use crate::api::incremental_alter_configs::{DELETE, SET};
-use crate::config_entries::{ConfigSource, ConfigType};
-use crate::config_resource::is_this_node;
+use crate::configs::entries::{ConfigSource, ConfigType};
+use crate::configs::node_settings::NodeSetting;
+use crate::configs::resource::is_this_node;
 use crate::context::RequestContext;
-use crate::node_settings::NodeSetting;
+use crate::errors::admin::AdminError;
 
 /// One of the throttles.
 struct Throttle {

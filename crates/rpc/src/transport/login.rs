@@ -8,7 +8,7 @@ use floe_env::{Env, Stream};
 use floe_model::{NodeId, to_hex};
 use futures::future::BoxFuture;
 
-use crate::handshake::{
+use crate::transport::handshake::{
     Fields, HandshakeError, Hello, field, read_answer, read_fields, say_hello, within_limit,
     write_answer, write_fields,
 };

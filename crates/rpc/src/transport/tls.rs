@@ -10,9 +10,9 @@ use floe_env::{AcceptedConnection, Connection, Env, Port, SecuredStream, Tls, Tl
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::dial::ConnectError;
-use crate::handshake::{self, HandshakeError};
 use crate::limits::{CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT};
+use crate::transport::dial::ConnectError;
+use crate::transport::handshake::{self, HandshakeError};
 use crate::{PeerIdentity, Refusal};
 
 /// Time for TLS with a client, who may be far away.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use floe_access::{QuotaEntity, QuotaKey, QuotaName, QuotaRate};
 use floe_kafka_codec::messages::ClientQuotaEntity;
 
-use crate::admin_error::AdminError;
+use crate::errors::admin::AdminError;
 
 /// Types of what an entity is made of.
 pub(crate) const USER: &str = "user";

@@ -6,7 +6,7 @@ use floe_broker::api::Failure;
 use floe_kafka_codec::messages::{LeaderIdAndEpoch, NodeEndpoint};
 
 use crate::context::RequestContext;
-use crate::endpoints::{Endpoints, kafka_id};
+use crate::lookup::endpoints::{Endpoints, kafka_id};
 
 /// Collects the leaders that the partitions of one response name, and where they are. Looks the
 /// nodes up only once one is named: most responses have no error.

@@ -2,8 +2,8 @@
 
 use floe_access::{Operation, Resource};
 
-use crate::acl::operation_bit;
 use crate::context::RequestContext;
+use crate::security::acl::operation_bit;
 
 /// Stands for "not asked for".
 const UNKNOWN: i32 = i32::MIN;

@@ -6,11 +6,11 @@ use floe_broker::api::{Effect, SETTINGS, Setting};
 use floe_env::Port;
 use floe_model::limits::GROUP_MEMBERS_MAX;
 
-use crate::config_entries::{ConfigSource, ConfigType};
+use crate::configs::entries::{ConfigSource, ConfigType};
+use crate::configs::features::RELEASE;
+use crate::configs::replication_throttle;
 use crate::context::RequestContext;
-use crate::copy_rates;
-use crate::endpoints::kafka_id;
-use crate::features::RELEASE;
+use crate::lookup::endpoints::kafka_id;
 
 /// One setting of the node.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ pub(crate) fn node_settings(cx: &RequestContext) -> Vec<NodeSetting> {
     let mut settings = configured(cx, config);
     settings.extend(place(cx, config));
     settings.extend(of_groups(config));
-    settings.extend(copy_rates::settings(cx, Some(config.node_id)));
+    settings.extend(replication_throttle::settings(cx, Some(config.node_id)));
     settings.push(authorizer(cx));
     settings.extend(FIXED.iter().map(|&(name, kind, value, doc)| NodeSetting {
         name,

@@ -7,7 +7,7 @@ use floe_model::{LeaderEpoch, Offset, TopicName, limits};
 use floe_record::{BatchError, Limits, Record, StampedBatch, records};
 use floe_rpc::PartitionKey;
 
-use super::holding::{HeldPartitions, ReadyBatch};
+use super::assignment::{HeldPartitions, ReadyBatch};
 use crate::error::Cause;
 use crate::{Error, Message};
 

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::limits::HANDSHAKE_TIMEOUT;
-use crate::login::{self, Caller, ClientGate, LoginFault};
 use crate::payload::PinPolicy;
+use crate::transport::login::{self, Caller, ClientGate, LoginFault};
 use crate::{Refusal, wire};
 
 /// The protocol that every build speaks.

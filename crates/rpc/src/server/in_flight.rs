@@ -17,7 +17,7 @@ use tokio::task::{self, AbortHandle, JoinSet};
 use tokio::time::timeout;
 
 use crate::ServerLimits;
-use crate::frame::FrameError;
+use crate::transport::frame::FrameError;
 
 /// Requests being worked on by one connection.
 pub(crate) struct InFlight<Resp> {

@@ -13,8 +13,8 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::call::CallStub;
-use crate::dial::{ConnectError, dial, open};
-use crate::handshake::{Hello, same_cluster};
+use crate::transport::dial::{ConnectError, dial, open};
+use crate::transport::handshake::{Hello, same_cluster};
 use crate::{
     Channel, LinkError, LinkState, PeerApiRequest, PeerApiResponse, PeerIdentity, PeerTarget,
     Refusal,

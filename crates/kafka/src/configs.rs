@@ -1,0 +1,7 @@
+//! Topic and broker configuration as the Kafka admin APIs expose it.
+
+pub(crate) mod entries;
+pub(crate) mod features;
+pub(crate) mod node_settings;
+pub(crate) mod replication_throttle;
+pub(crate) mod resource;

@@ -1,0 +1,9 @@
+//! The layers below tarpc: dialing, TLS, the handshake, authentication, framing and encoding.
+
+pub(crate) mod codec;
+pub(crate) mod dial;
+pub(crate) mod frame;
+pub(crate) mod handshake;
+pub(crate) mod login;
+pub(crate) mod refusal;
+pub(crate) mod tls;
