@@ -1,8 +1,8 @@
-//! Administration: topics, groups, nodes.
+//! Administration of topics, consumer groups, nodes and access control.
 //!
-//! Requests go to any node, which forwards what the controller must decide; group requests go to
-//! the group's coordinator and trims to the partition's leader. Every call retries what is
-//! retriable for up to the admin's timeout.
+//! Most requests go to any node, which forwards them to the controller if necessary. Group requests
+//! go to the group's coordinator, and trim requests to the partition's leader. Retriable failures
+//! are retried until the timeout of the [`Admin`] expires.
 
 mod access;
 mod chaos;
@@ -19,7 +19,9 @@ use std::time::Duration;
 
 use crate::Client;
 
-/// Administers the cluster. Cheap to clone.
+/// The administrative client, returned by [`Client::admin`]. Cloning it is cheap.
+///
+/// The "Errors" section of each method names the [`ErrorKind`](crate::ErrorKind)s to expect.
 ///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -55,7 +57,7 @@ impl Admin {
         }
     }
 
-    /// How long each call tries. Default 30 s.
+    /// Sets the timeout of each call, including its retries. The default is 30 seconds.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;

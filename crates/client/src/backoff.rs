@@ -1,10 +1,10 @@
-//! Growing, jittered pauses between attempts, so that many clients do not retry in step.
+//! Exponential backoff with jitter, so that many clients do not retry at the same moment.
 
 use std::time::Duration;
 
 use floe_env::Rng;
 
-/// Pauses double from `first` to `longest`; each is drawn from its upper half.
+/// The delay doubles from `first` up to `longest`. Each pause is a random 50% to 100% of the delay.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     first: Duration,
@@ -29,7 +29,7 @@ impl Backoff {
         rng.jitter(pause / 2, pause / 2)
     }
 
-    /// Forgets the attempts: something worked.
+    /// Resets the delay after a successful attempt.
     pub(crate) fn reset(&mut self) {
         self.attempts = 0;
     }

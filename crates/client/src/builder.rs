@@ -1,4 +1,4 @@
-//! Connecting with more than an address: over TLS, as a user.
+//! The builder for clients that use TLS or authentication.
 
 use std::fmt;
 #[cfg(feature = "tls")]
@@ -12,7 +12,7 @@ use floe_rpc::{ClientLogin, LoginClaim};
 use crate::error::Cause;
 use crate::{Client, Error};
 
-/// How to connect where an address alone is not enough. [`Client::builder`] makes one.
+/// Configures TLS and authentication for a [`Client`]. Returned by [`Client::builder`].
 ///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -34,7 +34,7 @@ pub struct ClientBuilder {
 }
 
 impl Client {
-    /// Begins a connection with more than an address.
+    /// Returns a builder for a client that uses TLS or authentication.
     #[must_use]
     pub fn builder() -> ClientBuilder {
         ClientBuilder::default()
@@ -42,8 +42,9 @@ impl Client {
 }
 
 impl ClientBuilder {
-    /// Connects over TLS, and only to nodes whose certificate is for the address that they are reached at and
-    /// leads to an authority in this PEM file. The file is read now.
+    /// Enables TLS and trusts the certificate authorities (CAs) in this PEM file. A node's
+    /// certificate must be issued by one of them and be valid for the address at which the client
+    /// reaches the node. The file is read immediately.
     ///
     /// ```
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -60,7 +61,7 @@ impl ClientBuilder {
     /// ```
     ///
     /// # Errors
-    /// `InvalidInput` when the file cannot be read or has no certificate.
+    /// `InvalidInput` if the file cannot be read or contains no certificate.
     #[cfg(feature = "tls")]
     pub fn ca_file(self, path: impl AsRef<Path>) -> Result<Self, Error> {
         let env = floe_tls::client_env(&self.machine()?, path.as_ref());
@@ -68,11 +69,12 @@ impl ClientBuilder {
         Ok(Self { env, ..self })
     }
 
-    /// Like [`ca_file`](Self::ca_file), and shows a certificate, whose user this client is then without a
-    /// password. All are PEM files and read now.
+    /// Like [`ca_file`](Self::ca_file), and also authenticates with a client certificate (mutual
+    /// TLS). The certificate determines the user, so no password is needed. All three files are in
+    /// PEM format and are read immediately.
     ///
     /// # Errors
-    /// `InvalidInput` when one cannot be read, or certificate and key do not fit together.
+    /// `InvalidInput` if a file cannot be read, or if the key does not match the certificate.
     #[cfg(feature = "tls")]
     pub fn certificate_files(
         self,
@@ -90,32 +92,32 @@ impl ClientBuilder {
         Ok(Self { env, ..self })
     }
 
-    /// Connects over TLS, and only to the node that shows exactly this certificate, given in DER: the one in
-    /// the file `local.key` of its data directory.
+    /// Enables TLS and trusts only the node that presents exactly this DER-encoded certificate. A
+    /// node stores such a certificate in the file `local.key` in its data directory.
     ///
     /// # Errors
-    /// The operating system has no random numbers to give.
+    /// `Internal` if the operating system's random number generator fails.
     #[cfg(feature = "tls")]
     pub fn certificate(self, certificate: &[u8]) -> Result<Self, Error> {
         let env = Some(floe_tls::pinned_env(&self.machine()?, certificate));
         Ok(Self { env, ..self })
     }
 
-    /// Connects from a given environment, such as the simulator's.
+    /// Uses the network, clock and randomness of `env`, for example those of the simulator.
     #[must_use]
     pub fn from_env(self, env: Env) -> Self {
         let env = Some(env);
         Self { env, ..self }
     }
 
-    /// Logs in as this user, on every connection. The password itself is never sent.
+    /// Authenticates every connection as `user`, with SCRAM. The password is never sent.
     #[must_use]
     pub fn login(self, user: impl Into<String>, password: impl Into<Vec<u8>>) -> Self {
         self.claiming(LoginClaim::User(user.into()), password)
     }
 
-    /// Logs in as the owner of a node's machine, with the password in the file `local.key` of the node's data
-    /// directory. Only that node knows it.
+    /// Authenticates as the local administrator of one node, with the password from the file
+    /// `local.key` in that node's data directory. Other nodes do not accept this password.
     #[must_use]
     pub fn local_login(self, password: impl Into<Vec<u8>>) -> Self {
         self.claiming(LoginClaim::LocalAdministrator, password)
@@ -129,17 +131,17 @@ impl ClientBuilder {
         self.claiming(LoginClaim::Console { node, user }, secret)
     }
 
-    /// Finds the cluster behind `seeds`, as [`Client::connect`] does.
+    /// Connects to the cluster through `seeds`, as [`Client::connect`] does.
     ///
     /// # Errors
-    /// Those of [`Client::connect`]; `Incompatible` when no node could be met over TLS or let this client in,
-    /// and then [`Error::tls`] or [`Error::access`] says why.
+    /// The same as [`Client::connect`]. In addition, `Incompatible` if TLS or authentication fails
+    /// on every node; [`Error::tls`] or [`Error::access`] then returns the reason.
     pub async fn connect(self, seeds: &str) -> Result<Client, Error> {
         Client::connect_as(self.machine()?, seeds, self.login).await
     }
 
-    /// Creates a client that connects on its first request. It can ask a node that belongs to no cluster yet for
-    /// its [findings](crate::Admin::findings).
+    /// Creates a client that connects on its first request. Such a client can request the
+    /// [findings](crate::Admin::findings) of a node that has not joined a cluster yet.
     ///
     /// # Errors
     /// `InvalidInput` for a malformed list of addresses.

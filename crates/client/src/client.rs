@@ -1,7 +1,7 @@
-//! The entry: one client per cluster, shared by everything that talks to it.
+//! The [`Client`], which holds the state shared by all producers and consumers of one cluster.
 //!
-//! Producers and consumers hold a clone, so that layout and identity of the cluster are learned
-//! once; each has connections of its own, so that none waits behind another's answers.
+//! Producers and consumers keep a clone of the client, so they share its cached metadata and the
+//! cluster id. Each opens its own connections, so that it never waits behind another's responses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,10 +21,13 @@ use crate::producer::ProducerBuilder;
 use crate::routing::NewerQuestions;
 use crate::{Error, seeds};
 
-/// How long `connect` looks for a node before it gives up, after the first seed has resolved.
+/// How long `connect` tries to reach a node, counted from when the first seed address resolves.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A connection to a cluster. Clones share it; it ends with the last clone, producer and consumer.
+/// A handle to a Floe cluster, and the entry point of this crate.
+///
+/// Cloning is cheap, and clones share connections and metadata. The connections close when the last
+/// clone, producer and consumer are dropped.
 ///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -53,42 +56,44 @@ pub(crate) struct Core {
     pub(crate) layouts: Layouts,
     pub(crate) retries: AtomicU64,
     pub(crate) dialler: Arc<Dialler>,
-    /// The node to ask first what any node knows: the one that answered last.
+    /// The node that responded last. Requests that any node can serve go there first.
     pub(crate) preferred: Mutex<Option<String>>,
-    /// The node to ask before that one for the layout of topics, once.
+    /// A node to try before `preferred`, for the next metadata request only.
     pub(crate) second_opinion: Mutex<Option<String>>,
-    /// For administration and group coordination; small answers only.
+    /// Connections for administration and group coordination, which have only small responses.
     pub(crate) control: Connections,
-    /// For questions that a node of an older build does not know: it ends the connection over them.
+    /// State for requests that older releases do not support. Such a node closes the connection.
     pub(crate) newer: NewerQuestions,
 }
 
-/// Events that the client hid from its caller, since it connected.
+/// Counts of events that the client has handled transparently. Returned by [`Client::stats`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClientStats {
-    /// Connections made.
+    /// The number of connections opened.
     pub connects: u64,
-    /// Partitions seen to change their leader.
+    /// The number of partition leader changes observed.
     pub leader_moves: u64,
-    /// Requests, or parts of one, that were tried again.
+    /// The number of requests, or parts of requests, that were retried.
     pub retries: u64,
 }
 
 impl Client {
-    /// Finds the cluster behind `seeds`, a list `host:port[,host:port...]`. One reachable node
-    /// is enough.
+    /// Connects to the cluster through `seeds`, a list of the form `host:port[,host:port...]`. One
+    /// reachable node is enough.
     ///
     /// # Errors
-    /// `InvalidInput` for a malformed list; `Unavailable` naming each address and what came of it.
+    /// `InvalidInput` if the list is malformed. `Unavailable` if no node can be reached; the
+    /// message lists each address with its failure.
     pub async fn connect(seeds: &str) -> Result<Self, Error> {
         let env = Env::real().map_err(Cause::Randomness)?;
         Self::connect_in(env, seeds).await
     }
 
-    /// [`Client::connect`] in a given environment, such as the simulator's.
+    /// Like [`Client::connect`], but uses the network, clock and randomness of `env`, for example
+    /// those of the simulator.
     ///
     /// # Errors
-    /// Those of [`Client::connect`].
+    /// The same as [`Client::connect`].
     pub async fn connect_in(env: Env, seeds: &str) -> Result<Self, Error> {
         Self::connect_as(env, seeds, None).await
     }
@@ -127,34 +132,35 @@ impl Client {
         })
     }
 
-    /// Builds a producer for one topic.
+    /// Returns a builder for a producer that writes to `topic`.
     pub fn producer(&self, topic: impl Into<String>) -> ProducerBuilder {
         ProducerBuilder::new(self.clone(), topic.into())
     }
 
-    /// Builds a member of a consumer group.
+    /// Returns a builder for a consumer that joins the consumer group `group`.
     pub fn consumer(&self, group: impl Into<String>) -> ConsumerBuilder {
         ConsumerBuilder::new(self.clone(), group.into())
     }
 
-    /// Builds a reader of chosen partitions, outside any group.
+    /// Returns a builder for a consumer that reads specific partitions without a consumer group.
     pub fn reader(&self) -> ReaderBuilder {
         ReaderBuilder::new(self.clone())
     }
 
-    /// Reads single pieces of partitions. Keep it: its connections end with it.
+    /// Returns a reader for random access to partitions. Reuse it, because it has its own
+    /// connections, which close when it is dropped.
     #[must_use]
     pub fn pieces(&self) -> PieceReader {
         PieceReader::new(self.clone())
     }
 
-    /// Topics, groups, nodes.
+    /// Returns the administrative client for topics, groups, nodes and access control.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(self.clone())
     }
 
-    /// What the client has hidden so far.
+    /// Returns how often this client has connected, followed a leader change or retried.
     #[must_use]
     pub fn stats(&self) -> ClientStats {
         ClientStats {
@@ -166,12 +172,12 @@ impl Client {
 }
 
 impl Core {
-    /// Sends the next layout request to another node than the one that answered last.
+    /// Makes the next metadata request go to a different node than the one that responded last.
     pub(crate) fn want_second_opinion(&self) {
         *self.second_opinion.lock() = self.another_than(None);
     }
 
-    /// The address of a random node other than the one that answered last and the one at `avoided`.
+    /// Returns the address of a random node, excluding `avoided` and the node that responded last.
     pub(crate) fn another_than(&self, avoided: Option<&str>) -> Option<String> {
         let preferred = self.preferred.lock().clone();
         let mut addrs = self.layouts.addrs();

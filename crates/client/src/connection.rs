@@ -1,8 +1,9 @@
-//! Connections to nodes, one per address, dialled when first needed and again when lost.
+//! A pool with one connection per node address. It connects on first use and reconnects on demand.
 //!
-//! Invariant: at most one dial per address at a time; everybody who wants the connection waits
-//! for the same one. After a failed dial the address fails at once until its pause is over, so
-//! that callers can try elsewhere.
+//! Invariants:
+//! - At most one connection attempt per address is in progress, and all callers wait for it.
+//! - After a failed attempt, requests for that address fail immediately until the backoff ends, so
+//!   that callers can try another node.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,9 +27,9 @@ type Dial = Shared<BoxFuture<'static, Result<ClientConnection, Arc<ConnectError>
 /// What all connections of a client have in common.
 pub(crate) struct Dialler {
     env: Env,
-    /// Whom every connection logs in as, if anybody.
+    /// The credentials with which every connection authenticates, if any.
     login: Option<ClientLogin>,
-    /// The first cluster found; nodes of another are refused from then on.
+    /// The id of the first cluster that was reached. Nodes of any other cluster are rejected.
     cluster_id: OnceLock<ClusterId>,
     connects: AtomicU64,
 }
@@ -63,7 +64,7 @@ impl Dialler {
             None => connect_client(&self.env, addr, cluster_id).await?,
         };
         if let Some(found) = connection.server().cluster_id {
-            // Only the first counts; two first dials at once find the same seeds.
+            // The first id wins. Concurrent first connections use the same seeds, so they agree.
             self.cluster_id.get_or_init(|| found);
         }
         self.connects.fetch_add(1, Ordering::Relaxed);
@@ -71,7 +72,7 @@ impl Dialler {
     }
 }
 
-/// The connections of one component. Clones share them; they end with the last clone.
+/// The connections of one producer, consumer or reader. They close when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct Connections {
     dialler: Arc<Dialler>,
@@ -109,7 +110,7 @@ impl Connections {
         }
     }
 
-    /// The connection to `addr`, dialling if there is none. A dial is bounded by the transport.
+    /// Returns the connection to `addr`, and opens it if necessary. The transport limits the time.
     pub(crate) async fn get(&self, addr: &str) -> Result<ClientConnection, Arc<ConnectError>> {
         let dial = match self.look_up(addr) {
             ConnectionLookup::Connection(connection) => return Ok(connection),
@@ -121,7 +122,8 @@ impl Connections {
         outcome
     }
 
-    /// Like [`Self::get`], but waits at most `timeout`. The dial continues with the next caller.
+    /// Like [`Self::get`], but waits at most `timeout`. The next caller resumes an unfinished
+    /// attempt.
     pub(crate) async fn get_within(
         &self,
         addr: &str,
@@ -146,7 +148,7 @@ impl Connections {
         self.dialler.env.clock.now()
     }
 
-    /// Until when the address fails at once, if the last dial did.
+    /// Returns the end of the backoff, if the last attempt to connect to `addr` failed.
     pub(crate) fn down_until(&self, addr: &str) -> Option<Duration> {
         let slots = self.slots.lock();
         match slots.get(addr).map(|slot| &slot.state) {
@@ -190,7 +192,7 @@ impl Connections {
         ConnectionLookup::Dialling(dial)
     }
 
-    /// Records how `dial` ended; the first of those who waited for it does.
+    /// Records the outcome of `dial`. Only the first waiter's call has an effect.
     fn settle(
         &self,
         addr: &str,

@@ -1,8 +1,10 @@
-//! Reads records: as a member of a group, or chosen partitions.
+//! The consumer, which reads records as a member of a group or from specific partitions.
 //!
-//! Two tasks work for a consumer: the fetcher reads ahead, the membership talks to the group. The
-//! consumer itself only takes what is ready. Invariant: the messages of a partition come in order,
-//! each once, from when it is assigned until it is revoked, lost or sought.
+//! Two background tasks serve a consumer. The fetcher prefetches records, and the membership task
+//! sends heartbeats and commits. The `Consumer` itself only returns prefetched records.
+//!
+//! Invariant: between its assignment and a revocation, loss or seek, a partition's messages are
+//! returned in offset order, each exactly once.
 
 mod assignment;
 mod builder;
@@ -38,13 +40,16 @@ use crate::error::Cause;
 use crate::routing::{Coordinator, group_name, topic_name};
 use crate::{Error, Message};
 
-/// How long `build` looks for topics and coordinator.
+/// How long `build` may take to find the topics and the coordinator.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a call of the caller's may try.
+/// The timeout of calls such as `commit` and `assign`, including retries.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A stream of messages, without end. An error concerns one partition, which stays where it is;
-/// the others go on.
+/// An endless stream of messages, built with [`Client::consumer`](crate::Client::consumer) or
+/// [`Client::reader`](crate::Client::reader).
+///
+/// An error in the stream does not end it. The affected partition keeps its position, and the other
+/// partitions continue.
 ///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -137,12 +142,13 @@ impl Consumer {
         }
     }
 
-    /// The next message; asking for it says that the one before is processed. Cancel safe.
+    /// Waits for the next message, and marks the previous message as processed. This method is
+    /// cancel safe.
     pub async fn next(&mut self) -> Option<Result<Message, Error>> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Partitions read now, ascending.
+    /// Returns the currently assigned partitions, in ascending order.
     #[must_use]
     pub fn assignment(&self) -> Vec<TopicPartition> {
         let holding = self.shared.holding.lock();
@@ -155,13 +161,14 @@ impl Consumer {
         names
     }
 
-    /// Offset of the next message of a partition; none while unknown or not assigned.
+    /// Returns the offset of the next message of a partition, or `None` if the partition is not
+    /// assigned or its start offset is still being looked up.
     #[must_use]
     pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
         self.shared.holding.lock().get(partition)?.position
     }
 
-    /// Records between the position and the high watermark last seen.
+    /// Returns the number of records between the position and the last known high watermark.
     #[must_use]
     pub fn lag(&self, partition: &TopicPartition) -> Option<u64> {
         let holding = self.shared.holding.lock();
@@ -170,12 +177,13 @@ impl Consumer {
         Some(u64::try_from(lag).unwrap_or(0))
     }
 
-    /// Reads one more partition from `start`, such as one that its topic did not have before. One
-    /// that is read already stays where it is.
+    /// Starts reading another partition from `start`, for example one that was just added to its
+    /// topic. A partition that is already assigned keeps its position.
     ///
     /// # Errors
-    /// `InvalidInput` for a member of a group, which gets its partitions from there, and for a bad
-    /// name; `NotFound` for a missing topic or partition; `Unavailable`.
+    /// `InvalidInput` if the name is invalid, or if this consumer belongs to a group, because the
+    /// group assigns its partitions; `NotFound` if the topic or partition does not exist;
+    /// `Unavailable`.
     pub async fn assign(
         &mut self,
         topic: impl Into<String>,
@@ -198,7 +206,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Reads on from `offset`, as in `seek(&TopicPartition::new("orders", 0)?, Offset(42))`.
+    /// Continues reading a partition at `offset`, as in `seek(&TopicPartition::new("orders", 0)?,
+    /// Offset(42))`.
     ///
     /// # Errors
     /// `InvalidInput` when the partition is not assigned.
@@ -214,8 +223,9 @@ impl Consumer {
         Ok(())
     }
 
-    /// Stops messages of these partitions until `resume`. Those not assigned are ignored, and a
-    /// partition assigned anew is not paused.
+    /// Stops returning messages from these partitions until [`resume`](Self::resume) is called.
+    /// Partitions that are not assigned are ignored. A partition that is revoked and assigned again
+    /// is no longer paused.
     pub fn pause(&mut self, partitions: &[TopicPartition]) {
         let mut holding = self.shared.holding.lock();
         for name in partitions {
@@ -224,11 +234,11 @@ impl Consumer {
             }
         }
         drop(holding);
-        // Pausing dropped their prefetched batches, so the fetcher has room for other partitions.
+        // Pausing dropped their prefetched batches, which frees memory for other partitions.
         self.shared.fetch_wake.notify_one();
     }
 
-    /// Undoes `pause`.
+    /// Resumes partitions that were stopped with [`pause`](Self::pause).
     pub fn resume(&mut self, partitions: &[TopicPartition]) {
         let mut holding = self.shared.holding.lock();
         for name in partitions {
@@ -242,11 +252,12 @@ impl Consumer {
         self.shared.fetch_wake.notify_one();
     }
 
-    /// Commits the position of every partition: all messages returned so far count as processed.
+    /// Commits the position of every partition. All messages returned so far count as processed.
     ///
     /// # Errors
-    /// `Fenced` when a partition was taken away before what was returned of it was committed;
-    /// the others are committed then. `InvalidInput` without a group; `Unavailable`, `TimedOut`.
+    /// `Fenced` if a partition was reassigned before its returned messages were committed; the
+    /// other partitions are still committed. `InvalidInput` if this consumer has no group;
+    /// `Unavailable`, `TimedOut`.
     pub async fn commit(&mut self) -> Result<(), Error> {
         let commit = {
             let mut holding = self.shared.holding.lock();
@@ -261,11 +272,11 @@ impl Consumer {
         self.shared.holding.lock().tell_lost()
     }
 
-    /// Commits these offsets, each the next to be read of its partition. All or none.
+    /// Commits these offsets atomically. Each offset is that of the next message to read.
     ///
     /// # Errors
-    /// Those of [`Consumer::commit`], also for a partition that was taken away and came back when the
-    /// offset is from before; `InvalidInput` for a partition that is not assigned.
+    /// The same as [`Consumer::commit`]. `Fenced` also if the offset dates from an earlier
+    /// assignment of the partition to this consumer. `InvalidInput` if a partition is not assigned.
     pub async fn commit_offsets(
         &mut self,
         offsets: &[(TopicPartition, Offset)],
@@ -283,7 +294,7 @@ impl Consumer {
         self.shared.commit(&commit, CALL_TIMEOUT).await
     }
 
-    /// The group's committed offsets of the assigned partitions, asked now.
+    /// Fetches the group's committed offsets for the assigned partitions from the coordinator.
     ///
     /// # Errors
     /// `InvalidInput` without a group, `Unavailable`.
@@ -303,7 +314,7 @@ impl Consumer {
         Ok(stored.collect())
     }
 
-    /// The high watermarks of the assigned partitions, asked now.
+    /// Fetches the high watermarks of the assigned partitions from their leaders.
     ///
     /// # Errors
     /// `Unavailable` when a leader cannot be reached in time.
@@ -328,7 +339,7 @@ impl Consumer {
         Ok(ends)
     }
 
-    /// Rebalance events from now on.
+    /// Subscribes to the rebalance events that occur after this call.
     #[must_use]
     pub fn rebalance_events(&self) -> RebalanceEvents {
         RebalanceEvents {
@@ -336,12 +347,13 @@ impl Consumer {
         }
     }
 
-    /// Commits what was returned, if commits are automatic, and leaves the group.
+    /// Commits the returned messages if auto-commit is enabled, and leaves the group.
     ///
     /// # Errors
-    /// Those of the last commit, which is `Fenced` also when a partition was taken away earlier, before
-    /// what was returned of it was committed, and has not come back with as much committed.
-    /// `Unavailable` when the farewell could not be said: the session runs out then.
+    /// The errors of the final commit. `Fenced` also if a partition was reassigned earlier with
+    /// uncommitted messages, unless this consumer has since regained it and those offsets are
+    /// committed. `Unavailable` if the leave request fails; the member is then removed when its
+    /// session times out.
     pub async fn close(mut self) -> Result<(), Error> {
         self.current = None;
         self.shared.holding.lock().finish();
@@ -365,7 +377,7 @@ impl Consumer {
             .collect()
     }
 
-    /// The next message that is ready; otherwise leaves the waker behind.
+    /// Returns the next prefetched message. If there is none, registers `waker`.
     fn take(&mut self, waker: &Waker) -> Option<Result<Message, Error>> {
         let shared = Arc::clone(&self.shared);
         loop {
@@ -413,7 +425,7 @@ impl Consumer {
     }
 }
 
-/// Lets a reader have a partition, or all that the topic has now.
+/// Assigns one partition, or all current partitions of a topic, to a consumer without a group.
 async fn choose(
     shared: &ConsumerCore,
     topic: String,
@@ -452,7 +464,7 @@ impl Stream for Consumer {
 }
 
 impl Drop for Consumer {
-    /// The membership takes its leave in the background.
+    /// Stops the tasks. The membership task leaves the group in the background.
     fn drop(&mut self) {
         self.shared.stop.cancel();
     }

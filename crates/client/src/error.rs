@@ -1,7 +1,7 @@
-//! The one error of the client: what happened, where, and whether trying again can help.
+//! The client's error type.
 //!
-//! `kind()` is for programs, `Display` for people, `source()` for logs. Errors are shared by all
-//! records of a batch, so that cloning one is cheap.
+//! `kind()` classifies an error for programs, `Display` describes it for people, and `source()`
+//! adds detail for logs. Cloning is cheap, because all records of a failed batch share one error.
 
 use std::error::Error as StdError;
 use std::sync::Arc;
@@ -14,60 +14,61 @@ use floe_model::{ErrorCode, InvalidName, NodeId, Offset, PartitionIndex, TopicNa
 use floe_record::BatchError;
 use floe_rpc::{ConnectError, Failure, FailureDetail, Refusal};
 
-/// What a program can do about an error.
+/// The category of an [`Error`], on which a program can base its reaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ErrorKind {
     /// The topic, partition, group or node does not exist.
     NotFound,
-    /// The topic exists already.
+    /// The topic already exists.
     AlreadyExists,
-    /// The request can never succeed as it is.
+    /// The request is invalid or not authorized, and retrying it unchanged cannot succeed.
     InvalidInput,
     /// A record or batch exceeds a limit.
     TooLarge,
-    /// Nobody who could answer is reachable or ready.
+    /// No node that could serve the request is reachable and ready.
     Unavailable,
-    /// Not finished in the time given. A write may have happened.
+    /// The operation did not finish in time. A write may still have taken effect.
     TimedOut,
     /// Another group member owns the partition, or a newer producer exists.
     Fenced,
-    /// The offset is not in the log.
+    /// The offset is outside the range of the partition's log.
     OutOfRange,
-    /// Bytes fail their checks.
+    /// A record or batch failed validation.
     Corrupt,
-    /// The group has members.
+    /// The operation requires a group without members.
     GroupNotEmpty,
     /// The producer, consumer or client was closed.
     Closed,
-    /// Client and cluster do not fit together: another cluster or protocol version.
+    /// The client cannot use this node: it belongs to another cluster, runs an incompatible
+    /// release, or TLS or authentication failed.
     Incompatible,
-    /// A bug, or a node's store failed.
+    /// An unexpected failure in the client or in a node, usually a bug.
     Internal,
 }
 
-/// What somebody lacks whom a cluster with users turns away.
+/// The reason for an authentication or authorization failure. Returned by [`Error::access`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum AccessFault {
-    /// The cluster serves only clients that log in, and this one did not.
+    /// The cluster requires authentication, and the client sent no credentials.
     LoginRequired,
-    /// There is no such user, or the password is another.
+    /// The user does not exist, or the password is wrong.
     LoginFailed,
-    /// The user has no right to do this.
+    /// The user is not authorized to perform the operation.
     Denied,
 }
 
-/// A failed operation. Cheap to clone.
+/// The error of a failed operation. Cloning it is cheap.
 #[derive(Clone, Debug)]
 pub struct Error {
     cause: Arc<Cause>,
     topic: Option<TopicName>,
     partition: Option<PartitionIndex>,
-    /// What was tried, where that is not what the caller asked for.
+    /// The internal step that failed, if it differs from the operation that the caller requested.
     step: Option<&'static str>,
 }
 
-/// The facts.
+/// The cause of an error, with the data for its message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Cause {
     #[error("no server address given, expected HOST:PORT[,HOST:PORT...]")]
@@ -88,7 +89,7 @@ pub(crate) enum Cause {
     #[error("not finished within {} ms{}{}", .after.as_millis(), doubt(*.is_unsure), LastErrorText(.last.as_ref()))]
     DeadlineExceeded {
         after: Duration,
-        /// Whether an attempt may have been carried out.
+        /// Whether an attempt may have taken effect.
         is_unsure: bool,
         #[source]
         last: Option<Error>,
@@ -155,7 +156,7 @@ pub(crate) enum Cause {
     Authorities(floe_tls::FileFault),
 }
 
-/// One address that was tried.
+/// A failed attempt to connect to one address.
 #[derive(Clone, Debug)]
 pub(crate) struct Attempt {
     pub(crate) addr: String,
@@ -163,7 +164,7 @@ pub(crate) struct Attempt {
 }
 
 impl Error {
-    /// What a program can do about it.
+    /// Returns the category of this error.
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match &*self.cause {
@@ -174,7 +175,8 @@ impl Error {
             | Cause::Option { .. }
             | Cause::NotAssigned
             | Cause::NoGroup => ErrorKind::InvalidInput,
-            // One wrong seed among others says nothing of those that are away for a moment.
+            // The cluster is incompatible only if every address is. The others may be down only
+            // briefly.
             Cause::Unreachable { attempts }
                 if !attempts.is_empty() && attempts.iter().all(Attempt::is_incompatible) =>
             {
@@ -183,7 +185,7 @@ impl Error {
             Cause::OlderBuild { .. } => ErrorKind::Incompatible,
             Cause::Unreachable { .. } | Cause::NoLeader => ErrorKind::Unavailable,
             Cause::Refused { failure, .. } => kind_of(failure.code),
-            // Nothing was done for sure: why not matters more than how long it was tried.
+            // No attempt took effect, so the last failure is more informative than the timeout.
             Cause::DeadlineExceeded {
                 is_unsure: false,
                 last: Some(last),
@@ -205,8 +207,8 @@ impl Error {
         }
     }
 
-    /// Whether the same call may succeed later without anybody changing anything. The client has
-    /// retried already for as long as it was allowed to.
+    /// Returns whether the same call may succeed later without any intervention. The client has
+    /// already retried it until its timeout expired.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match &*self.cause {
@@ -215,19 +217,19 @@ impl Error {
         }
     }
 
-    /// The topic concerned, where there is one.
+    /// Returns the topic that the error concerns, if any.
     #[must_use]
     pub fn topic(&self) -> Option<&TopicName> {
         self.topic.as_ref()
     }
 
-    /// The partition concerned, where there is one.
+    /// Returns the partition that the error concerns, if any.
     #[must_use]
     pub fn partition(&self) -> Option<PartitionIndex> {
         self.partition
     }
 
-    /// The node's stable error code, when a node refused.
+    /// Returns the stable error code, if a node rejected the request.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match &*self.cause {
@@ -237,7 +239,7 @@ impl Error {
         }
     }
 
-    /// The facts behind a node's refusal: which limit, which value, which setting.
+    /// Returns the details of a node's rejection, such as the limit or setting that was violated.
     #[must_use]
     pub fn detail(&self) -> Option<&FailureDetail> {
         match &*self.cause {
@@ -248,7 +250,7 @@ impl Error {
         }
     }
 
-    /// The offset concerned, where there is one.
+    /// Returns the offset that is out of range or corrupt, if any.
     #[must_use]
     pub fn offset(&self) -> Option<Offset> {
         match &*self.cause {
@@ -257,7 +259,7 @@ impl Error {
         }
     }
 
-    /// Whether the request may have been carried out all the same.
+    /// Returns whether the request may have taken effect despite this error.
     #[must_use]
     pub fn is_outcome_unknown(&self) -> bool {
         match &*self.cause {
@@ -268,7 +270,8 @@ impl Error {
         }
     }
 
-    /// Whether an address that was tried is a node's, but its port is not the one for clients.
+    /// Returns whether one of the addresses tried is a node's peer or HTTP port instead of its
+    /// client port.
     #[must_use]
     pub fn is_wrong_port(&self) -> bool {
         match &*self.cause {
@@ -277,19 +280,19 @@ impl Error {
         }
     }
 
-    /// Whether a node takes connections with TLS only, and this client came without.
+    /// Returns whether a node requires TLS and this client connected without it.
     #[must_use]
     pub fn is_tls_required(&self) -> bool {
         self.attempts().iter().any(Attempt::is_tls_required)
     }
 
-    /// Why a node could not be met over TLS, if that is what went wrong.
+    /// Returns the TLS failure, if that is why the client could not connect.
     #[must_use]
     pub fn tls(&self) -> Option<&TlsError> {
         self.attempts().iter().find_map(Attempt::tls)
     }
 
-    /// What this client lacks to be let in or to do this, if that is what went wrong.
+    /// Returns the authentication or authorization failure, if that caused the error.
     #[must_use]
     pub fn access(&self) -> Option<AccessFault> {
         if matches!(&*self.cause, Cause::Refused { failure, .. } if failure.denial().is_some()) {
@@ -298,7 +301,7 @@ impl Error {
         self.attempts().iter().find_map(Attempt::access)
     }
 
-    /// The addresses that were tried, where none would do.
+    /// Returns the failed connection attempts, if no address could be reached.
     fn attempts(&self) -> &[Attempt] {
         match &*self.cause {
             Cause::Unreachable { attempts } => attempts,
@@ -315,7 +318,7 @@ impl Error {
         self.access() == Some(AccessFault::LoginFailed)
     }
 
-    /// `is_outcome_unknown`, counting a node that did not know what it did.
+    /// Like `is_outcome_unknown`, but also true for an internal error or a malformed response.
     pub(crate) fn leaves_doubt(&self) -> bool {
         self.is_outcome_unknown()
             || matches!(&*self.cause, Cause::Answer)
@@ -340,7 +343,7 @@ impl Error {
         self
     }
 
-    /// Says what was tried when it failed.
+    /// Records the internal step that failed.
     pub(crate) fn at_step(mut self, step: &'static str) -> Self {
         self.step = Some(step);
         self
@@ -406,11 +409,11 @@ impl Attempt {
         )
     }
 
-    /// The node is there, but this client must not talk to it.
+    /// The node is reachable, but this client cannot use it.
     fn is_incompatible(&self) -> bool {
         match &*self.error {
             ConnectError::Refused(refusal) => *refusal != Refusal::NotReady,
-            // A node that goes or comes breaks connections off.
+            // A node that is starting or stopping can also interrupt a TLS handshake.
             ConnectError::Tls(error) => !matches!(error, TlsError::Io(_) | TlsError::Timeout),
             ConnectError::Login(_) => true,
             ConnectError::ConnectionRefused
@@ -451,7 +454,7 @@ impl fmt::Display for Attempt {
         let port = match &**error {
             ConnectError::Refused(Refusal::WrongListener) => "; the port for other nodes",
             ConnectError::Refused(Refusal::Http) => "; the port for metrics",
-            // Kafka's protocol has no word for it.
+            // The Kafka listener closes the connection on a native handshake, without a response.
             ConnectError::Io(error) if is_hang_up(error) => "; the port for Kafka clients?",
             _ => "",
         };

@@ -1,8 +1,12 @@
-//! What the client knows of the cluster: addresses of nodes, partitions of topics, their leaders.
+//! The client's metadata cache: node addresses, and the partitions and leaders (the layout) of each
+//! topic.
 //!
-//! Answers arrive from many nodes, some behind others. Invariant: what is known of a partition's
-//! leader is replaced only by a newer epoch, and a topic's identity only by newer metadata; so no
-//! late answer undoes a later one.
+//! Responses come from many nodes, and some of those nodes have stale metadata. A stale response
+//! must never undo a newer one.
+//!
+//! Invariants:
+//! - A partition's leader is replaced only by one with a newer epoch.
+//! - A topic's id is replaced only by one from a newer metadata version.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,12 +26,12 @@ pub(crate) struct Leadership {
     pub(crate) epoch: LeaderEpoch,
 }
 
-/// One topic as known at some moment.
+/// A snapshot of one topic's partitions and their leaders.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
     pub(crate) topic: TopicName,
     pub(crate) topic_id: TopicId,
-    /// Largest batch the topic accepts, bytes, where it differs from the default.
+    /// The topic's `max.message.bytes`, if it differs from the default.
     pub(crate) batch_bytes_max: Option<usize>,
     metadata_version: u64,
     partitions: Vec<Leadership>,
@@ -54,7 +58,7 @@ impl Layout {
         (0..self.partition_count()).map(|index| self.key_of(PartitionIndex(index)))
     }
 
-    /// Who leads `partition`; nobody when it does not exist.
+    /// Returns the leader of `partition`. A partition that does not exist has no leader.
     pub(crate) fn leadership(&self, partition: PartitionIndex) -> Leadership {
         let nobody = Leadership {
             leader: None,
@@ -80,10 +84,10 @@ impl Layout {
     }
 }
 
-/// Everything known, shared by all components of a client.
+/// The metadata cache, shared by all producers and consumers of a client.
 #[derive(Default)]
 pub(crate) struct Layouts {
-    /// Held while one answer is merged or one topic looked up.
+    /// Locked only to merge one response or to look up one topic.
     known: Mutex<KnownLayouts>,
     leader_moves: AtomicU64,
 }
@@ -93,7 +97,7 @@ struct KnownLayouts {
     nodes: BTreeMap<NodeId, String>,
     topics: BTreeMap<TopicName, Arc<Layout>>,
     names: BTreeMap<TopicId, TopicName>,
-    /// Version of the newest answer of all.
+    /// The highest metadata version seen in any response.
     metadata_version: u64,
 }
 
@@ -102,7 +106,7 @@ impl Layouts {
         self.known.lock().topics.get(topic).cloned()
     }
 
-    /// Whether an answer of this version is older than what is known of the topic.
+    /// Whether a response with this metadata version is older than the cached layout of the topic.
     pub(crate) fn is_stale(&self, topic: &TopicName, metadata_version: u64) -> bool {
         let known = self.known.lock();
         known
@@ -111,7 +115,7 @@ impl Layouts {
             .is_some_and(|layout| layout.metadata_version > metadata_version)
     }
 
-    /// The topic is gone, as an answer of this version said.
+    /// Removes a topic that is missing at `metadata_version`, unless the cached layout is newer.
     pub(crate) fn forget(&self, topic: &TopicName, metadata_version: u64) {
         let mut known = self.known.lock();
         let is_older = |layout: &&Arc<Layout>| layout.metadata_version <= metadata_version;
@@ -122,8 +126,8 @@ impl Layouts {
         }
     }
 
-    /// The topic with this id is deleted. What was made again under its name stays, and with it
-    /// the version that keeps late answers out.
+    /// Removes the deleted topic with this id. A topic that was recreated under the same name stays
+    /// cached, because its metadata version is needed to reject stale responses.
     pub(crate) fn forget_deleted(&self, topic: &TopicName, topic_id: TopicId) {
         let mut known = self.known.lock();
         known.names.remove(&topic_id);
@@ -133,7 +137,7 @@ impl Layouts {
         }
     }
 
-    /// Who leads a partition, and the address of that node.
+    /// Returns the leader of a partition, its epoch and its address.
     pub(crate) fn leader(&self, key: PartitionKey) -> Option<(NodeId, LeaderEpoch, String)> {
         let known = self.known.lock();
         let layout = known.topics.get(known.names.get(&key.topic_id)?)?;
@@ -158,8 +162,8 @@ impl Layouts {
         self.leader_moves.load(Ordering::Relaxed)
     }
 
-    /// Takes in a node's answer. Topics missing in it stay known: their absence is judged by who
-    /// asked for them. Whether there was any news.
+    /// Merges a metadata response and returns whether it contained anything new. Topics that the
+    /// response omits stay cached; the caller decides whether they were deleted.
     pub(crate) fn merge(&self, answer: &Topics) -> bool {
         let mut known = self.known.lock();
         let mut is_news = answer.metadata_version > known.metadata_version;
@@ -176,13 +180,13 @@ impl Layouts {
         self.known.lock().merge_nodes(nodes, metadata_version);
     }
 
-    /// Takes in what a node said about one topic.
+    /// Merges the description of one topic into the cache.
     pub(crate) fn merge_topic(&self, info: &TopicInfo) {
         let moves = self.known.lock().merge_topic(info);
         self.leader_moves.fetch_add(moves, Ordering::Relaxed);
     }
 
-    /// Takes in a redirection. Whether it was news.
+    /// Applies a leader hint from an error response. Returns whether it changed the cached leader.
     pub(crate) fn learn(&self, key: PartitionKey, hint: &LeaderHint) -> bool {
         let mut known = self.known.lock();
         let Some(name) = known.names.get(&key.topic_id).cloned() else {
@@ -258,7 +262,7 @@ impl KnownLayouts {
                     match new.partitions.get_mut(place) {
                         Some(now) if was.is_older_than(*now) => moves += 1,
                         Some(now) => *now = *was,
-                        // Partitions are never removed: the answer is behind.
+                        // Partitions are never removed, so this response is stale.
                         None => new.partitions.push(*was),
                     }
                 }

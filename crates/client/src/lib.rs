@@ -1,10 +1,17 @@
-//! The smart client of Floe: producers, consumers and administration over the native protocol.
+//! The native Rust client for Floe: producers, consumers and cluster administration.
 //!
-//! A [`Client`] knows some addresses of a cluster, learns the rest, and routes every request to
-//! the node that can answer it. Leader moves, lost connections and restarts are retried inside
-//! the time that the caller allows; what reaches the caller is an [`Error`] with a
-//! [kind](Error::kind). Invariants: an acknowledged record was committed once and in order; all
-//! memory is bounded by what the builders say; nothing blocks in `Drop`.
+//! A [`Client`] starts from one or more seed addresses, discovers the rest of the cluster, and
+//! routes each request to the node that can serve it. It retries after leader changes, lost
+//! connections and node restarts until the operation's timeout expires. A failure that remains is
+//! returned as an [`Error`], which [`Error::kind`] classifies.
+//!
+//! Guarantees:
+//! - With the default [`Acks::Quorum`], an acknowledged record is committed exactly once, and the
+//!   records of a partition are committed in the order in which they were enqueued.
+//! - Memory use is bounded by the limits set on the builders.
+//! - No `Drop` implementation blocks.
+//!
+//! The client runs on Tokio. The `tls` feature provides TLS connections.
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -82,7 +89,7 @@ pub use floe_rpc::{
     QuotaInfo, Severity, StoreHealth, StuckCopy, TopicInfo, UpgradeCluster, UserInfo,
 };
 
-/// The example of the README compiles.
+/// Compiles the example in the README.
 #[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
 struct Readme;

@@ -1,4 +1,4 @@
-//! A record on its way to a reader.
+//! A record as a consumer receives it.
 
 use std::sync::Arc;
 
@@ -6,8 +6,10 @@ use bytes::Bytes;
 use floe_model::{LeaderEpoch, Offset, PartitionIndex, TopicName, TopicPartition};
 use floe_record::Header;
 
-/// A committed record and where it stands. Its bytes are slices of the answer they came in: copy
-/// out what is to be kept for long.
+/// A committed record, together with its topic, partition and offset.
+///
+/// The key, value and headers share the buffer of the fetch response. Copy any data that you keep
+/// for a long time, so that the buffer can be freed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     /// The topic.
@@ -16,20 +18,20 @@ pub struct Message {
     pub partition: PartitionIndex,
     /// The offset.
     pub offset: Offset,
-    /// Epoch of the leader that appended it.
+    /// The epoch of the leader that appended the record.
     pub leader_epoch: LeaderEpoch,
-    /// Milliseconds since the epoch.
+    /// The record's timestamp, in milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
-    /// The key.
+    /// The key, if the record has one.
     pub key: Option<Bytes>,
-    /// The value; none is a tombstone.
+    /// The value, or `None` for a tombstone.
     pub value: Option<Bytes>,
-    /// Headers, in order.
+    /// The headers, in their original order.
     pub headers: Vec<Header>,
 }
 
 impl Message {
-    /// The partition with its topic.
+    /// Returns the topic and partition of this message.
     #[must_use]
     pub fn topic_partition(&self) -> TopicPartition {
         TopicPartition {

@@ -1,13 +1,13 @@
-//! Which partition a key belongs to: Kafka's default, so that both kinds of client agree.
+//! Kafka's default partitioner, so that native and Kafka clients map a key to the same partition.
 
-/// Kafka's 32-bit murmur2 with its seed.
+/// Computes the 32-bit murmur2 hash of `data`, with the seed that Kafka uses.
 #[must_use]
 pub fn murmur2(data: &[u8]) -> i32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;
     const R: u32 = 24;
 
-    // Kafka's length is an i32 as well; keys are far shorter.
+    // Kafka also uses a 32-bit length, and keys are far shorter than that.
     let mut hash = SEED ^ (data.len() as u32);
     let mut words = data.chunks_exact(4);
     for word in &mut words {
@@ -27,7 +27,8 @@ pub fn murmur2(data: &[u8]) -> i32 {
     (hash ^ (hash >> 15)).cast_signed()
 }
 
-/// The partition of `key` among `partition_count`, which must not be 0.
+/// Returns the partition for `key`, as Kafka's Java client chooses it. `partition_count` must not
+/// be 0.
 #[must_use]
 pub fn partition_for_key(key: &[u8], partition_count: u32) -> u32 {
     (murmur2(key).cast_unsigned() & 0x7fff_ffff) % partition_count

@@ -1,4 +1,4 @@
-//! Single pieces of partitions, for who looks around in a topic instead of reading it through.
+//! Random access to partitions, for tools that browse a topic instead of consuming it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,23 +12,24 @@ use crate::error::Cause;
 use crate::routing::{Call, Tries, is_final};
 use crate::{Client, Error, Message};
 
-/// How long one node may take to read a piece.
+/// The timeout of one fetch request to one node.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Some records of one partition that stand together.
+/// A chunk of consecutive records from one partition. Returned by [`PieceReader::read`].
 #[derive(Clone, Debug)]
 pub struct Piece {
-    /// The records, ascending.
+    /// The records, in offset order.
     pub messages: Vec<Message>,
-    /// Where the next piece begins.
+    /// The offset at which the next chunk starts.
     pub next_offset: Offset,
-    /// First readable offset.
+    /// The first offset that the partition still holds.
     pub log_start_offset: Offset,
-    /// First uncommitted offset.
+    /// The first offset that is not committed yet.
     pub high_watermark: Offset,
 }
 
-/// Reads pieces of partitions. Clones share connections.
+/// Reads chunks of partitions at arbitrary offsets. Returned by [`Client::pieces`]. Clones share
+/// their connections.
 #[derive(Clone)]
 pub struct PieceReader {
     client: Client,
@@ -44,8 +45,8 @@ impl PieceReader {
         }
     }
 
-    /// What the partition has from `offset` on, about `bytes_max` of it and one batch at least. It waits
-    /// for no new records.
+    /// Reads about `bytes_max` bytes of records, starting at `offset`. Returns at least one batch
+    /// if one is available, and does not wait for new records.
     ///
     /// # Errors
     /// `NotFound`, `OutOfRange`, `Corrupt`, `Unavailable`.
@@ -94,7 +95,7 @@ impl PieceReader {
                 .pause(error)
                 .await
                 .map_err(|error| error.in_partition(topic, *partition))?;
-            // `NotFound` when the topic is gone; any other trouble shows at the next attempt.
+            // Fail if the topic was deleted. Any other failure recurs in the next attempt.
             match self
                 .client
                 .fresh_layout_of(topic, false, tries.left())
@@ -162,7 +163,7 @@ impl PieceReader {
     }
 }
 
-/// The partition may be there under another identity by now.
+/// Whether the topic may have been recreated with a new id since its layout was cached.
 fn is_stale(error: &Error) -> bool {
     error.code() == Some(ErrorCode::UnknownTopicOrPartition)
 }

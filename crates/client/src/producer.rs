@@ -1,10 +1,10 @@
-//! Sends records to one topic.
+//! The producer, which sends records to one topic.
 //!
-//! Callers put records into shared buffers; one task, the sender, owns everything behind them.
-//! Memory for records not yet acknowledged is bounded by permits that a record takes on its way
-//! in and gives back when its batch is settled.
+//! Callers add records to shared buffers. One background task, the sender, moves batches from the
+//! buffers to per-partition queues, sends them, and completes each record's `Delivery`.
 //!
-//!   enqueue -> buffers -> [sender: lanes -> requests] -> slots -> deliveries
+//! Invariant: memory for unacknowledged records is bounded. A record acquires permits from a byte
+//! budget when it is enqueued, and releases them when its batch is acknowledged or fails.
 
 mod buffers;
 mod builder;
@@ -37,15 +37,17 @@ use crate::error::Cause;
 use crate::routing::topic_name;
 use crate::{Client, Error, Record};
 
-/// How long `build` looks for the topic and an identity, unless deliveries have less time.
+/// How long `build` may take to find the topic and get a producer id. A shorter delivery timeout
+/// overrides it.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The records of a batch expire together, so one may fail early by up to the delivery timeout divided by this.
 const EXPIRY_STEPS: u32 = 8;
 
-/// Sends records to one topic; clones share buffers and connections.
+/// Sends records to one topic. Built with [`Client::producer`]. Clones share their buffers and
+/// connections.
 ///
-/// Dropping the last clone gives up what is not acknowledged yet, with a warning in the log:
-/// `flush` or `close` it first.
+/// Call [`flush`](Self::flush) or [`close`](Self::close) before dropping the last clone. Otherwise
+/// unacknowledged records are abandoned, and a warning is logged.
 ///
 /// ```
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -71,14 +73,14 @@ pub struct Producer {
     handle: Arc<Handle>,
 }
 
-/// What the clones of a producer share; the last one stops the sender.
+/// The state shared by the clones of a producer. Dropping it stops the sender task.
 struct Handle {
     shared: Arc<ProducerCore>,
-    /// Held to take the task out once.
+    /// The sender task. `close` takes it out to join it.
     sender: Mutex<Option<JoinHandle<()>>>,
 }
 
-/// What handles and sender share.
+/// The state shared by the producer and its sender task.
 struct ProducerCore {
     client: Client,
     topic: TopicName,
@@ -90,11 +92,11 @@ struct ProducerCore {
     stops_on_failure: bool,
     /// Held to add a record or take batches.
     buffers: Mutex<Buffers>,
-    /// Bytes that more records may take.
+    /// The remaining buffer memory, with one permit per byte.
     room: Semaphore,
-    /// The buffers have something new for the sender.
+    /// Wakes the sender task when the buffers change.
     wake: Notify,
-    /// A batch was settled.
+    /// Notified whenever a batch is acknowledged or fails.
     settled: Notify,
     stop: CancellationToken,
 }
@@ -104,12 +106,13 @@ impl Producer {
         Box::pin(async move {
             let client = builder.client;
             let topic = topic_name(builder.topic)?;
-            // Nobody waits longer for the way to a partition than for the delivery itself.
+            // Do not wait longer for metadata than a record may wait for its delivery.
             let limit = builder.delivery_timeout.min(BUILD_TIMEOUT);
             let clock = &client.core.env.clock;
             let deadline = clock.now() + limit;
-            // The node that answered last may have made the topic a moment ago; others may not have heard of it, and
-            // keys would go to the partitions of its predecessor.
+            // Ask the node that responded last, which may have just recreated the topic. Another
+            // node could still report the old topic, and keys would then map to the wrong
+            // partitions.
             client.core.second_opinion.lock().take();
             let layout = client.fresh_layout_of(&topic, true, limit).await?;
             let identity = match builder.acks {
@@ -119,7 +122,8 @@ impl Producer {
                     let step = "getting a producer id";
                     Some(made.map_err(|error| error.in_topic(&topic).at_step(step))?)
                 }
-                // Under these an acknowledged record may be lost, and its sequence with it.
+                // Idempotence needs quorum acks: a lost acknowledged batch would leave a gap in the
+                // sequence.
                 Acks::Leader | Acks::None => None,
             };
             let batch_bytes_max = layout
@@ -159,40 +163,43 @@ impl Producer {
         })
     }
 
-    /// The topic.
+    /// Returns the topic that this producer writes to.
     #[must_use]
     pub fn topic(&self) -> &TopicName {
         &self.handle.shared.topic
     }
 
-    /// Partitions of the topic as known now.
+    /// Returns the topic's partition count, according to the latest metadata.
     #[must_use]
     pub fn partition_count(&self) -> u32 {
         self.handle.shared.buffers.lock().partition_count()
     }
 
-    /// Records accepted but neither acknowledged nor failed.
+    /// Returns the number of enqueued records that are neither acknowledged nor failed.
     #[must_use]
     pub fn pending_records(&self) -> u64 {
         self.handle.shared.buffers.lock().pending_records
     }
 
-    /// Sends a record and waits until it is acknowledged. Once accepted, a record goes its way even
-    /// if this future is dropped.
+    /// Sends a record and waits until it is acknowledged. Once the record is enqueued, it is sent
+    /// even if this future is dropped.
     ///
     /// # Errors
-    /// Those of [`Producer::enqueue`], and `TimedOut` after the delivery timeout, which counts from
-    /// this call.
+    /// The errors of [`Producer::enqueue`] and of the delivery. `TimedOut` if the delivery timeout,
+    /// counted from this call, expires.
     pub async fn send(&self, record: Record) -> Result<Ack, Error> {
         self.enqueue(record).await?.await
     }
 
-    /// Accepts a record as soon as the buffer has room, in the order of the calls. Its delivery
-    /// timeout counts from the call: what is before it in the buffer expires sooner, and so makes
-    /// room in time.
+    /// Adds a record to the buffer and returns a [`Delivery`] for its outcome.
+    ///
+    /// If the buffer is full, this waits for space. Records are accepted in the order of the calls.
+    /// The wait counts towards the record's delivery timeout and cannot exceed it, because all
+    /// earlier records expire first.
     ///
     /// # Errors
-    /// `TooLarge`, `NotFound` for a partition that does not exist, `Closed`.
+    /// `TooLarge` if the record exceeds 8 MiB, `NotFound` if its partition does not exist,
+    /// `Closed`.
     pub async fn enqueue(&self, record: Record) -> Result<Delivery, Error> {
         let shared = &self.handle.shared;
         let size_bytes = record.size_bytes();
@@ -208,8 +215,8 @@ impl Producer {
         let called_at = clock.now();
         let charged_bytes = size_bytes.min(shared.buffer_bytes);
         let permits = u32::try_from(charged_bytes).unwrap_or(u32::MAX);
-        // Without `unconstrained`, a task that has used up its tokio budget would yield here although there is
-        // room, and later calls would overtake it.
+        // Without `unconstrained`, a task that has used up its Tokio budget would yield here
+        // although permits are available, and later calls would overtake it.
         let room = tokio::task::unconstrained(shared.room.acquire_many(permits));
         let Ok(room) = room.await else {
             return Err(shared.refusal());
@@ -218,7 +225,7 @@ impl Producer {
         let mut buffers = shared.buffers.lock();
         let (delivery, has_news) = buffers.push(record, charged_bytes, called_at, wall_ms, now)?;
         drop(buffers);
-        // Given back when the batch is settled.
+        // `settle` releases the permits when the batch is acknowledged or fails.
         room.forget();
         if has_news {
             shared.wake.notify_one();
@@ -226,7 +233,7 @@ impl Producer {
         Ok(delivery)
     }
 
-    /// Waits until every record accepted so far is acknowledged or has failed.
+    /// Waits until every record enqueued so far is acknowledged or has failed.
     ///
     /// # Errors
     /// The first failure since the last flush.
@@ -237,11 +244,11 @@ impl Producer {
         shared.buffers.lock().failure.take().map_or(Ok(()), Err)
     }
 
-    /// Flushes and ends this producer and its clones; others' calls fail with `Closed` from now on.
+    /// Flushes and closes the producer. Later calls on its clones fail with `Closed`.
     ///
     /// # Errors
-    /// The records that failed without their senders having been told, or the newest of them and how
-    /// many they were.
+    /// Returns the failed records whose error was not already reported through their [`Delivery`].
+    /// If they exceed the buffer size, only the newest are returned and the rest are counted.
     pub async fn close(self) -> Result<(), Undelivered> {
         let shared = &self.handle.shared;
         shared
@@ -263,7 +270,7 @@ impl Producer {
 }
 
 impl ProducerCore {
-    /// A batch is through: frees its memory and tells everybody.
+    /// Completes a batch: frees its buffer memory and wakes everything that waits for its outcome.
     fn settle(&self, sealed: SealedBatch, outcome: Result<Offset, Error>) {
         sealed.slot.settle(outcome.clone());
         let charged_bytes = sealed.charged_bytes;

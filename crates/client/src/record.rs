@@ -1,26 +1,26 @@
-//! A record on its way to a topic.
+//! A record as a producer sends it.
 
 use bytes::Bytes;
 use floe_model::PartitionIndex;
 use floe_record::Header;
 
-/// What a producer sends. Clones share their bytes.
+/// A record to send with a [`Producer`](crate::Producer). Clones share the key and value buffers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// The key; records of one key stay in order in one partition.
+    /// The key. Records with the same key go to the same partition, which preserves their order.
     pub key: Option<Bytes>,
-    /// The value; none is a tombstone.
+    /// The value, or `None` for a tombstone.
     pub value: Option<Bytes>,
-    /// Headers, in order, duplicates allowed.
+    /// The headers, in order. A header key may occur more than once.
     pub headers: Vec<Header>,
-    /// Milliseconds since the epoch; none is the time of the enqueue.
+    /// The timestamp in milliseconds since the Unix epoch. `None` uses the time of enqueueing.
     pub timestamp_ms: Option<i64>,
-    /// A partition that overrides the key's.
+    /// The destination partition. `None` lets the producer choose it from the key.
     pub partition: Option<PartitionIndex>,
 }
 
 impl Record {
-    /// A record with this value and no key.
+    /// Creates a record with this value and no key.
     pub fn new(value: impl Into<Bytes>) -> Self {
         Self {
             value: Some(value.into()),
@@ -28,7 +28,7 @@ impl Record {
         }
     }
 
-    /// A record of `key` without a value: a tombstone.
+    /// Creates a tombstone: a record with a key and a null value.
     pub fn tombstone(key: impl Into<Bytes>) -> Self {
         Self::default().key(key)
     }
@@ -50,21 +50,21 @@ impl Record {
         self
     }
 
-    /// Sets the timestamp, milliseconds since the epoch.
+    /// Sets the timestamp, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn timestamp_ms(mut self, timestamp_ms: i64) -> Self {
         self.timestamp_ms = Some(timestamp_ms);
         self
     }
 
-    /// Sends it to this partition, whatever the key.
+    /// Sets the destination partition, regardless of the key.
     #[must_use]
     pub fn partition(mut self, partition: u32) -> Self {
         self.partition = Some(PartitionIndex(partition));
         self
     }
 
-    /// An upper bound of its bytes in a batch.
+    /// Returns an upper bound on the record's encoded size in a batch.
     pub(crate) fn size_bytes(&self) -> usize {
         const FIXED_BYTES_MAX: usize = 36;
         const HEADER_BYTES_MAX: usize = 10;

@@ -1,8 +1,9 @@
-//! Where requests go, and how often: to any node, one node, a partition's leader or a group's
-//! coordinator, again and again until the caller's time is over.
+//! Routes each request to any node, a specific node, a partition leader or a group coordinator, and
+//! retries it until the caller's timeout expires.
 //!
-//! Invariant: an attempt follows another only after a retriable failure, and a later attempt knows
-//! whether an earlier one may have been carried out (`Call::is_unsure`).
+//! Invariants:
+//! - A request is retried only after a retriable failure.
+//! - Each attempt knows whether an earlier one may have taken effect (`Call::is_unsure`).
 
 mod attempts;
 mod newer_requests;
@@ -24,11 +25,11 @@ use crate::connection::Connections;
 use crate::error::{Attempt, Cause};
 use crate::{Client, Error};
 
-/// One node may take this long to answer a question that others can answer too.
+/// The timeout of one attempt on one node, after which the client retries or tries another node.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The same, where its answer is only to confirm another one.
+/// The attempt timeout for a request that only confirms another node's response.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
-/// The same, for work that takes a node long.
+/// The attempt timeout for slow operations, such as creating a topic.
 pub(crate) const PATIENT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// One attempt at a request.
@@ -37,11 +38,11 @@ pub(crate) struct Call {
     pub(crate) context: Context,
     /// How long this attempt waits for its answer.
     pub(crate) timeout: Duration,
-    /// Whether an earlier attempt may have been carried out.
+    /// Whether an earlier attempt may have taken effect.
     pub(crate) is_unsure: bool,
 }
 
-/// Where a group's coordinator was last seen. One per user of the group.
+/// The cached address of a group's coordinator. Each consumer or admin call has its own.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     pub(crate) group: GroupName,
@@ -73,15 +74,15 @@ pub(crate) fn group_name(name: impl Into<String>) -> Result<GroupName, Error> {
     checked.map_err(|source| Cause::Name { name, source }.into())
 }
 
-/// Checks the name of a group that may be there, if only for its offsets: also the empty one.
+/// Checks the name of an existing group. Accepts the empty name, under which offsets can be stored.
 pub(crate) fn stored_group(name: impl Into<String>) -> Result<GroupName, Error> {
     let name = name.into();
     GroupName::new(name.as_str()).map_err(|source| Cause::Name { name, source }.into())
 }
 
 impl Connections {
-    /// One attempt at one address, dialling included. The request may have been carried out when it
-    /// fails.
+    /// Makes one attempt at one address, including connecting. The request may have taken effect
+    /// even if this fails.
     pub(crate) async fn ask<T, F>(
         &self,
         addr: &str,
@@ -117,8 +118,8 @@ impl Connections {
     }
 }
 
-/// Whether the request reached no node. The process at the address may have left the cluster, which says
-/// nothing about the other nodes.
+/// Whether the request reached no node. The node at this address may have left the cluster, so
+/// other nodes are still worth trying.
 fn is_unreachable(error: &Error) -> bool {
     matches!(error.cause(), Cause::Unreachable { .. })
 }
@@ -135,7 +136,8 @@ fn call_error(addr: &str, after: Duration, error: &CallError) -> Error {
 }
 
 impl Client {
-    /// Finds out who is there: one round over the seeds, more while nodes say that they start.
+    /// Discovers the cluster's nodes. Tries each seed once, and repeats while a node is still
+    /// starting.
     pub(crate) fn find_cluster(&self, timeout: Duration) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let mut tries = Tries::new(self, timeout);
@@ -163,7 +165,7 @@ impl Client {
         })
     }
 
-    /// Asks one node after the other until one answers.
+    /// Sends a request to one node after another until one of them responds.
     pub(crate) async fn ask_any<T, F>(
         &self,
         timeout: Duration,
@@ -175,7 +177,7 @@ impl Client {
         self.rounds(timeout, ATTEMPT_TIMEOUT, ask).await
     }
 
-    /// `ask_any` for work that takes a node long.
+    /// Like `ask_any`, with a longer attempt timeout for slow operations.
     pub(crate) async fn ask_any_patiently<T, F>(
         &self,
         timeout: Duration,
@@ -209,7 +211,7 @@ impl Client {
         }
     }
 
-    /// Asks the leader of a partition, wherever it moves.
+    /// Sends a request to the leader of a partition, following leader changes.
     pub(crate) async fn ask_leader<T, F>(
         &self,
         topic: &TopicName,
@@ -235,7 +237,7 @@ impl Client {
                 }
             };
             tries.pause(error).await?;
-            // Without news the next attempt goes where this one went.
+            // If the refresh fails, the next attempt goes to the same node.
             drop(
                 self.refresh(std::slice::from_ref(topic), false, tries.left())
                     .await,
@@ -243,7 +245,7 @@ impl Client {
         }
     }
 
-    /// Asks the coordinator of a group, wherever it moves.
+    /// Sends a request to the coordinator of a group, following coordinator changes.
     pub(crate) async fn ask_coordinator<T, F>(
         &self,
         coordinator: &Coordinator,
@@ -281,8 +283,8 @@ impl Client {
         }
     }
 
-    /// Looks up the coordinator. A node that names the address that just `failed` may be cut off from the
-    /// cluster, so a second node is then asked too.
+    /// Looks up the coordinator. If the response names the address that just `failed`, the
+    /// responding node may be cut off from the cluster, so a second node is asked as well.
     async fn find_coordinator(
         &self,
         coordinator: &Coordinator,
@@ -309,7 +311,7 @@ impl Client {
         Ok(client_addr)
     }
 
-    /// A fresh identity for an idempotent producer.
+    /// Allocates a new producer id and epoch for an idempotent producer.
     pub(crate) async fn new_producer(&self, timeout: Duration) -> Result<ProducerIdentity, Error> {
         let ask = |call: Call| async move { call.api.init_producer(call.context).await };
         self.ask_any(timeout, ask).await
@@ -333,7 +335,7 @@ impl Client {
         }
     }
 
-    /// Asks each node once until one answers or refuses for good.
+    /// Tries each node once, until one succeeds or returns a non-retriable error.
     async fn round<T, F>(
         &self,
         tries: &mut Tries<'_>,
@@ -379,7 +381,8 @@ impl Client {
         outcome
     }
 
-    /// Every known address once: `first`, the one that answered last, the nodes, then the seeds.
+    /// Returns every known address once, in this order: `first`, the node that responded last, the
+    /// other nodes, the seeds.
     pub(crate) fn addrs_to_ask(&self, first: Option<String>) -> Vec<String> {
         let mut addrs = Vec::new();
         let preferred = self.core.preferred.lock().clone();

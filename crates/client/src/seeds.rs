@@ -1,4 +1,4 @@
-//! The addresses a user gives to find a cluster: `host:port[,host:port...]`.
+//! Seed addresses, through which a client discovers the cluster: `host:port[,host:port...]`.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use crate::Error;
 use crate::error::{Attempt, Cause};
 
-/// Reads a comma separated list, each with a port; order kept, repetitions dropped.
+/// Parses a comma-separated list of addresses. Keeps their order and removes duplicates.
 pub(crate) fn parse(seeds: &str) -> Result<Vec<String>, Error> {
     let mut addrs = Vec::new();
     for seed in seeds.split(',').map(str::trim).filter(|s| !s.is_empty()) {

@@ -1,7 +1,7 @@
-//! The APIs served: one row each, and the only place that knows keys and version ranges.
+//! The supported Kafka APIs. This table is the only place that defines API keys and version ranges.
 //!
-//! Every version between `min` and `max` is served. The gateway advertises exactly this table,
-//! with `advertised_min` in place of `min`.
+//! Every version from `min` to `max` is supported. The gateway advertises this table, with
+//! `advertised_min` in place of `min`.
 
 use crate::message::{Message, Request};
 use crate::messages::{
@@ -34,7 +34,7 @@ use crate::messages::{
     SyncGroupRequest, SyncGroupResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
 };
 
-/// What is served of one API.
+/// The supported versions of one API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServedApi {
     /// The API.
@@ -45,7 +45,8 @@ pub struct ServedApi {
     pub max: i16,
     /// The first version with compact lengths and tagged fields, if there is one.
     pub flexible_from: Option<i16>,
-    /// The first version to advertise: `min`, or lower where clients look for an older one.
+    /// The first version to advertise. It is lower than `min` if some clients require an older
+    /// version to be listed.
     pub advertised_min: i16,
 }
 
@@ -56,7 +57,8 @@ impl ServedApi {
         (self.min..=self.max).contains(&version)
     }
 
-    /// Whether `version` has compact lengths and tagged fields; also for versions not served.
+    /// Whether `version` uses compact lengths and tagged fields. This also works for unsupported
+    /// versions.
     #[must_use]
     pub fn is_flexible(&self, version: i16) -> bool {
         self.flexible_from.is_some_and(|from| version >= from)
@@ -149,7 +151,7 @@ macro_rules! define_apis {
         }
 
         impl ApiKey {
-            /// The API with that number on the wire, if it is served.
+            /// Returns the API with this key, if it is supported.
             #[must_use]
             pub fn from_number(number: i16) -> Option<Self> {
                 match number {
@@ -158,7 +160,7 @@ macro_rules! define_apis {
                 }
             }
 
-            /// What is served of it.
+            /// Returns the supported versions of this API.
             #[must_use]
             pub const fn versions(self) -> ServedApi {
                 match self {
@@ -173,7 +175,7 @@ macro_rules! define_apis {
             }
         }
 
-        /// What is served, by ascending key.
+        /// The supported APIs, in ascending key order.
         pub const APIS: &[ServedApi] = &[$(ApiKey::$name.versions(),)*];
 
         $(
@@ -192,7 +194,7 @@ macro_rules! define_apis {
     };
 }
 
-/// The row's own value if it states one, else the fallback behind it.
+/// Returns the first element. The macro uses this to prefer an optional value over its default.
 const fn first<T: Copy, const N: usize>(stated_and_fallback: [T; N]) -> T {
     stated_and_fallback[0]
 }

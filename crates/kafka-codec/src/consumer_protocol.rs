@@ -1,9 +1,9 @@
-//! What members of a classic group of protocol type `consumer` tell each other through the broker:
-//! the `metadata` of JoinGroup and the `assignment` of SyncGroup.
+//! The messages that members of a classic `consumer` group exchange through the broker: the
+//! `metadata` of JoinGroup and the `assignment` of SyncGroup.
 //!
-//! The broker carries them as they are and reads them only to know which topics a group consumes.
-//! Each is led by its own version and never flexible; a reader takes a version from the future for
-//! the last one it knows, as Kafka's clients do.
+//! The broker passes them on unchanged, and decodes them only to learn which topics a group
+//! consumes. Each starts with its own version and never uses the flexible encoding. Like Kafka's
+//! clients, the decoder treats a newer version as the latest one that it knows.
 
 use bytes::Bytes;
 
@@ -17,7 +17,7 @@ use crate::{DecodeError, EncodeError};
 pub(crate) const LAST_VERSION: i16 = 3;
 
 messages! {
-    /// What a member wants to consume, and what it owned.
+    /// A member's subscribed topics and previously owned partitions.
     struct ConsumerProtocolSubscription {
         topics: Vec<String>,
         user_data: Option<Bytes>,
@@ -26,7 +26,7 @@ messages! {
         rack_id: Option<String> [3..],
     }
 
-    /// What a member shall consume.
+    /// The partitions assigned to a member.
     struct ConsumerProtocolAssignment {
         assigned_partitions: Vec<ConsumerProtocolTopic>,
         user_data: Option<Bytes>,
@@ -41,11 +41,10 @@ messages! {
 
 /// A message between members.
 pub trait ConsumerProtocol: Wire {
-    /// Reads the version and the message of that version.
+    /// Decodes the version, and then the message in that version.
     ///
     /// # Errors
-    ///
-    /// The bytes are no such message.
+    /// The bytes are not a valid message.
     fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
         let mut lead = Reader::new(bytes, 0, false);
         let version = i16::read(&mut lead)?;
@@ -59,11 +58,10 @@ pub trait ConsumerProtocol: Wire {
         ))
     }
 
-    /// The bytes, in the last version.
+    /// Encodes the message in the latest version.
     ///
     /// # Errors
-    ///
-    /// A value does not fit the wire.
+    /// A value is too large for its field.
     fn encode(&self) -> Result<Bytes, EncodeError> {
         let mut writer = Writer::new(LAST_VERSION, false);
         LAST_VERSION.write(&mut writer);

@@ -1,4 +1,4 @@
-//! The language in which messages are described.
+//! The `messages!` macro, which defines a Kafka message once for all its versions.
 //!
 //! ```text
 //! messages! {
@@ -13,9 +13,10 @@
 //! }
 //! ```
 //!
-//! Fields stand in wire order and have the names of Kafka's published schema. A field that a
-//! version lacks reads as its default and is not written. A null that a version lacks is written
-//! as the empty value and refused when read. A tagged field is written if it is not its default.
+//! Fields are listed in wire order, with the names from Kafka's published schema. A field that a
+//! version lacks is not written, and decodes to its default. In a version where a field is not
+//! nullable, null is written as the empty value and rejected when read. A tagged field is written
+//! only if it differs from its default.
 
 use std::ops::RangeBounds;
 
@@ -109,7 +110,7 @@ macro_rules! messages {
     )*};
 }
 
-/// The versions of a field, in words.
+/// Generates the documentation text for the versions of a field.
 macro_rules! carried {
     () => {
         "In every version."
@@ -128,7 +129,7 @@ macro_rules! default_of {
     };
 }
 
-/// Whether the version at hand has a field.
+/// Whether the current version has a field.
 macro_rules! has {
     ($at:ident,) => {
         true

@@ -1,10 +1,9 @@
-//! Why bytes are not a message, and why a message has no bytes. Facts for a log line: the gateway
-//! closes the connection of a peer whose request does not decode.
+//! Decoding and encoding errors. They are only logged: the gateway closes a connection whose
+//! request cannot be decoded.
 
 use crate::ApiKey;
 
-/// Bytes that are no message of the version they claim. `at` counts bytes from the start of the
-/// bytes given to the decoder.
+/// Why bytes could not be decoded. `at` is a byte offset from the start of the decoder's input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes end inside a value.
@@ -23,7 +22,7 @@ pub enum DecodeError {
         /// Where it starts.
         at: usize,
     },
-    /// A length that no value of its type can have.
+    /// A length is invalid for its type.
     #[error("length {length} at byte {at}")]
     BadLength {
         /// Where the value starts.
@@ -31,20 +30,20 @@ pub enum DecodeError {
         /// The length it states.
         length: i64,
     },
-    /// More array elements than there are bytes left for them.
+    /// An array claims more elements than the remaining bytes can hold.
     #[error("{count} elements at byte {at}, {remaining} bytes left")]
     CountBeyondInput {
-        /// Behind the count.
+        /// The position after the count.
         at: usize,
         /// Elements stated.
         count: usize,
         /// Bytes left; each element takes at least one.
         remaining: usize,
     },
-    /// Null where the version has no null.
+    /// A field is null, but is not nullable in this version.
     #[error("null at byte {at}")]
     UnexpectedNull {
-        /// Where the null stands.
+        /// The position of the null.
         at: usize,
     },
     /// A string that is not UTF-8.
@@ -61,7 +60,8 @@ pub enum DecodeError {
         /// Which field.
         tag: u32,
     },
-    /// Decoded values would take more memory than [`crate::decoded_bytes_max`] grants the input.
+    /// The decoded values would need more memory than [`crate::decoded_bytes_max`] allows for this
+    /// input.
     #[error("decoding beyond byte {at} would take more than {limit} bytes of memory")]
     MemoryLimit {
         /// Where decoding stopped.
@@ -77,7 +77,7 @@ pub enum DecodeError {
         /// The version asked for.
         version: i16,
     },
-    /// What members tell each other is led by a version from 0 on.
+    /// A consumer protocol message has a negative version.
     #[error("consumer protocol of version {version}")]
     NegativeVersion {
         /// The version stated.
@@ -85,7 +85,7 @@ pub enum DecodeError {
     },
 }
 
-/// A message that has no bytes in the version asked for.
+/// Why a message could not be encoded in the requested version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EncodeError {
     /// Strings have at most `i16::MAX` bytes.

@@ -1,19 +1,17 @@
-//! One message as it goes to the socket: a big-endian i32 size, a header, a body.
+//! An encoded message as it is sent: a big-endian i32 size, a header and a body.
 //!
-//! A frame is a list of slices for one vectored write; large records in it are shared with where
-//! they came from.
+//! A frame is a list of slices for one vectored write, so that large record batches are not copied.
 
 use bytes::{Bytes, BytesMut};
 
-/// An encoded message, its size prefix included. The slices, one after the other, are its bytes;
-/// none is empty.
+/// An encoded message including its size prefix, as a sequence of non-empty slices.
 #[derive(Clone, Debug)]
 pub struct Frame {
     slices: Vec<Bytes>,
 }
 
 impl Frame {
-    /// Puts each splice into `buffer` at its position; positions ascend.
+    /// Inserts each splice into `buffer` at its position. The positions must be ascending.
     pub(crate) fn splice(mut buffer: Bytes, splices: Vec<(usize, Bytes)>) -> Self {
         let mut slices = Vec::with_capacity(2 * splices.len() + 1);
         let mut from = 0;
@@ -27,7 +25,8 @@ impl Frame {
         Self { slices }
     }
 
-    /// Bytes behind their size, without a header: what a login was made of before it had requests.
+    /// Creates a size-prefixed frame without a header, for the raw SASL tokens that predate
+    /// SaslAuthenticate.
     #[must_use]
     pub fn of_token(token: &[u8]) -> Self {
         let size = u32::try_from(token.len()).unwrap_or(u32::MAX);
@@ -43,7 +42,7 @@ impl Frame {
         &self.slices
     }
 
-    /// The bytes, in order, as a queue of writes takes them.
+    /// Returns the slices, in order.
     #[must_use]
     pub fn into_slices(self) -> Vec<Bytes> {
         self.slices
@@ -55,7 +54,7 @@ impl Frame {
         self.slices.iter().map(Bytes::len).sum()
     }
 
-    /// All in one piece, copied unless there is only one slice.
+    /// Returns the frame as one buffer. This copies the bytes unless there is only one slice.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         if let [only] = self.slices.as_slice() {

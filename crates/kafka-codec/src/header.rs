@@ -1,8 +1,8 @@
-//! What stands before the body of a message.
+//! Request and response headers.
 //!
-//! A request header has tagged fields if its version of the API is flexible; its client id has an
-//! i16 length in every version. A response header has tagged fields likewise, except that of
-//! ApiVersions, which never has: a client reads it before it knows what the server speaks.
+//! A header has tagged fields if the API version is flexible. The client id always has an i16
+//! length. The ApiVersions response header never has tagged fields, because the client reads it
+//! before it knows which versions the server supports.
 
 use bytes::Bytes;
 
@@ -11,26 +11,25 @@ use crate::wire::Wire;
 use crate::writer::Writer;
 use crate::{ApiKey, DecodeError};
 
-/// The header of a request of any API, served or not.
+/// The header of a request for any API, including unsupported ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHeader {
     /// Number of the API.
     pub api_key: i16,
-    /// Version of the body and, within the API, of the response.
+    /// The API version of the request body and of the response.
     pub api_version: i16,
     /// Returned in the response.
     pub correlation_id: i32,
-    /// How the client calls itself.
+    /// The name that the client gives itself.
     pub client_id: Option<String>,
 }
 
 impl RequestHeader {
-    /// Splits the bytes of a frame behind its size into header and body. The body is meaningful
-    /// only if the API and its version are served.
+    /// Splits a frame, without its size prefix, into header and body. The body is meaningful only
+    /// if the API and its version are supported.
     ///
     /// # Errors
-    ///
-    /// The bytes are no header.
+    /// The header is malformed.
     pub fn decode(frame: &Bytes) -> Result<(Self, Bytes), DecodeError> {
         let mut r = Reader::new(frame, 0, false);
         let header = Self {
@@ -67,16 +66,15 @@ impl RequestHeader {
 /// The header of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResponseHeader {
-    /// That of the request.
+    /// The correlation id of the request.
     pub correlation_id: i32,
 }
 
 impl ResponseHeader {
-    /// Splits the bytes of a frame behind its size into header and body.
+    /// Splits a frame, without its size prefix, into header and body.
     ///
     /// # Errors
-    ///
-    /// The bytes are no header.
+    /// The header is malformed.
     pub fn decode(frame: &Bytes, api: ApiKey, version: i16) -> Result<(Self, Bytes), DecodeError> {
         let flexible = api != ApiKey::ApiVersions && api.versions().is_flexible(version);
         let mut r = Reader::new(frame, version, flexible);

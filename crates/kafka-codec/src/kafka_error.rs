@@ -1,7 +1,7 @@
-//! Kafka's error codes, by Kafka's names.
+//! Kafka's error codes, with Kafka's names.
 //!
-//! Those that only delegation tokens, tiered storage or Kafka's own controllers use are left out;
-//! any number survives decoding.
+//! Codes that only delegation tokens, tiered storage or Kafka's controllers use have no constant
+//! here, but any number can be decoded.
 
 use std::fmt;
 

@@ -1,13 +1,15 @@
-//! A bounded codec of the Kafka messages that Floe serves. Sans-I/O.
+//! A memory-bounded codec for the Kafka messages that Floe supports. It performs no I/O.
 //!
-//! Invariant: no bytes whatsoever make this crate panic or loop, and decoding `n` bytes takes at
-//! most [`decoded_bytes_max`]`(n)` bytes of memory, doubled by growing vectors; nothing is reserved
-//! for what the bytes do not show. Nesting is that of the message types, which is finite. Records
-//! are slices of the input when decoded and shared slices of the output when encoded.
+//! [`APIS`] and [`ApiKey::versions`] list the supported versions. [`messages`] defines each message
+//! once for all its versions. The traits [`Message`] and [`Request`] encode and decode in both
+//! directions: the gateway decodes requests and encodes responses, and test clients do the reverse.
 //!
-//! [`APIS`] and [`ApiKey::versions`] say what is served; [`messages`] describes each message once
-//! for all its versions; the traits [`Message`] and [`Request`] decode and encode them, in both
-//! directions. The gateway decodes requests and encodes responses, Kafka test clients the reverse.
+//! Invariants:
+//! - No input makes this crate panic or loop forever.
+//! - Decoding `n` bytes uses at most [`decoded_bytes_max`]`(n)` bytes of memory, or twice that
+//!   while vectors grow. No memory is reserved for a length that the input cannot contain.
+//! - Record batches are never copied. They are slices of the input when decoded, and shared slices
+//!   of the output when encoded.
 
 mod api;
 mod consumer_protocol;

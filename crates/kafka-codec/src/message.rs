@@ -1,4 +1,4 @@
-//! Whole messages: decoded from a body, encoded into a frame.
+//! Traits that decode whole messages from a body and encode them into a frame.
 
 use bytes::Bytes;
 
@@ -12,19 +12,19 @@ pub trait Message: Wire {
     /// The API it belongs to.
     const API: ApiKey;
 
-    /// Tells the client to wait, unless it is told to wait longer. A message without room for it stays as it is.
+    /// Raises the message's throttle time to at least `throttle_ms`. Does nothing if it has no such
+    /// field.
     fn throttle(&mut self, throttle_ms: i32) {
         if let Some(told) = self.throttle_ms() {
             *told = throttle_ms.max(*told);
         }
     }
 
-    /// Reads a body of a served version. Fields that the version lacks get their defaults; bytes
-    /// behind the last field are ignored, as Kafka does.
+    /// Decodes a message body. Fields that the version lacks get their defaults. Trailing bytes are
+    /// ignored, as in Kafka.
     ///
     /// # Errors
-    ///
-    /// The version is not served, or the bytes are no such message.
+    /// The version is not supported, or the body is malformed.
     fn decode(body: &Bytes, version: i16) -> Result<Self, DecodeError> {
         let versions = Self::API.versions();
         if !versions.serves(version) {
@@ -41,16 +41,15 @@ pub trait Message: Wire {
     }
 }
 
-/// A message of a client, and the type of its answer.
+/// A request, together with the type of its response.
 pub trait Request: Message {
-    /// What answers it, in the same version.
+    /// The response, which uses the same version as the request.
     type Response: Message;
 
-    /// The frame of this request, its header included.
+    /// Encodes this request and its header into a frame.
     ///
     /// # Errors
-    ///
-    /// The version is not served, or a value does not fit the wire.
+    /// The version is not supported, or a value is too large for its field.
     fn to_frame(
         &self,
         version: i16,
@@ -63,12 +62,10 @@ pub trait Request: Message {
         writer.finish()
     }
 
-    /// The frame of a response to a request of this type and version, its header included. What
-    /// the version lacks is left out.
+    /// Encodes a response and its header into a frame. Fields that the version lacks are omitted.
     ///
     /// # Errors
-    ///
-    /// The version is not served, or a value does not fit the wire.
+    /// The version is not supported, or a value is too large for its field.
     fn response_frame(
         response: &Self::Response,
         version: i16,
@@ -80,12 +77,10 @@ pub trait Request: Message {
         writer.finish()
     }
 
-    /// Reads the response to a request of this type and version from the bytes of a frame behind
-    /// its size.
+    /// Decodes the response to this type of request from a frame without its size prefix.
     ///
     /// # Errors
-    ///
-    /// The version is not served, or the bytes are no such response.
+    /// The version is not supported, or the response is malformed.
     fn decode_response(
         frame: &Bytes,
         version: i16,

@@ -1,7 +1,7 @@
-//! The messages, described once for all their versions, by family.
+//! The Kafka messages, grouped by subject. Each is defined once for all its versions.
 //!
-//! Fields have the names of Kafka's published schema, whose guide says what each means; ids and
-//! error codes have types. Each field's documentation states the versions that carry it.
+//! Fields have the names from Kafka's published schema, and Kafka's protocol guide explains their
+//! meaning. Each field's documentation lists the versions that have it.
 
 mod acls;
 mod api_versions;

@@ -1,24 +1,25 @@
-//! Reads wire values from one message body, front to back.
+//! Reads the values of one message body in order. Byte values are slices of the input, not copies.
 //!
-//! Invariant: nothing is believed that the bytes do not show. A length or count is checked against
-//! the bytes that remain before it is used; what decoded values occupy is charged to a budget
-//! proportional to the input; every read moves forward or fails, so reading ends. Byte values are
-//! slices of the input, never copies.
+//! Invariants:
+//! - Every length and count is checked against the remaining bytes before it is used.
+//! - The memory of decoded values is charged to a budget proportional to the input size.
+//! - Every read either advances or fails, so decoding always terminates.
 
 use bytes::Bytes;
 
 use crate::DecodeError;
 use crate::wire::Wire;
 
-/// Memory granted to decoded values per byte of input. The widest element with a name in it, a
-/// string of one character in two bytes, decodes to 25 bytes.
+/// The memory allowed per byte of input. For comparison, a one-character string takes two bytes on
+/// the wire and 25 bytes when decoded.
 const MEMORY_FACTOR: usize = 16;
-/// Memory granted to every input, so that small messages of empty arrays pass too.
+/// Extra memory allowed for every input, so that a small message with many empty arrays is
+/// accepted.
 const MEMORY_SLACK_BYTES: usize = 64 << 10;
 
-/// The memory that strings and array elements decoded from `input_bytes` bytes may occupy at most.
-/// Vectors grow by doubling, so the allocator may be asked for twice as much. Byte values take
-/// none: they are slices of the input.
+/// Returns the maximum memory for the strings and array elements decoded from `input_bytes` bytes.
+/// Vectors grow by doubling, so up to twice as much may be allocated. Byte values do not count,
+/// because they are slices of the input.
 #[must_use]
 pub const fn decoded_bytes_max(input_bytes: usize) -> usize {
     input_bytes
@@ -26,7 +27,7 @@ pub const fn decoded_bytes_max(input_bytes: usize) -> usize {
         .saturating_add(MEMORY_SLACK_BYTES)
 }
 
-/// The unread part of a message body of one version.
+/// A cursor over a message body of a given version.
 pub struct Reader<'a> {
     input: &'a Bytes,
     at: usize,
@@ -53,7 +54,7 @@ impl<'a> Reader<'a> {
         self.version
     }
 
-    /// What follows has compact lengths and tagged fields.
+    /// Switches to the flexible encoding, with compact lengths and tagged fields.
     pub(crate) fn become_flexible(&mut self) {
         self.flexible = true;
     }
@@ -106,7 +107,8 @@ impl<'a> Reader<'a> {
         Err(DecodeError::VarintTooLong { at })
     }
 
-    /// A length or count: compact, or as the integer `N` bytes wide; `None` for null.
+    /// Reads a length or count, either as a varint or as an `N`-byte integer. Returns `None` for
+    /// null.
     fn length<const N: usize>(&mut self) -> Result<Option<usize>, DecodeError> {
         let at = self.at;
         let length = if self.flexible {
@@ -175,7 +177,7 @@ impl<'a> Reader<'a> {
                 remaining,
             });
         }
-        // At least one: a vector that starts empty grows to four.
+        // Reserve at least one element, because an empty vector would grow straight to four.
         let reserved = count.min((remaining / size_of::<T>()).max(1));
         self.charge(reserved * size_of::<T>())?;
         let mut elements = Vec::with_capacity(reserved);
@@ -188,8 +190,8 @@ impl<'a> Reader<'a> {
         Ok(Some(elements))
     }
 
-    /// The tagged fields at the end of a structure of a flexible version. `known` reads the value
-    /// of a tag it knows and says whether it did; other tags are skipped.
+    /// Reads the tagged fields at the end of a structure in a flexible version. `known` reads the
+    /// value of a known tag and returns true. Other tags are skipped.
     pub(crate) fn tagged_fields(
         &mut self,
         mut known: impl FnMut(u32, &mut Self) -> Result<bool, DecodeError>,

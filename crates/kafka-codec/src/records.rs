@@ -1,9 +1,9 @@
-//! The records of one partition in a Fetch response: batches as the journal gave them, uncopied.
+//! The records of one partition in a Fetch response, as slices of the stored batches.
 
 use bytes::Bytes;
 use floe_record::StampedBatch;
 
-/// Record batches back to back, as a list of slices. Two values are equal if their bytes are.
+/// Consecutive record batches as a list of slices. Equality compares the bytes, not the slicing.
 #[derive(Clone, Debug, Default)]
 pub struct RecordSlices {
     slices: Vec<Bytes>,

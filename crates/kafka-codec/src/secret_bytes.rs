@@ -1,10 +1,10 @@
-//! Bytes that prove who somebody is.
+//! A byte field that contains credentials.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-/// Passwords and proofs on the wire. Printed, only their length shows.
+/// A password or proof on the wire. Its `Debug` output shows only the length.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct SecretBytes(pub Bytes);
 

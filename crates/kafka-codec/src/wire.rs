@@ -1,8 +1,9 @@
-//! How each type of value stands on the wire.
+//! The wire encoding of each primitive type.
 //!
-//! Integers are big-endian. Strings, bytes and arrays carry a length: i16 for strings and i32 for
-//! the others, -1 for null, in the older versions; an unsigned varint of length + 1, 0 for null, in
-//! flexible ones. Structures are described with the `messages!` macro.
+//! Integers are big-endian. Strings, bytes and arrays start with a length. In older versions that
+//! is an i16 for strings and an i32 otherwise, with -1 for null. In flexible versions it is an
+//! unsigned varint of the length plus one, with 0 for null. Structures are defined with the
+//! `messages!` macro.
 
 use bytes::Bytes;
 use floe_model::{NodeUuid, TopicId};
@@ -12,23 +13,23 @@ use crate::reader::Reader;
 use crate::writer::Writer;
 use crate::{DecodeError, KafkaError, RecordSlices, SecretBytes};
 
-/// A value with a place on the wire. Every value takes at least one byte there, which is what
-/// bounds the count of an array.
+/// A value that can be encoded and decoded. Every value takes at least one byte, which bounds the
+/// number of elements that an array can claim.
 pub trait Wire: Sized {
     /// Reads the value at the reader's position.
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError>;
     /// Appends the value.
     fn write(&self, w: &mut Writer);
-    /// Where the client is told how long to wait, if the message has room for it.
+    /// Returns the throttle time field, if the message has one.
     fn throttle_ms(&mut self) -> Option<&mut i32> {
         None
     }
-    /// Some value, within what the sampler's version can carry.
+    /// Generates a test value that the sampler's version can represent.
     #[cfg(test)]
     fn sample(s: &mut crate::tests::sampler::Sampler) -> Self;
 }
 
-/// A value that has a null on the wire.
+/// A value that can be null on the wire.
 pub trait Nullable: Wire + Default {
     /// Reads the value or null.
     fn read_nullable(r: &mut Reader<'_>) -> Result<Option<Self>, DecodeError>;
@@ -51,12 +52,12 @@ impl<T: Nullable> Wire for Option<T> {
     }
 }
 
-/// Reads a value that is nullable in other versions than this one.
+/// Reads a value that is nullable only in other versions.
 pub(crate) fn read_present<T: Nullable>(r: &mut Reader<'_>) -> Result<Option<T>, DecodeError> {
     T::read(r).map(Some)
 }
 
-/// Writes a value that is nullable in other versions than this one: null becomes the empty value.
+/// Writes a value that is nullable only in other versions. `None` is written as the empty value.
 pub(crate) fn write_present<T: Nullable>(value: &Option<T>, w: &mut Writer) {
     match value {
         Some(value) => value.write(w),

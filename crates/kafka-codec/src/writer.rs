@@ -1,23 +1,26 @@
 //! Writes one message into a [`Frame`].
 //!
-//! Small values go into one buffer; large byte values are kept by reference and spliced in, so
-//! that records are never copied. Invariant: a value that cannot be written leaves a fault which
-//! [`Writer::finish`] returns, so no frame with a wrong length ever leaves.
+//! Small values are copied into one buffer. Large byte values are spliced in by reference, so that
+//! records are never copied.
+//!
+//! Invariant: if a value cannot be written, [`Writer::finish`] returns an error, so a frame with a
+//! wrong length is never sent.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::wire::Wire;
 use crate::{EncodeError, Frame};
 
-/// Byte values from this size on are spliced: below it a copy costs less than another slice.
+/// Byte values of at least this size are spliced. For smaller ones, a copy is cheaper than another
+/// slice.
 const SPLICE_BYTES_MIN: usize = 512;
-/// Of the size that precedes a frame.
+/// The length of the size prefix of a frame.
 pub(crate) const SIZE_PREFIX_BYTES: usize = 4;
 
 /// A frame under construction, of one version.
 pub struct Writer {
     buffer: BytesMut,
-    /// Positions in `buffer`, ascending, and what is spliced in there.
+    /// The spliced values with their positions in `buffer`, in ascending order.
     splices: Vec<(usize, Bytes)>,
     spliced_bytes: usize,
     version: i16,
@@ -26,7 +29,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Leaves room for the size that `finish` writes.
+    /// Creates a writer, and reserves space for the size prefix that `finish` fills in.
     pub(crate) fn new(version: i16, flexible: bool) -> Self {
         let mut buffer = BytesMut::with_capacity(256);
         buffer.put_bytes(0, SIZE_PREFIX_BYTES);
@@ -124,15 +127,15 @@ impl Writer {
         }
     }
 
-    /// The number of tagged fields that follow; nothing in a version without them.
+    /// Writes the number of tagged fields that follow. Writes nothing in a non-flexible version.
     pub(crate) fn tagged_field_count(&mut self, count: u32) {
         if self.flexible {
             self.varint(count);
         }
     }
 
-    /// A tagged field. Its value is written aside, since its size precedes it; no message has
-    /// records or other large values in one.
+    /// Writes a tagged field. The value is encoded separately first, because its size precedes it.
+    /// This copy is cheap, because no tagged field contains records.
     pub(crate) fn tagged_field(&mut self, tag: u32, value: &impl Wire) {
         let mut aside = Self::new(self.version, self.flexible);
         value.write(&mut aside);
@@ -154,7 +157,7 @@ impl Writer {
         (Frame::splice(self.buffer.freeze(), self.splices), size)
     }
 
-    /// The frame, led by its size.
+    /// Fills in the size prefix and returns the frame.
     pub(crate) fn finish(mut self) -> Result<Frame, EncodeError> {
         if let Some(fault) = self.fault.take() {
             return Err(fault);

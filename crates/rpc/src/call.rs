@@ -1,8 +1,9 @@
-//! One call: its deadline, its timeout and what its failure means.
+//! Timeouts and errors of a single RPC call.
 //!
-//! Invariant: no call outlives the time its caller gave it. A call that expires while nothing
-//! at all was received ends its connection, since a silent connection is taken for dead; a
-//! connection on which other replies arrive goes on.
+//! Invariants:
+//! - No call outlives its timeout.
+//! - If a call times out and no bytes arrived in the meantime, the connection is considered dead
+//!   and is closed. It stays open if other replies arrived.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::limits::TTL_MAX;
 
-/// Why a call has no answer.
+/// Why a call received no response.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// No answer in time; the outcome is unknown.
@@ -27,7 +28,7 @@ pub enum CallError {
     /// The request is larger than a frame; it was not sent.
     #[error("request too large")]
     TooLarge,
-    /// The server has no answer: its handler failed, or the answer is larger than a frame.
+    /// The handler on the server failed, or its response exceeds the frame size limit.
     #[error("server failed: {0}")]
     Server(ServerError),
 }
@@ -64,7 +65,7 @@ pub struct CallStub<Req, Resp> {
     pulse: Pulse,
 }
 
-/// Whether a connection is heard, and the way to end it.
+/// Tracks whether a connection receives data, and allows closing it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pulse {
     /// Grows whenever bytes arrive.
@@ -75,9 +76,10 @@ pub(crate) struct Pulse {
     pub(crate) closed: CancellationToken,
 }
 
-/// tarpc's own deadline reads the real clock; this keeps it behind ours, which does not.
+/// tarpc checks its deadline against the real clock. This margin makes Floe's timeout, which may
+/// use simulated time, expire first.
 const DEADLINE_SLACK: Duration = Duration::from_secs(5);
-/// What `context::current` grants outside of a handler.
+/// The timeout that `context::current` sets outside a handler.
 const CONTEXT_DEFAULT: Duration = Duration::from_secs(10);
 
 /// A context that expires `ttl` from now; `ttl` is a few minutes at most.
@@ -113,7 +115,8 @@ impl<Req, Resp> CallStub<Req, Resp> {
         self.pulse.stop.cancel();
     }
 
-    /// The same connection with another timeout, at most two minutes: no server works longer.
+    /// Returns the same connection with another timeout, capped at the server's limit of two
+    /// minutes.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self {

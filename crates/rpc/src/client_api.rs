@@ -1,8 +1,10 @@
-//! What a native client asks of a node: the `ClientApi` service and its messages.
+//! The native client protocol: the `ClientApi` service and its messages.
 //!
-//! Plain data. The wire is positional: methods and fields are only ever appended, and together
-//! with a new protocol version where ordinary work needs them. Every method answers `Result<_, Failure>`; a failure carries a stable
-//! code, the facts behind it and, where the node knows better, who leads.
+//! The encoding is positional, so methods and fields may only be appended. An addition that
+//! ordinary operation depends on also needs a new protocol version.
+//!
+//! Every method returns `Result<_, Failure>`. A failure has a stable error code, optional details
+//! and, if the node knows it, the current leader.
 
 mod access;
 mod admin;
@@ -46,7 +48,8 @@ use floe_access::UserName;
 use floe_model::{ErrorCode, GroupName, LeaderEpoch, NodeAddress, NodeId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
-/// Begins the reason of a denial. A code of its own would break the programs that match all codes.
+/// The prefix that marks an authorization failure. A new error code would break programs that match
+/// on all codes.
 const DENIAL: &str = "access denied: ";
 
 /// Why a request or a part of it failed.
@@ -54,14 +57,14 @@ const DENIAL: &str = "access denied: ";
 pub struct Failure {
     /// The stable code.
     pub code: ErrorCode,
-    /// Who leads the partition or coordinates the group, when this node knows.
+    /// The leader of the partition or the coordinator of the group, if this node knows it.
     pub leader: Option<LeaderHint>,
-    /// What it ran into, where there is more to say than the code does.
+    /// Details of the failure, if there is more to report than the code.
     pub detail: Option<Box<FailureDetail>>,
 }
 
 impl Failure {
-    /// A failure with its facts.
+    /// Creates a failure with details.
     #[must_use]
     pub fn new(code: ErrorCode, detail: FailureDetail) -> Self {
         Self {
@@ -71,14 +74,14 @@ impl Failure {
         }
     }
 
-    /// The client lacks a right.
+    /// Creates an authorization failure.
     #[must_use]
     pub fn denied(reason: impl fmt::Display) -> Self {
         let reason = Excerpt::new(format!("{DENIAL}{reason}"));
         Self::new(ErrorCode::InvalidRequest, FailureDetail::Reason(reason))
     }
 
-    /// Which right the client lacks, if that is what failed.
+    /// Returns the reason, if this is an authorization failure.
     #[must_use]
     pub fn denial(&self) -> Option<&str> {
         match (self.code, self.detail.as_deref()?) {
@@ -110,12 +113,12 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Where to go instead.
+/// The node to which the client should send the request instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderHint {
     /// The node.
     pub node: NodeId,
-    /// Its epoch; a hint with a lower one than already known is stale.
+    /// The leader's epoch. A client ignores a hint whose epoch is lower than the one it knows.
     pub epoch: LeaderEpoch,
 }
 
@@ -130,36 +133,37 @@ impl From<ErrorCode> for Failure {
 pub trait ClientApi {
     /// The cluster as this node sees it.
     async fn describe_cluster() -> Result<ClusterInfo, Failure>;
-    /// Layout of some or all topics.
+    /// Describes the partitions and leaders of some or all topics.
     async fn topics(request: TopicsRequest) -> Result<Topics, Failure>;
-    /// Makes a topic; answers when each partition has a leader that can be written.
+    /// Creates a topic. Responds when every partition has a leader that accepts writes.
     async fn create_topic(request: CreateTopic) -> Result<TopicInfo, Failure>;
     /// Changes settings or adds partitions.
     async fn alter_topic(request: AlterTopic) -> Result<TopicInfo, Failure>;
-    /// Deletes a topic and its records. By id: an attempt that arrives late must not delete a topic
-    /// made anew under the name.
+    /// Deletes a topic and its records. It takes an id, so that a delayed attempt cannot delete a
+    /// topic that was recreated under the same name.
     async fn delete_topic(topic_id: TopicId) -> Result<TopicName, Failure>;
     /// Moves leadership to the preferred replicas, or to one node.
     async fn elect_leaders(request: ElectLeaders) -> Result<u32, Failure>;
-    /// A fresh identity for an idempotent producer.
+    /// Allocates a producer id and epoch for an idempotent producer.
     async fn init_producer() -> Result<ProducerIdentity, Failure>;
-    /// Appends record batches. The parts fail or succeed one by one, in request order.
+    /// Appends record batches. Each partition succeeds or fails separately, and replies are in
+    /// request order.
     async fn produce(request: Produce) -> Result<Vec<ProducePartReply>, Failure>;
     /// Reads record batches, waiting for `min_bytes` up to `wait_ms_max`.
     async fn fetch(request: Fetch) -> Result<Vec<FetchPartReply>, Failure>;
-    /// Looks up offsets by time or at the ends.
+    /// Looks up the start offset, the end offset or the offset for a timestamp.
     async fn list_offsets(request: ListOffsets) -> Result<Vec<ListedOffset>, Failure>;
     /// Moves the log start of partitions forward.
     async fn trim(request: Trim) -> Result<(), Failure>;
     /// Which node coordinates a group.
     async fn find_coordinator(group: GroupName) -> Result<NodeAddress, Failure>;
-    /// Joins or rejoins a group; answers at once, assignments come with heartbeats.
+    /// Joins or rejoins a group. Responds immediately; heartbeat responses carry the assignment.
     async fn join_group(request: JoinGroup) -> Result<JoinGroupReply, Failure>;
-    /// Keeps a membership alive and learns what to own or give up.
+    /// Keeps a membership alive and returns the member's assignment.
     async fn group_heartbeat(request: GroupHeartbeat) -> Result<GroupHeartbeatReply, Failure>;
     /// Leaves a group.
     async fn leave_group(request: LeaveGroup) -> Result<(), Failure>;
-    /// Stores offsets. All or none.
+    /// Commits offsets atomically.
     async fn commit_offsets(request: CommitOffsets) -> Result<(), Failure>;
     /// Reads stored offsets, linearizably.
     async fn fetch_offsets(request: FetchOffsets) -> Result<Vec<CommittedOffset>, Failure>;
@@ -169,29 +173,31 @@ pub trait ClientApi {
     async fn describe_group(group: GroupName) -> Result<GroupDescription, Failure>;
     /// Deletes an empty group and its offsets.
     async fn delete_group(group: GroupName) -> Result<(), Failure>;
-    /// Counters of this node, for benchmarks and status.
+    /// Returns this node's counters, for benchmarks and status.
     async fn node_stats() -> Result<NodeStats, Failure>;
-    /// Injects, ends or describes faults of this node; refused unless its configuration allows it.
+    /// Injects, heals or describes faults on this node, if its configuration allows that.
     async fn chaos(request: ChaosRequest) -> Result<ChaosState, Failure>;
-    /// The topic that has this name now, whatever the node knew of it.
+    /// Returns the id of the topic that currently has this name, even if this node's metadata was
+    /// stale.
     async fn current_topic(name: TopicName) -> Result<TopicId, Failure>;
-    /// Raises the cluster's level to the newest that its nodes read, or only tells who is in the way.
+    /// Raises the feature level to the newest that all nodes support, or only reports each node's
+    /// level.
     async fn upgrade_cluster(request: UpgradeCluster) -> Result<ClusterLevel, Failure>;
-    /// What this node finds wrong with itself and the cluster.
+    /// Returns the problems that this node has detected in itself and in the cluster.
     async fn findings() -> Result<NodeFindings, Failure>;
-    /// All nodes as their operator looks at them.
+    /// Returns the operational state of every node.
     async fn node_states() -> Result<Vec<NodeState>, Failure>;
-    /// Moves copies off a node, back to it, or to where there is more room; or tells what would move.
+    /// Starts or cancels a drain, removal or rebalance. A dry run only returns the plan.
     async fn order_moves(request: OrderMoves) -> Result<MovePlan, Failure>;
-    /// Gives every partition of a topic so many replicas; answers how many partitions change.
+    /// Sets the replication factor of a topic. Returns the number of partitions affected.
     async fn set_replication(request: SetReplication) -> Result<u32, Failure>;
-    /// Positions of the groups this node coordinates, many at once.
+    /// Returns one page of committed offsets of the groups that this node coordinates.
     async fn group_positions(request: PositionsRequest) -> Result<PositionsPage, Failure>;
-    /// When records were made, asked of the leaders of their partitions.
+    /// Returns the timestamps of the records at given offsets, in partitions that this node leads.
     async fn record_times(request: RecordTimes) -> Result<Vec<RecordTime>, Failure>;
-    /// Users, rules and quotas, and whether they hold.
+    /// Describes users, ACLs and quotas, and whether they are enforced.
     async fn describe_access(question: AccessQuestion) -> Result<AccessReport, Failure>;
-    /// Changes them, all or nothing.
+    /// Changes users, ACLs and quotas atomically.
     async fn alter_access(request: AccessEdits) -> Result<(), Failure>;
     /// Like `describe_access` without ACLs and quotas, but lists only this user, if it exists.
     async fn describe_user(name: UserName) -> Result<AccessReport, Failure>;

@@ -1,7 +1,7 @@
 //! A native client's connection to one node.
 //!
-//! Invariant: every call has a timeout, and a connection that stays silent past one is dropped;
-//! who holds it makes a new one, since there is no reconnecting here.
+//! Every call has a timeout, and a connection that receives nothing for a whole timeout is closed.
+//! This module does not reconnect; the owner of the connection opens a new one.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::{
 /// Client methods with a timeout of their own.
 pub type ClientCalls = ClientApiClient<CallStub<ClientApiRequest, ClientApiResponse>>;
 
-/// A connection to a node. Clones share it; it ends with the last one.
+/// A connection to a node. It closes when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct ClientConnection {
     stub: CallStub<ClientApiRequest, ClientApiResponse>,
@@ -33,7 +33,7 @@ pub struct ClientConnection {
 }
 
 impl ClientConnection {
-    /// Who answered.
+    /// Returns the identity of the node.
     #[must_use]
     pub fn server(&self) -> &PeerIdentity {
         &self.server
@@ -42,7 +42,7 @@ impl ClientConnection {
     /// Makes one call, such as `|api, context| async move { api.fetch(context, fetch).await }`.
     ///
     /// # Errors
-    /// No answer within `timeout`, or none at all.
+    /// The call timed out or the connection was lost.
     pub async fn call<T, F>(
         &self,
         timeout: Duration,
@@ -68,10 +68,10 @@ impl ClientConnection {
     }
 }
 
-/// Connects to the native listener at `addr`; with `cluster`, only if it belongs to that one.
+/// Connects to the native listener at `addr`. If `cluster` is given, the node must belong to it.
 ///
 /// # Errors
-/// No node that accepts answers there within seconds.
+/// The node cannot be reached within a few seconds, or it refuses the connection.
 pub async fn connect_client(
     env: &Env,
     addr: &str,
@@ -80,10 +80,11 @@ pub async fn connect_client(
     connect_client_at(env, Port::Client, addr, cluster).await
 }
 
-/// Like [`connect_client`], at any kind of port. Even a port that refuses clients reveals if it is of another cluster.
+/// Like [`connect_client`], for any kind of port. Even a port that refuses clients reveals whether
+/// it belongs to another cluster.
 ///
 /// # Errors
-/// Those of [`connect_client`].
+/// The same as [`connect_client`].
 pub async fn connect_client_at(
     env: &Env,
     port: Port,
@@ -97,10 +98,11 @@ pub async fn connect_client_at(
     connected(env, stream, server, cluster)
 }
 
-/// Connects as [`connect_client`] does and logs in.
+/// Connects as [`connect_client`] does, and authenticates.
 ///
 /// # Errors
-/// Those of [`connect_client`]; the node refuses the login, or knows none.
+/// The same as [`connect_client`]. Also fails if the node rejects the credentials or does not
+/// support authentication.
 pub async fn connect_client_as(
     env: &Env,
     addr: &str,

@@ -1,7 +1,7 @@
-//! Cluster matters between nodes: formation, registration and metadata.
+//! Requests between nodes about the cluster: formation, registration and metadata.
 //!
-//! Carried by `PeerApi::cluster` over the control connection, answered by the node's broker.
-//! Metadata commands and outcomes are opaque here; their codec is in crate `metadata`.
+//! They are sent with `PeerApi::cluster` over the control connection, and handled by the broker.
+//! Metadata commands and their outcomes are opaque bytes here; the `metadata` crate encodes them.
 
 use floe_model::{
     ClusterId, LeaderEpoch, Level, LogId, LogIndex, NodeId, NodeUuid, Offset, RaftGroupId,
@@ -14,11 +14,11 @@ use crate::Payload;
 /// A request to another node's broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterRequest {
-    /// What are you, and what do you know of the cluster?
+    /// Asks a seed for its identity and for what it knows about the cluster's formation.
     ProbeSeed {
-        /// The asker's configured cluster name.
+        /// The sender's configured cluster name.
         cluster_name: String,
-        /// The asker's configured seeds with their peer addresses, ascending.
+        /// The sender's configured seeds with their peer addresses, sorted by node id.
         seeds: Vec<(NodeId, String)>,
     },
     /// Proposes a metadata command; the receiver must be the controller.
@@ -26,44 +26,46 @@ pub enum ClusterRequest {
         /// The encoded command.
         command: Payload,
     },
-    /// Confirms that the receiver is still the controller and how far its state is.
+    /// Asks the receiver to confirm that it is still the controller, and to return its read index.
     MetadataReadIndex,
     /// Asks the receiver to hand over groups that it leads.
     TransferLeaders {
         /// The groups and the nodes that should lead them.
         moves: Vec<(RaftGroupId, NodeId)>,
     },
-    /// Asks the controller how far the replicas of the metadata are.
+    /// Asks the controller for the replication progress of the metadata replicas.
     DescribeMetadataGroup,
-    // Sends the asker's facts and asks for the receiver's. Only for nodes whose build reads level 2.
-    /// What the asker knows of itself, for what the receiver knows of itself.
+    /// Sends the sender's facts and requests the receiver's. The receiver must support feature
+    /// level 2.
     ExchangeFacts {
         /// As [`NodeFacts`](crate::NodeFacts) encodes them.
         facts: Payload,
     },
-    /// Somebody chose the receiver to lead these groups: it keeps them.
+    /// Tells the receiver that it was explicitly chosen to lead these groups, so it must keep
+    /// leading them.
     KeepLeaders {
         /// The groups.
         groups: Vec<RaftGroupId>,
     },
-    /// Asks the receiver to mark its disk for a level.
+    /// Asks the receiver to mark its data directory with a feature level.
     Seal {
         /// The level.
         level: Level,
     },
     /// Asks the controller whether the sender may stop now.
     MayStop {
-        /// Whether it is about to, so that no other may meanwhile.
+        /// Whether the sender is about to stop, so that no other node may stop in the meantime.
         takes_turn: bool,
     },
-    /// Asks which nodes lack something of the groups that the receiver leads.
+    /// Asks which nodes have lagging replicas in the Raft groups that the receiver leads.
     NodesBehind,
-    /// Asks what is on the receiver's disk.
+    /// Lists the replicas on the receiver's disk.
     ListReplicas {
-        /// Only groups from this one on.
+        /// For pagination: the first group to list.
         from: RaftGroupId,
     },
-    /// Asks how far the logs are that the receiver leads. Only for nodes whose build reads level 5.
+    /// Requests the log positions of groups that the receiver leads. The receiver must support
+    /// feature level 5.
     LogPositions {
         /// The Raft groups. Those that the receiver does not lead are left out of the reply.
         groups: Vec<RaftGroupId>,
@@ -77,14 +79,14 @@ pub enum ClusterReply {
     Seed(SeedState),
     /// To `ProposeMetadata`: the command is committed and applied.
     Proposed {
-        /// Its place in the metadata log.
+        /// The command's index in the metadata log.
         index: LogIndex,
         /// The encoded outcome.
         outcome: Payload,
     },
     /// To `MetadataReadIndex`.
     ReadIndex {
-        /// Metadata applied up to here holds everything acknowledged before the request.
+        /// Metadata applied up to this index includes every change acknowledged before the request.
         index: Option<LogIndex>,
     },
     /// To `TransferLeaders`.
@@ -105,7 +107,8 @@ pub enum ClusterReply {
     MayStop(StopVerdict),
     /// To `NodesBehind`.
     NodesBehind {
-        /// The nodes, the receiver among them while its own replicas are not all there.
+        /// The lagging nodes. This includes the receiver while any of its own replicas is
+        /// incomplete.
         nodes: Vec<NodeId>,
     },
     /// To `ListReplicas`.
@@ -114,12 +117,12 @@ pub enum ClusterReply {
     LogPositions(Vec<LogPosition>),
 }
 
-/// How far a Raft group's log is, according to its leader.
+/// The position of a Raft group's log, according to its leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogPosition {
     /// The Raft group.
     pub group: RaftGroupId,
-    /// The last committed entry or, from a leader that has not committed in its term yet, its last entry.
+    /// The last committed entry, or the last entry if the leader has not committed in its term yet.
     pub commit: Option<LogId>,
     /// The first uncommitted offset; `None` from a leader that has not committed in its term yet.
     pub high_watermark: Option<Offset>,
@@ -128,13 +131,13 @@ pub struct LogPosition {
 /// What is on a node's disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredReplicas {
-    /// Size of the disk; 0 where that is not known.
+    /// The size of the disk, or 0 if it is unknown.
     pub disk_size_bytes: u64,
     /// What is free there.
     pub disk_free_bytes: u64,
-    /// The bytes of each group's replica, ascending.
+    /// The size in bytes of each replica, sorted by group.
     pub replicas: Vec<(RaftGroupId, u64)>,
-    /// Where the next part begins, if there is one.
+    /// The first group of the next page, if there is one.
     pub next: Option<RaftGroupId>,
 }
 
@@ -160,7 +163,7 @@ pub struct MetadataReplica {
     pub node_uuid: NodeUuid,
     /// Whether it votes.
     pub votes: bool,
-    /// The first entry that it is not known to have; `None` before it was heard of.
+    /// The first entry that the replica is not known to have. `None` until it has responded.
     pub log_end: Option<LogIndex>,
 }
 
@@ -169,13 +172,13 @@ pub struct MetadataReplica {
 pub struct SeedState {
     /// Its configured cluster name.
     pub cluster_name: String,
-    /// Whether its configured seeds equal the asker's.
+    /// Whether its configured seeds equal the sender's.
     pub seeds_agree: bool,
     /// Its disk.
     pub node_uuid: NodeUuid,
-    /// How it registers with the controller, encoded.
+    /// The encoded command with which the node registers with the controller.
     pub registration: Payload,
-    /// The metadata group, once the node has a replica of it or is about to.
+    /// The founding record, once the node has a metadata replica or is about to create one.
     pub founding: Option<FoundingRecord>,
 }
 
@@ -202,13 +205,14 @@ pub struct Founder {
 /// The reasons why a node must not stop now. It may stop if there are none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopVerdict {
-    /// Another node, which is to stop first.
+    /// Another node that has been granted permission to stop first.
     pub turn_of: Option<NodeId>,
-    /// Other nodes that are away or have not caught up.
+    /// Other nodes that are unreachable or lagging.
     pub behind: Vec<NodeId>,
     /// Groups without a leader.
     pub without_leader: u32,
-    /// Nodes that did not tell: they do not answer, or their build does not know the question.
+    /// Nodes whose state is unknown, because they did not respond or their release lacks the
+    /// request.
     pub unasked: Vec<NodeId>,
 }
 

@@ -1,8 +1,8 @@
-//! Raft entries and record batches on the wire.
+//! The wire format of Raft entries and record batches.
 //!
-//! An entry is its fixed header and its parts, so that bodies travel from the sender's memory
-//! to the frame and from the frame to the receiver's log without being joined in between.
-//! Decoding checks all that `Entry::from_wire` checks: a damaged header ends the connection.
+//! An entry is sent as a fixed header and separate parts, so that batch bodies never have to be
+//! concatenated on either side. Decoding validates with `Entry::from_wire`, and a damaged header
+//! closes the connection.
 
 use bytes::Bytes;
 use floe_record::{BATCH_PREFIX_BYTES, BatchError, Entry, EntryBody, StampedBatch};
@@ -23,7 +23,7 @@ impl From<Entry> for WireEntry {
     }
 }
 
-/// Writes bytes as bytes, not as a sequence of numbers.
+/// Serializes as a byte string instead of a sequence of integers.
 struct AsBytes<'a>(&'a [u8]);
 
 impl Serialize for AsBytes<'_> {
@@ -102,10 +102,10 @@ impl WireBatch {
         }
     }
 
-    /// The batch again; the body is shared. Its CRC is unchecked.
+    /// Converts back to a batch without copying the body. The CRC is not checked.
     ///
     /// # Errors
-    /// What `StampedBatch::from_parts` refuses, and a prefix of another length.
+    /// The prefix has the wrong length, or `StampedBatch::from_parts` rejects the batch.
     pub fn into_batch(self) -> Result<StampedBatch, BatchError> {
         StampedBatch::from_parts(prefix_of(&self.prefix)?, self.body.0)
     }

@@ -1,11 +1,13 @@
-//! Node-to-node and client-to-node calls: services, wire forms, connections.
+//! RPC between nodes, and between native clients and nodes: services, wire formats and connections.
 //!
-//! The services are tarpc's; the bytes are ours. A connection is a handshake (who, which
-//! protocol version, which cluster), then frames of a length and a bincode body. Payloads are
-//! slices of the frame they came in. Invariant: whatever bytes arrive end at most their own
-//! connection; memory in use by a connection is bounded before anything is believed.
+//! The services are defined with tarpc, but the transport is Floe's own. A connection starts with a
+//! handshake that exchanges identity, protocol version and cluster id. After that, each frame is a
+//! length followed by a bincode body. Decoded payloads are slices of their frame.
 //!
-//! Every call has a deadline and every connection an owner that joins its tasks.
+//! Invariants:
+//! - Malformed input can close only the connection on which it arrived.
+//! - The memory of a connection is bounded, whatever lengths the peer announces.
+//! - Every call has a deadline, and every connection has an owner that joins its tasks.
 
 mod call;
 mod client_api;

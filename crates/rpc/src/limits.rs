@@ -1,4 +1,4 @@
-//! How much a connection may hold, by its kind.
+//! Timeouts and memory limits for each kind of connection.
 
 use std::time::Duration;
 
@@ -6,23 +6,25 @@ use floe_model::limits::{CONTROL_FRAME_BYTES_MAX, FRAME_BYTES_MAX};
 
 use crate::Channel;
 
-/// Time for a peer to say who it is, and for a node to answer.
+/// The time limit for the whole handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for a connection to be made, without the DNS lookup and the handshake: one SYN and its first repeat.
+/// The time limit for the TCP connect, without DNS lookup and handshake. It allows one SYN
+/// retransmission.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Longest that a request may ask a server to work on it.
+/// The longest timeout that a server accepts for a request.
 pub(crate) const TTL_MAX: Duration = Duration::from_secs(120);
-/// Bytes read from a socket at once, and written bytes that may wait before more are encoded.
+/// The size of one socket read, and the amount of unsent output at which encoding pauses.
 pub(crate) const BUFFER_BYTES: usize = 64 << 10;
 
-/// Bounds of one accepted connection. Reading stops at either, so TCP pushes back.
+/// Limits of one accepted connection. At either limit the server stops reading, so TCP applies back
+/// pressure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServerLimits {
     /// Requests worked on at once.
     pub requests_in_flight: usize,
-    /// Frame bytes of the requests worked on at once. One request is always admitted.
+    /// The total frame size of the requests in progress. One request is always admitted.
     pub bytes_in_flight: usize,
-    /// Time for the peer to take a reply, once others wait for its memory.
+    /// How long the peer may leave a reply unread while other connections wait for its memory.
     pub taking_limit: Duration,
 }
 
@@ -39,17 +41,18 @@ impl Default for ServerLimits {
 /// Bounds of a link to one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LinkLimits {
-    /// Bytes of appends that wait for a call or for its reply.
+    /// The total size of the appends that are queued or in flight.
     pub append_bytes: usize,
     /// Time for an append call to be answered.
     pub append_timeout: Duration,
-    /// Append calls in flight, beyond which a call leaves only when it is full.
+    /// The number of append calls in flight above which only full calls are sent.
     pub append_calls: usize,
-    /// Append calls in flight at most. Times `call_bytes`, this is the link's window.
+    /// The maximum number of append calls in flight. Multiplied by `call_bytes`, it is the link's
+    /// window.
     pub full_calls: usize,
     /// Appends in one call.
     pub call_appends: usize,
-    /// Bytes in one call, exceeded only by a single append.
+    /// The size limit of one call. Only a call with a single append may exceed it.
     pub call_bytes: usize,
 }
 

@@ -1,8 +1,13 @@
-//! The link to one other node: appends, control and bulk over a connection each.
+//! The link to one peer node, which has three connections: data (appends), control and bulk
+//! (snapshots).
 //!
-//! The control connection is made at once and kept; it tells whether the peer can be reached.
-//! Invariant: nothing that cannot be sent soon is kept: while a connection is down its messages
-//! fail at once, and what waits is bounded in bytes. The link's tasks end with it.
+//! The control connection is opened immediately and kept open. Its state shows whether the peer is
+//! reachable.
+//!
+//! Invariants:
+//! - While a connection is down, its messages fail immediately instead of being queued.
+//! - Queued messages are bounded in bytes.
+//! - The link's tasks end when the link is dropped.
 
 pub(crate) mod connection;
 pub(crate) mod health_report;
@@ -31,21 +36,21 @@ use crate::{
     PeerApiRequest, PeerApiResponse, PeerIdentity, Refusal,
 };
 
-/// Largest append; leaves room for what a frame holds around it.
+/// The maximum size of one append. It leaves space for the rest of the frame.
 const APPEND_BYTES_MAX: usize = FRAME_BYTES_MAX - (64 << 10);
-/// Appends that wait at most; their bytes are bounded besides.
+/// The maximum number of queued appends. Their total size has a separate limit.
 const APPENDS_QUEUED_MAX: usize = 16 << 10;
 
-/// Whom a link is to.
+/// The peer that a link connects to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerTarget {
     /// The node.
     pub node_id: NodeId,
     /// Its peer listener, `host:port`.
     pub addr: String,
-    /// Where it may listen instead, and with which disk: tried when it does not answer for long.
+    /// An alternative address and the disk id expected there, tried when `addr` stays unreachable.
     pub other_addr: Option<(String, NodeUuid)>,
-    /// Its disk, when on record; another one is refused.
+    /// The peer's registered disk id, if known. A node with another disk is refused.
     pub node_uuid: Option<NodeUuid>,
 }
 
@@ -54,19 +59,20 @@ pub struct PeerTarget {
 pub enum LinkState {
     /// Connected.
     Up {
-        /// Who answered.
+        /// The identity of the peer.
         identity: PeerIdentity,
     },
     /// Not connected.
     Down {
-        /// Nobody listens at the peer's port: its process is gone.
+        /// Whether the TCP connection was refused, which means that the peer's process is not
+        /// running.
         refused: bool,
-        /// Why the peer, or this side, refused the other at the last attempt.
+        /// The reason, if either side refused the last handshake.
         refusal: Option<Refusal>,
     },
 }
 
-/// Why a message has no answer.
+/// Why a message received no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
     /// There is no connection; the message was not sent.
@@ -78,7 +84,7 @@ pub enum LinkError {
     /// The connection was lost; the outcome is unknown.
     #[error("connection lost")]
     Closed,
-    /// Too many bytes wait already; the message was not sent.
+    /// The link's queue is full; the message was not sent.
     #[error("link full")]
     Full,
     /// The message is larger than a frame; it was not sent.
@@ -95,7 +101,7 @@ pub enum LinkError {
 /// Peer methods with a timeout of their own.
 pub type PeerCalls = PeerApiClient<CallStub<PeerApiRequest, PeerApiResponse>>;
 
-/// The link to one other node. Clones share it; it ends with the last one.
+/// The link to one peer node. It closes when the last clone is dropped.
 #[derive(Clone)]
 pub struct PeerLink {
     shared: Arc<LinkCore>,
@@ -106,7 +112,7 @@ struct LinkCore {
     data: Arc<Line>,
     bulk: Arc<Line>,
     appends: mpsc::Sender<QueuedAppend>,
-    /// Bytes that appends may still take.
+    /// The remaining memory budget for appends, with one permit per byte.
     room: Arc<Semaphore>,
     room_bytes: usize,
     stop: CancellationToken,
@@ -115,8 +121,8 @@ struct LinkCore {
 }
 
 impl PeerLink {
-    /// Starts the link, inside a runtime; `me` is what this node says of itself whenever it
-    /// connects.
+    /// Starts the link's tasks on the current runtime. Each handshake sends the current value of
+    /// `me`.
     #[must_use]
     pub fn start(
         env: &Env,
@@ -153,9 +159,11 @@ impl PeerLink {
         }
     }
 
-    /// Queues an append, in order behind all earlier ones of this link when this returns. Many
-    /// share a call and its fate: the receiver must not let one group hold up the others long.
-    /// While the link is down this fails at once; the caller paces its retries.
+    /// Queues an append behind all earlier appends of this link, before returning the future.
+    ///
+    /// Appends of many groups share one call and its outcome, so the receiver must not let one
+    /// group delay the others for long. While the link is down this fails immediately, and the
+    /// caller must rate-limit its retries.
     pub fn append(
         &self,
         request: AppendEntries,
@@ -197,7 +205,7 @@ impl PeerLink {
     /// `|api, context| async move { api.vote(context, request).await }`.
     ///
     /// # Errors
-    /// There is no connection, or no answer within `timeout`.
+    /// There is no connection, or the call timed out.
     pub async fn control<T, F>(
         &self,
         timeout: Duration,
@@ -230,7 +238,7 @@ impl PeerLink {
         self.shared.control.state()
     }
 
-    /// The peer was heard of otherwise: dial now, without waiting for the end of a pause.
+    /// Reconnects without waiting for the backoff. Call this when the peer is known to be up again.
     pub fn redial_now(&self) {
         for line in [&self.shared.control, &self.shared.data, &self.shared.bulk] {
             line.redial_now();
@@ -250,7 +258,7 @@ impl PeerLink {
     }
 }
 
-/// One call on `line`; waiting for the connection counts against `timeout`.
+/// Makes one call on `connection`. Waiting for the connection counts towards `timeout`.
 async fn call<T, F>(
     line: &Line,
     timeout: Duration,

@@ -1,9 +1,11 @@
-//! Bytes that are decoded without a copy.
+//! Zero-copy decoding of byte fields.
 //!
-//! While a frame is decoded its bytes stand in a thread-local; a [`Payload`] found inside it
-//! becomes a slice of the frame. Invariant: under `PinPolicy::Bounded` what is kept of a frame
-//! holds at most about [`PIN_FACTOR`] times its own size; smaller pieces are copied out, so that
-//! a few bytes kept for long cannot hold megabytes.
+//! While a frame is being decoded, a thread-local refers to it, and each [`Payload`] inside it
+//! becomes a slice of the frame.
+//!
+//! Invariant: under `PinPolicy::Bounded`, a payload keeps at most about [`PIN_FACTOR`] times its
+//! own size alive. Smaller payloads are copied, so that a few long-lived bytes cannot pin
+//! megabytes.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -15,19 +17,20 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::BUFFER_BYTES;
 
-/// A piece shorter than its buffer divided by this is copied under `PinPolicy::Bounded`.
+/// Under `PinPolicy::Bounded`, a payload is copied if its buffer is more than this many times
+/// larger.
 const PIN_FACTOR: usize = 4;
 
 /// Opaque bytes on the wire.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Payload(pub Bytes);
 
-/// Whether small pieces may hold their frame.
+/// Whether small payloads may keep their whole frame alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PinPolicy {
-    /// Requests: a server may keep pieces for long.
+    /// For requests, because a server may keep their payloads for a long time.
     Bounded,
-    /// Replies and single values: the frame lives as long as its largest user anyway.
+    /// For replies and single values, whose payloads all have about the same lifetime.
     Free,
 }
 
@@ -35,7 +38,7 @@ thread_local! {
     static FRAME: RefCell<Option<(Bytes, PinPolicy)>> = const { RefCell::new(None) };
 }
 
-/// Names the frame that this thread decodes until it is dropped.
+/// Sets the frame that this thread is decoding, until the guard is dropped.
 pub(crate) struct FrameGuard(());
 
 impl FrameGuard {
@@ -51,7 +54,7 @@ impl Drop for FrameGuard {
     }
 }
 
-/// `part` as a slice of the frame in hand, or as a copy.
+/// Returns `part` as a slice of the current frame, or as a copy.
 fn share(part: &[u8]) -> Bytes {
     FRAME.with_borrow(|frame| match frame {
         Some((frame, pinning)) if lies_in(frame, part) => {
@@ -68,7 +71,7 @@ fn share(part: &[u8]) -> Bytes {
     })
 }
 
-/// Bytes of the buffer that `part`, decoded a moment ago from the frame in hand, keeps alive.
+/// Returns the size of the buffer that `part`, just decoded from the current frame, keeps alive.
 pub(crate) fn held_by(part: &Bytes) -> usize {
     FRAME.with_borrow(|frame| match frame {
         Some((frame, _)) if lies_in(frame, part) => frame.len().max(BUFFER_BYTES),

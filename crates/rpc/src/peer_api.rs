@@ -1,9 +1,9 @@
-//! What nodes ask of each other: the `PeerApi` service and its messages.
+//! The protocol between nodes: the `PeerApi` service and its messages.
 //!
-//! Plain data. The wire is positional: methods and fields are only ever appended together with
-//! a new protocol version. `append` goes over the data connection, `snapshot_chunk` over bulk,
-//! all else over control. Raft votes are opaque bytes here. A message for a replica names the
-//! replica and the disk it is meant for; another one refuses it.
+//! The encoding is positional, so methods and fields may only be appended, together with a new
+//! protocol version. `append` uses the data connection, `snapshot_chunk` the bulk connection, and
+//! everything else the control connection. Raft votes are opaque bytes here. A message names the
+//! replica and the disk that it is addressed to, and any other replica rejects it.
 
 use floe_model::{Incarnation, LeaderEpoch, LogId, NodeUuid, RaftGroupId, ReplicaId, Term};
 use serde::{Deserialize, Serialize};
@@ -19,38 +19,38 @@ pub trait PeerApi {
     async fn vote(request: VoteRequest) -> VoteReply;
     /// Asks whether a vote would be given.
     async fn pre_vote(request: VoteRequest) -> VoteReply;
-    /// Tells a follower to stand for leader at once.
+    /// Tells a follower to start an election immediately.
     async fn transfer_leader(request: TransferLeader) -> TransferReply;
-    /// A piece of a snapshot.
+    /// Sends one chunk of a snapshot.
     async fn snapshot_chunk(request: SnapshotChunk) -> SnapshotReply;
-    /// A sign of life with what the sender leads.
+    /// Sends a heartbeat that lists the Raft groups that the sender leads.
     async fn beat(beat: Beat) -> BeatReply;
-    /// Whether the receiver, too, holds these groups to be leaderless.
+    /// Asks whether the receiver also considers these groups to have no leader.
     async fn agree_leaderless(request: AgreeLeaderless) -> AgreeLeaderlessReply;
-    /// Reports where the logs of a restarted node end, so that the receiver can check them against what was
-    /// acknowledged.
+    /// Reports where the logs of a restarted node end, so that the receiver can check them against
+    /// the entries that the node acknowledged earlier.
     async fn last_log_ids(request: LastLogIds) -> LastLogIdsReply;
     /// Cluster matters: formation, registration, metadata.
     async fn cluster(request: ClusterRequest) -> Result<ClusterReply, Failure>;
 }
 
-/// Whom a message is from and for.
+/// The sender and the recipient of a Raft message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     /// The group.
     pub group: RaftGroupId,
     /// The sending replica.
     pub from: ReplicaId,
-    /// The replica meant.
+    /// The receiving replica.
     pub to: ReplicaId,
-    /// The disk that replica lives on.
+    /// The disk that holds the receiving replica.
     pub to_node_uuid: NodeUuid,
 }
 
 /// Entries for one replica of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendEntries {
-    /// From and for whom.
+    /// The sender and the recipient.
     pub route: Route,
     /// The leader's vote.
     pub vote: Payload,
@@ -58,12 +58,12 @@ pub struct AppendEntries {
     pub prev: Option<LogId>,
     /// The leader's commit.
     pub commit: Option<LogId>,
-    /// The entries; none is a heartbeat.
+    /// The entries. An empty list is a heartbeat.
     pub entries: Vec<WireEntry>,
 }
 
 impl AppendEntries {
-    /// An upper bound of the bytes this takes on the wire, a few percent above them.
+    /// Returns an upper bound on the encoded size, which is at most a few percent too high.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         let entries: usize = self
@@ -89,17 +89,17 @@ pub struct AppendReply {
 pub enum AppendOutcome {
     /// All entries are durable.
     Appended,
-    /// Entries up to this one are durable; the rest was not taken.
+    /// The entries up to this one are durable, and the rest were not accepted.
     AppendedUpto(Option<LogId>),
-    /// The entry before the first one sent is not there.
+    /// The follower's log does not contain the entry `prev`.
     Conflict,
     /// The replica has seen this higher vote.
     HigherVote(Payload),
-    /// No such group here, or not this replica of it.
+    /// The node does not have this group, or has a different replica of it.
     UnknownReplica,
     /// The replica's log is damaged.
     Damaged,
-    /// Not now: the store is full.
+    /// The storage is full, so the leader must retry later.
     Busy,
     /// The replica stopped.
     Stopped,
@@ -108,13 +108,14 @@ pub enum AppendOutcome {
 /// A request for a vote.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteRequest {
-    /// From and for whom.
+    /// The sender and the recipient.
     pub route: Route,
     /// The candidate's vote.
     pub vote: Payload,
     /// The end of the candidate's log.
     pub last_log_id: Option<LogId>,
-    /// The leader itself asked the candidate to stand: its lease need not be honoured.
+    /// Whether the leader asked the candidate to take over, so that voters may ignore the leader's
+    /// lease.
     pub leadership_transfer: bool,
 }
 
@@ -130,16 +131,16 @@ pub enum VoteReply {
         /// The end of the voter's log.
         last_log_id: Option<LogId>,
     },
-    /// No such group here, or not this replica of it.
+    /// The node does not have this group, or has a different replica of it.
     UnknownReplica,
     /// The replica may not vote: damaged, fenced or stopped.
     MayNotVote,
 }
 
-/// An order to stand.
+/// A request to start an election, for a leader transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferLeader {
-    /// From and for whom.
+    /// The sender and the recipient.
     pub route: Route,
     /// The leader's vote.
     pub vote: Payload,
@@ -150,16 +151,16 @@ pub struct TransferLeader {
 /// The answer to a [`TransferLeader`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransferReply {
-    /// The replica will stand once its log is complete.
+    /// The replica will start an election once it has the leader's whole log.
     Accepted,
-    /// It will not.
+    /// The replica will not start an election.
     Refused,
 }
 
-/// A piece of a snapshot.
+/// One chunk of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotChunk {
-    /// From and for whom.
+    /// The sender and the recipient.
     pub route: Route,
     /// The leader's vote.
     pub vote: Payload,
@@ -178,24 +179,25 @@ pub struct SnapshotChunk {
 /// The answer to a [`SnapshotChunk`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotReply {
-    /// The piece, or with the last one the snapshot, is taken. Carries the receiver's vote.
+    /// The chunk is accepted; after the last chunk, the whole snapshot is. Carries the receiver's
+    /// vote.
     Accepted(Payload),
     /// Start again from byte 0.
     Restart,
-    /// No such group here, or not this replica of it.
+    /// The node does not have this group, or has a different replica of it.
     UnknownReplica,
     /// The store cannot take it.
     Failed,
 }
 
-/// A sign of life.
+/// A heartbeat between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beat {
-    /// The sender's.
+    /// The sender's incarnation.
     pub incarnation: Incarnation,
-    /// Place in the sequence of this connection, from 0; frame 0 carries all claims.
+    /// The sequence number on this connection, from 0. Frame 0 carries all claims.
     pub seq: u64,
-    /// Groups led since the frame before, or all of them in frame 0.
+    /// The groups that the sender has started leading since the previous frame. Frame 0 lists all.
     pub claims: Vec<Claim>,
     /// Groups no longer led.
     pub withdrawn: Vec<RaftGroupId>,
@@ -213,22 +215,23 @@ pub struct Claim {
 /// The answer to a [`Beat`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BeatReply {
-    /// Taken.
+    /// The heartbeat was accepted.
     Heard,
-    /// A frame is missing: send all claims again as frame 0.
+    /// The receiver missed a frame, so the sender must resend all claims as frame 0.
     Restart,
-    /// Taken. Groups that the sender claims have a later leader: the claims of that one.
+    /// The heartbeat was accepted, but some claimed groups have a newer leader. Carries the newer
+    /// claims.
     Succeeded(Vec<Claim>),
 }
 
-/// A question whether groups have no leader, before one is deposed.
+/// Asks voters to confirm that groups have no leader, before a candidate starts an election.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgreeLeaderless {
     /// One question per group.
     pub questions: Vec<LeaderlessQuestion>,
 }
 
-/// May the asker stand in this group?
+/// Asks whether the sender may start an election in one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderlessQuestion {
     /// From the candidate to a voter.
@@ -247,20 +250,20 @@ pub struct AgreeLeaderlessReply {
 /// What a voter thinks of a candidate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaderlessVerdict {
-    /// There is no leader here either: stand.
+    /// The voter sees no leader either, so the candidate may start an election.
     Agreed,
     /// The group has a live leader.
     HasLeader,
-    /// The voter's own log is longer: the candidate cannot win its vote.
+    /// The voter's log is longer, so it would not vote for the candidate.
     LongerLog,
-    /// No such replica, or one that may not vote.
+    /// The replica does not exist or may not vote.
     MayNotVote,
 }
 
-/// Where the logs of a restarted replica's groups end.
+/// The log ends of the replicas on a restarted node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastLogIds {
-    /// By group; at most some thousands a message.
+    /// One entry per group, up to a few thousand per message.
     pub logs: Vec<LogEnd>,
 }
 
@@ -271,7 +274,7 @@ pub struct LogEnd {
     pub group: RaftGroupId,
     /// The restarted replica.
     pub replica: ReplicaId,
-    /// Its term when it was started: nothing acknowledged in an earlier one can be judged.
+    /// The replica's term at startup. Acknowledgements from earlier terms cannot be checked.
     pub term: Term,
     /// Its last entry when it was started.
     pub last_log_id: Option<LogId>,
@@ -280,6 +283,7 @@ pub struct LogEnd {
 /// The answer to a [`LastLogIds`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastLogIdsReply {
-    /// Groups whose log must have reached further: their replicas are damaged.
+    /// The groups in which the replica has lost entries that it acknowledged, so that it is
+    /// damaged.
     pub damaged: Vec<RaftGroupId>,
 }

@@ -1,4 +1,4 @@
-//! Accepted connections: handshake, then a session.
+//! Serves an accepted connection: first the handshake, then the requests.
 
 pub(crate) mod in_flight;
 pub(crate) mod session;
@@ -23,10 +23,10 @@ use crate::{
 /// Why an accepted connection ended, other than by its peer closing it.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
-    /// It never came to requests.
+    /// The handshake failed.
     #[error("handshake failed: {0}")]
     Handshake(#[from] HandshakeError),
-    /// It broke, or its peer sent what is no request.
+    /// The connection broke, or the peer sent a malformed request.
     #[error(transparent)]
     Frame(#[from] FrameError),
 }
@@ -36,22 +36,24 @@ pub enum ConnectionError {
 pub struct ClientPort<'a> {
     /// The node.
     pub me: &'a PeerIdentity,
-    /// What the port has under the protocol.
+    /// The port's TLS configuration, if any.
     pub tls: Option<&'a Arc<dyn Tls>>,
-    /// Who lets clients in. Without it nobody can log in, and nobody has to.
+    /// Authenticates clients. Without it, all clients are anonymous and are accepted.
     pub gate: Option<&'a dyn ClientGate>,
-    /// What the handlers use to stop the reading of this connection.
+    /// Lets handlers pause reading from this connection.
     pub read_gate: Option<&'a ReadGate>,
 }
 
-/// Serves a native client until it disconnects or `stop` is cancelled, over TLS if the port has it.
-/// `make_handler` turns the caller's identity into a handler such as
-/// `move |context, request| service.clone().serve().serve(context, request)`. Handlers start in arrival order
-/// up to their first wait, then run concurrently. `memory_wanted` makes futures that resolve when others wait
-/// for reply memory; a client that reads no replies is then disconnected.
+/// Serves a native client until it disconnects or `stop` is cancelled. Uses TLS if the port has it.
+///
+/// `make_handler` turns the caller's identity into a handler such as `move |context, request|
+/// service.clone().serve().serve(context, request)`. Handlers start in arrival order, and run
+/// concurrently from their first await. `memory_wanted` returns a future that resolves when other
+/// connections wait for reply memory. A client that does not read its replies is then disconnected.
 ///
 /// # Errors
-/// The handshake failed, the connection broke, or the client sent garbage or took no replies.
+/// The handshake failed, the connection broke, or the client sent malformed data or did not read
+/// its replies.
 pub async fn serve_client<M, H, F, W, G>(
     connection: Connection,
     port: ClientPort<'_>,
@@ -106,14 +108,14 @@ where
     Ok(session.run(&stop).await?)
 }
 
-/// Serves another node on one channel until it goes or `stop` is cancelled. `verify` judges what
-/// the handshake cannot: whether this disk is the node's. A client is refused; one that expects
-/// another cluster hears that first. The handler is called, and its future
-/// polled once, in arrival order; with `PeerLink::append` this makes appends FIFO from queueing
-/// at one node to the handler at the other, as long as one connection lasts.
+/// Serves one connection from another node until it disconnects or `stop` is cancelled.
+///
+/// `verify` checks what the handshake cannot: whether the disk id is the one registered for that
+/// node. Native clients are refused. Each handler is called and polled once in arrival order.
+/// Together with `PeerLink::append`, this delivers the appends of one connection in FIFO order.
 ///
 /// # Errors
-/// The handshake failed, the connection broke, or the peer sent garbage.
+/// The handshake failed, the connection broke, or the peer sent malformed data.
 pub async fn serve_peer<V, M, H, F>(
     connection: Connection,
     tls: Option<Arc<dyn Tls>>,

@@ -1,9 +1,13 @@
-//! The one module that holds bincode: values to bytes and back.
+//! Serialization with bincode. No other module uses bincode directly.
 //!
-//! `encode` and `decode` are for values that stand alone (commands, states, votes): a format
-//! version byte, then the value. Frames of a connection carry no version byte, the handshake
-//! names it. Invariant: decoding never allocates for a length it was merely told, beyond
-//! [`BYTES_MAX`] at once; every byte must be used.
+//! `encode` and `decode` handle standalone values such as commands, states and votes. They start
+//! with a format version byte. Frames on a connection have no version byte, because the handshake
+//! has agreed on the version.
+//!
+//! Invariants:
+//! - Decoding never allocates more than [`BYTES_MAX`] at once, whatever lengths the input
+//!   announces.
+//! - Decoding must consume all input.
 
 use bincode::config::{self, Config};
 use bincode::enc::write::Writer;
@@ -21,7 +25,7 @@ pub const BYTES_MAX: usize = FRAME_BYTES_MAX;
 /// Format of values that stand alone.
 const VERSION: u8 = 1;
 
-/// Why bytes are not the value asked for, or a value has no bytes.
+/// Why a value could not be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     /// Another format version.
@@ -33,7 +37,7 @@ pub enum WireError {
     /// No bytes at all.
     #[error("no bytes")]
     Empty,
-    /// More bytes than any value may have.
+    /// The value exceeds the size limit.
     #[error("more than {limit_bytes} bytes")]
     TooLarge {
         /// Bytes allowed.
@@ -42,7 +46,7 @@ pub enum WireError {
     /// Not this type's encoding.
     #[error("undecodable: {0}")]
     Undecodable(DecodeError),
-    /// A value that refuses to be encoded.
+    /// The value's `Serialize` implementation failed.
     #[error("unencodable: {0}")]
     Unencodable(EncodeError),
     /// Bytes follow the value.
@@ -64,10 +68,10 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, WireError> {
     Ok(bytes.freeze())
 }
 
-/// The value in `bytes`. Payloads inside it are slices of `bytes`.
+/// Decodes a value. Payloads inside it are slices of `bytes`.
 ///
 /// # Errors
-/// Anything but exactly what [`encode`] writes for a `T`.
+/// `bytes` is not exactly what [`encode`] writes for a `T`.
 pub fn decode<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, WireError> {
     match bytes.first() {
         Some(&VERSION) => {}
@@ -77,8 +81,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, WireError> {
     decode_frame(&bytes.slice(1..), BYTES_MAX, PinPolicy::Free)
 }
 
-/// Appends the encoding of `value`, at most `limit_bytes`, without a version byte. On error `out`
-/// may hold a part of it.
+/// Appends the encoding of `value` without a version byte, up to `limit_bytes`. After an error,
+/// `out` may contain a partial encoding.
 pub(crate) fn append<T: Serialize + ?Sized>(
     value: &T,
     out: &mut BytesMut,
@@ -95,7 +99,7 @@ pub(crate) fn append<T: Serialize + ?Sized>(
     })
 }
 
-/// Reads a value without version byte that takes all of `frame`.
+/// Decodes a value that has no version byte and fills all of `frame`.
 pub(crate) fn decode_frame<T: DeserializeOwned>(
     frame: &Bytes,
     limit_bytes: usize,
@@ -104,7 +108,8 @@ pub(crate) fn decode_frame<T: DeserializeOwned>(
     if frame.len() > limit_bytes {
         return Err(WireError::TooLarge { limit_bytes });
     }
-    // bincode's limit is a type; it bounds what a forged length can make a decoder reserve.
+    // bincode's limit is a type parameter. It bounds what a forged length can make the decoder
+    // allocate.
     if limit_bytes <= CONTROL_FRAME_BYTES_MAX {
         let config = config::standard().with_limit::<CONTROL_FRAME_BYTES_MAX>();
         decode_with(frame, pinning, config)
@@ -114,7 +119,7 @@ pub(crate) fn decode_frame<T: DeserializeOwned>(
     }
 }
 
-/// Reads a value at the start of `frame` and says how many bytes it takes.
+/// Decodes a value at the start of `frame`, and also returns its encoded length.
 pub(crate) fn decode_start<T: DeserializeOwned>(frame: &[u8]) -> Result<(T, usize), WireError> {
     let config = config::standard().with_limit::<CONTROL_FRAME_BYTES_MAX>();
     bincode::serde::decode_from_slice(frame, config).map_err(WireError::Undecodable)
@@ -137,7 +142,7 @@ fn decode_with<T: DeserializeOwned>(
     }
 }
 
-/// Where encoded bytes go; `UnexpectedEnd` when there would be too many.
+/// The output buffer of the encoder. It returns `UnexpectedEnd` when the size limit is exceeded.
 struct Appender<'a> {
     room_bytes: usize,
     out: &'a mut BytesMut,

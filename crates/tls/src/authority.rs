@@ -1,4 +1,4 @@
-//! Makes certificates: an authority, and those that it signs for nodes and clients.
+//! Creates a certificate authority (CA), and issues certificates for nodes and clients.
 
 use floe_env::node_uri;
 use floe_model::NodeId;
@@ -18,27 +18,27 @@ use crate::explain::day_of;
 /// A new certificate is backdated by this much, so that a machine whose clock is behind accepts it.
 const BEGINS_BEFORE: Duration = Duration::hours(1);
 
-/// Why no certificate was made.
+/// Why a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    /// The authority's files are no such files, or of two authorities.
+    /// The CA's files are invalid, or the key does not belong to the certificate.
     #[error("these are not the certificate and the key of one authority")]
     NoAuthority,
-    /// A name that no certificate can have.
+    /// The certificate could not be generated, for example because a name is invalid.
     #[error("no certificate: {0}")]
     Refused(#[from] rcgen::Error),
 }
 
-/// From when to when a certificate is good.
+/// The validity period of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// Now, seconds since 1970.
+    /// The current time, in seconds since the Unix epoch.
     pub now_s: i64,
-    /// For how long.
+    /// The length of the period.
     pub days: u32,
 }
 
-/// A private key as it stands in a file. It has no `Debug`, so that it reaches no log.
+/// A private key in PEM format. It does not implement `Debug`, so that it cannot be logged.
 pub struct PrivateKeyPem(String);
 
 impl PrivateKeyPem {
@@ -55,21 +55,21 @@ pub struct IssuedCertificate {
     pub certificate: String,
     /// In PEM form.
     pub key: PrivateKeyPem,
-    /// The last day of the certificate, as YYYY-MM-DD.
+    /// The expiry date, as YYYY-MM-DD.
     pub ends_on: String,
 }
 
-/// Who signs.
+/// A CA that can issue certificates.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     ends_at_s: i64,
 }
 
 impl Authority {
-    /// Makes a new authority.
+    /// Creates a new CA.
     ///
     /// # Errors
-    /// The system has no random numbers.
+    /// The system's random number generator failed.
     pub fn make(name: &str, validity: Validity) -> Result<IssuedCertificate, IssueError> {
         let mut params = params(name, validity, i64::MAX);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -79,10 +79,10 @@ impl Authority {
         Ok(issued(&params, &certificate, &key))
     }
 
-    /// The authority whose files these are.
+    /// Loads a CA from its PEM certificate and key.
     ///
     /// # Errors
-    /// The files are not the certificate and key of one authority.
+    /// The files are not a CA certificate and its key.
     pub fn read(certificate: &str, key: &str) -> Result<Self, IssueError> {
         let none = |_| IssueError::NoAuthority;
         let key = KeyPair::from_pem(key).map_err(none)?;
@@ -100,10 +100,11 @@ impl Authority {
         Ok(Self { issuer, ends_at_s })
     }
 
-    /// For nodes of a cluster, which clients reach at `hosts`: names and addresses.
+    /// Issues a certificate for nodes of a cluster. `hosts` are the DNS names and IP addresses at
+    /// which clients reach them.
     ///
     /// # Errors
-    /// A name that no certificate can have.
+    /// A name is not valid in a certificate.
     pub fn sign_nodes(
         &self,
         cluster_name: &str,
@@ -119,7 +120,7 @@ impl Authority {
             let uri = Ia5String::try_from(node_uri(cluster_name, *node))?;
             params.subject_alt_names.push(SanType::URI(uri));
         }
-        // A node is the server of some connections to others and the client of the rest.
+        // A node is both a server and a client on connections to its peers.
         params.extended_key_usages = vec![
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
@@ -127,10 +128,10 @@ impl Authority {
         self.sign(params)
     }
 
-    /// For a client.
+    /// Issues a client certificate with `name` as its common name.
     ///
     /// # Errors
-    /// A name that no certificate can have.
+    /// The name is not valid in a certificate.
     pub fn sign_client(
         &self,
         name: &str,
@@ -150,7 +151,7 @@ impl Authority {
     }
 }
 
-/// No certificate is good for longer than its authority's.
+/// Builds the certificate parameters. The validity is capped at `ends_at_s`, when the CA expires.
 fn params(name: &str, validity: Validity, ends_at_s: i64) -> CertificateParams {
     let at = |at_s| OffsetDateTime::from_unix_timestamp(at_s);
     let now = at(validity.now_s).unwrap_or(OffsetDateTime::UNIX_EPOCH);

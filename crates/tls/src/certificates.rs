@@ -26,19 +26,19 @@ use crate::objection::{self, Objection, Usage};
 use crate::session::{self, Means, PEER_IDENTITY_ALPN};
 
 const DAY_S: i64 = 86_400;
-/// Warnings begin so long before a certificate ends.
+/// Warnings start this long before a certificate expires.
 const NOTICE_S: i64 = 30 * DAY_S;
 
-/// Whom a certificate must speak for.
+/// The identity that a certificate must prove.
 pub(crate) enum Holder {
-    /// The node as clients know it.
+    /// The host names at which clients reach the node.
     Hosts {
         /// The advertised hosts.
         hosts: Vec<String>,
         /// The certificates of the same node's peer port.
         peer: Option<Arc<Certificates>>,
     },
-    /// The node as the others know it: this URI.
+    /// The URI by which other nodes identify the node.
     Node(String),
 }
 
@@ -58,7 +58,7 @@ impl Holder {
     }
 }
 
-/// One set of files, and what was made of it last.
+/// One set of certificate files, and the credentials that were last loaded from them.
 pub(crate) struct Certificates {
     files: TlsFiles,
     holder: Holder,
@@ -74,7 +74,7 @@ struct InUse {
     server: Arc<ServerConfig>,
 }
 
-/// What was logged last, so that it is not logged every few seconds.
+/// The last warning logged, so that it is not repeated on every reload.
 #[derive(Default)]
 struct LastWarning {
     fault: Option<String>,
@@ -101,7 +101,8 @@ impl Certificates {
         })
     }
 
-    /// Looks for new files by what is in them: links and times say nothing of that.
+    /// Reloads the files. Changes are detected by content, because symlinks and modification times
+    /// are unreliable.
     pub(crate) fn look(&self) {
         let fault = match InUse::read(&self.files, &self.holder, &self.means, &*self.vfs) {
             Ok(found) => self.judge(found).err(),
@@ -125,7 +126,7 @@ impl Certificates {
         }
     }
 
-    /// Uses what was found if it is new and better.
+    /// Switches to the reloaded credentials if they have changed and pass the renewal checks.
     fn judge(&self, found: InUse) -> Result<(), String> {
         let in_use = self.in_use.load();
         if found.credentials.is_same(&in_use.credentials) {
@@ -165,7 +166,8 @@ impl Certificates {
         if let Some(objection) = self.objections(renewed).into_iter().find(is_new) {
             return Err(format!("it {objection}"));
         }
-        // The root of a public CA is usually not configured, so its chains can only be compared by shape.
+        // The root of a public CA is usually not configured here, so the chain cannot be verified.
+        // At least detect a renewal that lacks the intermediate certificates.
         let is_cut =
             objection::drops_intermediates(&current.certified.cert, &renewed.certified.cert);
         match is_cut && self.verify_chain(renewed) != Some(Ok(())) {
@@ -229,12 +231,13 @@ impl Certificates {
         self.files.ca.is_some()
     }
 
-    /// The settings for accepting a connection.
+    /// The TLS configuration for accepting a connection.
     pub(crate) fn server_config(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.in_use.load().server)
     }
 
-    /// The settings for connecting to the same port of a node: as a peer, or as the console.
+    /// The TLS configuration for connecting to the same port on another node, as a peer or as the
+    /// console.
     pub(crate) fn client_config(&self) -> ClientConfig {
         let credentials = &self.in_use.load().credentials;
         let authorities = self.authorities(credentials);
@@ -247,7 +250,7 @@ impl Certificates {
         }
     }
 
-    /// Whom the certificate should speak for and does not.
+    /// Returns the required host names or node URI that the certificate lacks.
     fn missing(&self, credentials: &Credentials) -> Vec<String> {
         match &self.holder {
             Holder::Hosts { hosts, .. } => {
@@ -267,7 +270,7 @@ impl Certificates {
         is_dated && self.missing(&in_use.credentials).is_empty()
     }
 
-    /// What whoever starts the node should know.
+    /// Returns the warnings to show when the node starts.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let in_use = self.in_use.load();
         let (facts, now_s) = (&in_use.credentials.facts, self.now_s());

@@ -1,4 +1,5 @@
-//! TLS of a native client: it wants a certificate for the host that it was told, by an authority that it was given.
+//! TLS for native clients. The server's certificate must match the host name and be issued by a
+//! configured CA.
 
 use std::io;
 use std::path::Path;
@@ -17,10 +18,11 @@ use crate::files::{FileFault, TlsFiles};
 use crate::node::TlsNet;
 use crate::session::{self, Means};
 
-/// Read from the socket at once. Rustls alone would make a system call for every 4 to 16 KiB.
+/// The size of one socket read. Without buffering, rustls would make a system call for every 4 to
+/// 16 KiB.
 const READ_BYTES: usize = 128 << 10;
 
-/// The same machine, whose clients meet only servers with a certificate by an authority in the file `ca`.
+/// Returns a copy of `env` whose client connections use TLS and trust the CAs in the file `ca`.
 ///
 /// # Errors
 /// The file cannot be read or has no certificate.
@@ -30,10 +32,10 @@ pub fn client_env(env: &Env, ca: &Path) -> Result<Env, FileFault> {
     Ok(around(env, session::client(authorities, None, &means)))
 }
 
-/// The same for a client that shows a certificate, and trusts the authorities in `files`.
+/// Like [`client_env`], for a client that presents the certificate in `files`.
 ///
 /// # Errors
-/// The files cannot be read or do not fit together, or there is no authority.
+/// The files cannot be read, the key does not match the certificate, or no CA is given.
 pub fn certified_env(env: &Env, files: &TlsFiles) -> Result<Env, FileFault> {
     let means = Means::new(Arc::clone(&env.clock));
     let own = Credentials::read(files, &*env.vfs, &means.provider)?;
@@ -49,7 +51,7 @@ pub fn certified_env(env: &Env, files: &TlsFiles) -> Result<Env, FileFault> {
     ))
 }
 
-/// The same machine, whose clients meet only the server that shows this certificate, given in DER.
+/// Returns a copy of `env` whose client connections trust only this DER-encoded server certificate.
 #[must_use]
 pub fn pinned_env(env: &Env, certificate: &[u8]) -> Env {
     let means = Means::new(Arc::clone(&env.clock));

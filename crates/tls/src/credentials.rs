@@ -1,4 +1,5 @@
-//! What was read from one set of files: they fit together, and it is known whom they speak for.
+//! Loads a certificate, its key and the trusted CAs from files, and checks that they belong
+//! together.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -16,7 +17,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use crate::explain::defect;
 use crate::files::{self, FileFault, TlsFiles};
 
-/// What a certificate says of itself.
+/// The names and validity period in a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Facts {
     /// Host names and addresses.
@@ -54,7 +55,7 @@ fn address(bytes: &[u8]) -> Option<String> {
     address.ok().map(|address| address.to_string())
 }
 
-/// A certificate, its key, and who signs those of others.
+/// A certificate, its key, and the CAs trusted to issue the certificates of others.
 pub(crate) struct Credentials {
     pub(crate) certified: Arc<CertifiedKey>,
     pub(crate) facts: Facts,
@@ -89,7 +90,7 @@ impl Credentials {
         })
     }
 
-    /// Whether the other set would change nothing. A certificate has one key.
+    /// Whether both have the same certificates and CAs. Equal certificates imply equal keys.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.certified.cert == other.certified.cert
             && self.authority_certificates == other.authority_certificates
@@ -155,7 +156,7 @@ fn certified_key(
     }
 }
 
-/// The authorities in a file.
+/// Loads the CAs in a file.
 pub(crate) fn authorities(
     vfs: &dyn Vfs,
     path: &Path,

@@ -1,4 +1,4 @@
-//! What rustls says, in words for whoever has to do something about it.
+//! Translates rustls errors into messages that tell an operator what to fix.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use time::OffsetDateTime;
 pub(crate) const IS_CA: &str = "is a CA certificate, which Floe does not accept as the certificate of a node or client; \
     reissue it with basicConstraints=CA:FALSE";
 
-/// The failure of a stream that speaks TLS, or should.
+/// Converts an I/O error from a TLS stream into a `TlsError`.
 pub(crate) fn explain(error: io::Error) -> TlsError {
     let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
     match cause {
@@ -43,7 +43,7 @@ fn fault_of(error: &CertificateError) -> CertificateFault {
         CertificateError::NotValidYetContext { not_before, .. } => CertificateFault::NotYetValid {
             on: day(*not_before),
         },
-        // `BadSignature` means that another authority with the same name signed the certificate.
+        // `BadSignature` means that another CA with the same name issued the certificate.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             CertificateFault::UnknownAuthority
         }
@@ -60,7 +60,8 @@ fn fault_of(error: &CertificateError) -> CertificateFault {
     }
 }
 
-/// Why a certificate fails, and what to do about it. The text continues "the certificate".
+/// Explains why a certificate is rejected and how to fix it. The text completes "the certificate
+/// ...".
 pub(crate) fn defect(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => defect_of(error),
@@ -109,7 +110,7 @@ fn defect_of(error: &CertificateError) -> String {
     text.to_owned()
 }
 
-/// An alert tells little, and clients differ in which one they send.
+/// Explains a TLS alert. The text is vague, because clients differ in which alert they send.
 fn reason_of(alert: AlertDescription) -> String {
     let reason = match alert {
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
@@ -131,7 +132,7 @@ fn reason_of(alert: AlertDescription) -> String {
     reason.to_owned()
 }
 
-/// The name in what the library shows as `DnsName("db1")`.
+/// Extracts the name from rustls' debug format, such as `DnsName("db1")`.
 fn bare(name: &str) -> String {
     let inner = name.split_once('(').map_or(name, |(_, inner)| inner);
     inner.trim_end_matches(')').trim_matches('"').to_owned()
@@ -148,7 +149,7 @@ fn day(time: UnixTime) -> String {
     day_of(i64::try_from(time.as_secs()).unwrap_or(i64::MAX))
 }
 
-/// The day of a time in seconds since 1970, as YYYY-MM-DD.
+/// Formats seconds since the Unix epoch as YYYY-MM-DD.
 pub(crate) fn day_of(at_s: i64) -> String {
     let at = OffsetDateTime::from_unix_timestamp(at_s);
     at.map_or_else(

@@ -1,4 +1,4 @@
-//! The PEM files that TLS is configured by, and what can be wrong with them.
+//! Reads the PEM files that configure TLS.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,62 +11,62 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 const BYTES_MAX: u64 = 4 << 20;
 const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
-/// A certificate, its key, and who signs those of others.
+/// The paths of a certificate, its key and the trusted CAs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The chain, this side's own certificate first.
+    /// The certificate chain, starting with this side's own certificate.
     pub cert: PathBuf,
-    /// The private key of that one.
+    /// The private key of the certificate.
     pub key: PathBuf,
-    /// The authorities that others are judged by.
+    /// The CAs that the other side's certificate is verified against.
     pub ca: Option<PathBuf>,
 }
 
 /// Why files cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FileFault {
-    /// There is nothing to read.
+    /// The file cannot be read.
     #[error("cannot read {}: {source}", .path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// Something else is in it.
+    /// The file contains no PEM certificate.
     #[error("{} has no certificate in PEM form", .path.display())]
     NoCertificate {
         /// The file.
         path: PathBuf,
     },
-    /// Something else is in it.
+    /// The file contains no unencrypted PEM private key.
     #[error("{} has no private key in PEM form, or one with a password", .path.display())]
     NoKey {
         /// The file.
         path: PathBuf,
     },
-    /// Certificate and key are of different pairs.
+    /// The key does not belong to the certificate.
     #[error("the key in {} is not that of the certificate in {}", .key.display(), .cert.display())]
     ForeignKey {
         /// The file of the key.
         key: PathBuf,
-        /// That of the certificate.
+        /// The file of the certificate.
         cert: PathBuf,
     },
-    /// The certificate does not name the node, which must meet others with it.
+    /// The certificate lacks the node URI, which peer connections require.
     #[error("the certificate in {} does not name this node, {uri}", .path.display())]
     NotOfNode {
         /// The file.
         path: PathBuf,
-        /// What would name it.
+        /// The missing URI.
         uri: String,
     },
-    /// It can be read and not used.
+    /// The file is readable, but its content cannot be used.
     #[error("{} cannot be used: {reason}", .path.display())]
     Unusable {
         /// The file.
         path: PathBuf,
-        /// Why not, in words.
+        /// The reason.
         reason: String,
     },
 }

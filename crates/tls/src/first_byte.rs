@@ -1,4 +1,4 @@
-//! A stream whose first byte was looked at already.
+//! Peeks at the first byte of a stream, to detect whether the client uses TLS.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -7,14 +7,14 @@ use std::task::{Context, Poll};
 use floe_env::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
-/// Gives back the byte that was looked at before all others.
+/// A stream that first returns the byte that was peeked at, and then the remaining bytes.
 pub(crate) struct FirstByte {
     byte: Option<u8>,
     stream: Stream,
 }
 
 impl FirstByte {
-    /// Waits for the first byte; there is none when the other side left without a word.
+    /// Waits for the first byte, or for the peer to close the connection.
     pub(crate) async fn read(mut stream: Stream) -> io::Result<Self> {
         let mut byte = [0];
         let count = stream.read(&mut byte).await?;
@@ -22,12 +22,13 @@ impl FirstByte {
         Ok(Self { byte, stream })
     }
 
-    /// Whether a TLS handshake begins here. No frame of Kafka, hello of Floe or request of HTTP begins so.
+    /// Whether the first byte starts a TLS handshake. No valid Kafka, native or HTTP request starts
+    /// with it.
     pub(crate) fn is_tls(&self) -> bool {
         self.byte == Some(0x16)
     }
 
-    /// Whether the other side left without a word.
+    /// Whether the peer closed the connection without sending anything.
     pub(crate) fn is_silent(&self) -> bool {
         self.byte.is_none()
     }

@@ -1,9 +1,12 @@
-//! TLS for the ports of a node and for native clients, and the certificates that it needs.
+//! TLS for a node's ports and for native clients, and certificate generation.
 //!
-//! The only crate that names rustls. Everything cryptographic is done by libraries; here stands which files
-//! count, whom a certificate speaks for, and what its refusal means. Invariants: no switch skips verification;
-//! nothing of a private key reaches an error or a log; sessions are never resumed, so what one port agreed to
-//! is worth nothing at another.
+//! This is the only crate that uses rustls. Libraries do all the cryptography. This crate loads and
+//! reloads certificates, maps them to identities, and explains failures.
+//!
+//! Invariants:
+//! - No setting disables certificate verification.
+//! - No part of a private key appears in an error or a log.
+//! - Sessions are never resumed, so a session from one port cannot be reused on another.
 
 mod authority;
 mod certificates;

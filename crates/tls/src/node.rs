@@ -12,45 +12,46 @@ use crate::files::{FileFault, TlsFiles};
 use crate::port::PortTls;
 use crate::principal::PrincipalRules;
 
-/// Between two looks at the files.
+/// The interval at which the certificate files are reloaded.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Whether a port with TLS also serves those who come without.
+/// Whether a port with TLS also accepts plaintext connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// The first byte tells what is spoken.
+    /// Both are accepted. The first byte shows which one a client uses.
     Optional,
-    /// Nothing without TLS.
+    /// Only TLS is accepted.
     Required,
-    /// Optional, and required once the cluster is closed.
+    /// TLS is optional until the cluster requires authentication, and is required from then on.
     UntilClosed,
 }
 
-/// The ports for clients.
+/// The TLS settings of the client-facing ports.
 #[derive(Clone, Debug)]
 pub struct ClientPorts {
-    /// What clients are shown.
+    /// The certificate presented to clients.
     pub files: TlsFiles,
-    /// Those that have TLS.
+    /// The ports that use TLS.
     pub ports: Vec<(Port, Mode)>,
-    /// Hosts where clients are told to connect.
+    /// The advertised host names.
     pub hosts: Vec<String>,
-    /// Whom the certificates of clients stand for.
+    /// The mapping from client certificates to users.
     pub principals: PrincipalRules,
 }
 
-/// The port for other nodes, and the connections to theirs.
+/// The TLS settings for connections between nodes.
 #[derive(Clone, Debug)]
 pub struct PeerPort {
-    /// What other nodes are shown; with authorities, or it knows nobody.
+    /// The certificate presented to other nodes. It must include the CAs that verify their
+    /// certificates.
     pub files: TlsFiles,
-    /// Whether there is no connection without TLS.
+    /// Whether TLS is required.
     pub mode: Mode,
     /// See [`floe_env::node_uri`].
     pub node_uri: String,
 }
 
-/// What a node's TLS is made of.
+/// The TLS settings of a node.
 #[derive(Clone, Debug, Default)]
 pub struct NodeTlsSettings {
     /// For clients.
@@ -63,15 +64,17 @@ pub struct NodeTlsSettings {
 #[derive(Clone)]
 pub struct NodeTls {
     ports: Vec<(Port, Arc<PortTls>)>,
-    /// Those of the ports, each once. The peer port's come first, because its CAs count for the others too.
+    /// The distinct certificates of the ports. The peer port's come first, because the other ports
+    /// also use its CAs.
     certificates: Vec<Arc<Certificates>>,
 }
 
 impl NodeTls {
-    /// Reads the files.
+    /// Loads the certificate files.
     ///
     /// # Errors
-    /// They cannot be read, do not fit together, or do not name a node that must meet others over TLS.
+    /// A file cannot be read, the key does not match the certificate, or peer TLS is required and
+    /// the certificate does not name this node.
     pub fn load(settings: &NodeTlsSettings, env: &Env) -> Result<Self, FileFault> {
         let load = |files: &TlsFiles, holder| {
             Certificates::load(files.clone(), holder, &env.clock, &env.vfs).map(Arc::new)
@@ -109,7 +112,7 @@ impl NodeTls {
         }));
     }
 
-    /// The same machine, with TLS on these ports.
+    /// Returns a copy of `env` whose network uses TLS on these ports.
     #[must_use]
     pub fn around(&self, env: &Env) -> Env {
         let ports = self.ports.clone();
@@ -128,7 +131,7 @@ impl NodeTls {
         }
     }
 
-    /// What whoever starts the node should know, one sentence each.
+    /// Returns the warnings to show when the node starts.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
@@ -141,22 +144,23 @@ impl NodeTls {
         warnings
     }
 
-    /// Tells the ports whether the cluster is closed. Closing ends the unencrypted connections between nodes; those
-    /// of clients stay.
+    /// Tells the ports whether the cluster requires authentication. Enabling that ends plaintext
+    /// connections between nodes, but not those of clients.
     pub fn set_closed(&self, is_closed: bool) {
         for (_, port) in &self.ports {
             port.set_closed(is_closed);
         }
     }
 
-    /// The certificate that native clients are shown now, in DER; nothing where their port has no TLS.
+    /// Returns the DER certificate currently presented to native clients, or `None` if their port
+    /// has no TLS.
     #[must_use]
     pub fn shown_to_clients(&self) -> Option<Vec<u8>> {
         let (_, tls) = self.ports.iter().find(|(port, _)| *port == Port::Client)?;
         tls.certificates.shown()
     }
 
-    /// Takes up renewed files. Runs until it is dropped.
+    /// Reloads the certificate files periodically, until the future is dropped.
     pub async fn follow(self, env: Env) {
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
@@ -164,7 +168,7 @@ impl NodeTls {
         }
     }
 
-    /// Takes up what is new now.
+    /// Reloads the certificate files once.
     pub async fn look(&self, env: &Env) {
         for certificates in self.certificates.iter().map(Arc::clone) {
             // Fails only when the process ends.
@@ -210,7 +214,8 @@ impl<F: Fn(Port) -> Option<Arc<dyn Tls>> + Send + Sync> Net for TlsNet<F> {
     fn certificates(&self) -> Vec<CertificateState> {
         let shown = self.certificates.iter();
         let mut states: Vec<_> = shown.map(|certificates| certificates.state()).collect();
-        // Clients and nodes are often shown the same file, and only one of them may have rejected its renewal.
+        // The client and peer ports often share a file, but only one of them may have rejected its
+        // renewal.
         states.dedup_by(|one, kept| {
             let is_same = one.file == kept.file;
             if is_same {

@@ -22,14 +22,14 @@ const WEAK_SIGNATURES: [&str; 3] = [
     "1.2.840.10045.4.1",
 ];
 
-/// The ends of a connection at which a certificate is presented.
+/// The roles in which a certificate is presented.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Usage {
     Server,
     ServerAndClient,
 }
 
-/// A reason to refuse a certificate. The text continues "the certificate".
+/// A reason to reject a certificate. The text completes "the certificate ...".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Objection {
     #[error("is signed with SHA-1 or MD5, which clients reject; reissue it with SHA-256")]
@@ -65,7 +65,7 @@ impl Objection {
     }
 }
 
-/// The objections to the first certificate of a chain that hold whichever CA is trusted.
+/// Returns the defects of the leaf certificate that do not depend on which CA is trusted.
 pub(crate) fn to_leaf(chain: &[CertificateDer<'_>], usage: Usage) -> Vec<Objection> {
     let Some(leaf) = chain.first().and_then(parse) else {
         return Vec::new();
@@ -119,7 +119,8 @@ pub(crate) fn verify(
     Ok(())
 }
 
-/// Whether `current` has an intermediate certificate and `renewed` is a lone certificate that another one issued.
+/// Whether `current` includes an intermediate certificate, while `renewed` is only a leaf that is
+/// not self-signed.
 pub(crate) fn drops_intermediates(
     current: &[CertificateDer<'_>],
     renewed: &[CertificateDer<'_>],

@@ -18,7 +18,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 /// The unencrypted connections of one port.
 #[derive(Default)]
 pub(crate) struct PlaintextConnections {
-    /// Replaced when it is cancelled, because a cluster can be opened again.
+    /// Replaced after it is cancelled, because TLS can become optional again.
     ended: Mutex<CancellationToken>,
 }
 

@@ -1,8 +1,8 @@
-//! TLS of one port of a node, for the connections that it accepts and those that the node makes to the same port
-//! of other nodes.
+//! TLS for one port of a node. It covers accepted connections, and connections to the same port on
+//! other nodes.
 //!
-//! Invariant: once a port requires TLS, no unencrypted connection between nodes carries another byte, whichever
-//! side made it and for whatever reason it was unencrypted.
+//! Invariant: once a port requires TLS, no plaintext connection between nodes carries another byte,
+//! regardless of which side opened it.
 
 use std::io;
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use crate::node::Mode;
 use crate::plaintext::PlaintextConnections;
 use crate::principal::PrincipalRules;
 
-/// From the first byte of a connection until both sides agree.
+/// The time limit for the TLS handshake, counted from the first byte.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
-/// For the other side to hear why it was refused.
+/// How long to keep a rejected connection open, so that the peer can read the TLS alert.
 const LAST_WORD_LIMIT: Duration = Duration::from_secs(1);
 const LAST_WORD_BYTES_MAX: usize = 64 << 10;
 
@@ -37,7 +37,7 @@ pub(crate) struct PortTls {
     is_closed: AtomicBool,
     /// Whether TLS was offered after the last reload.
     was_offered: AtomicBool,
-    /// At ports for clients: whom their certificates stand for.
+    /// For client ports, the mapping from certificates to users.
     principals: Option<Arc<PrincipalRules>>,
     pub(crate) certificates: Arc<Certificates>,
     plaintext: PlaintextConnections,
@@ -61,7 +61,8 @@ impl PortTls {
         port
     }
 
-    /// Records whether the cluster is closed, and ends the unencrypted connections that this forbids.
+    /// Records whether the cluster requires authentication, and ends the plaintext connections that
+    /// this forbids.
     pub(crate) fn set_closed(&self, is_closed: bool) {
         self.is_closed.store(is_closed, Ordering::Relaxed);
         if self.is_required() {
@@ -139,7 +140,8 @@ impl PortTls {
         })
     }
 
-    /// The peer port always has a CA. Without tls.ca, the console may be unable to verify another node.
+    /// Explains a failed connection. Without tls.ca, the console may be unable to verify another
+    /// node. The peer port always has a CA.
     fn explain_connect(&self, error: io::Error) -> TlsError {
         match explain(error) {
             error if self.certificates.has_ca() => error,
@@ -185,7 +187,7 @@ impl Tls for PortTls {
 
     fn plaintext(&self, stream: Stream) -> Stream {
         let stream = self.plaintext.register(stream);
-        // The cluster may have been closed since the caller checked.
+        // TLS may have become required since the caller checked.
         if self.is_required() {
             self.plaintext.end_all();
         }

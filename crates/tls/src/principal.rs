@@ -1,7 +1,8 @@
-//! Which user a client's certificate stands for, by the rules of Kafka's `ssl.principal.mapping.rules`.
+//! Maps a client certificate to a user, with the syntax of Kafka's `ssl.principal.mapping.rules`.
 //!
-//! Invariant: rules see the whole name as Java writes it, where `,` and `=` inside a value are escaped. So nobody
-//! gets a name by hiding `CN=admin` in another attribute.
+//! Invariant: rules match the whole distinguished name in Java's format, which escapes `,` and `=`
+//! inside values. A client therefore cannot impersonate a user by hiding `CN=admin` in another
+//! attribute.
 
 use std::fmt::Write as _;
 
@@ -11,7 +12,7 @@ use x509_parser::der_parser::oid::Oid;
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer as _, X509Certificate};
 use x509_parser::x509::X509Name;
 
-/// Attributes with a word of their own in RFC 2253, by object identifier.
+/// The attribute keywords of RFC 2253, by object identifier.
 const KEYWORDS: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
@@ -24,64 +25,64 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.1", "UID"),
 ];
 
-/// How names of certificates become names of users.
+/// The mapping from a certificate's distinguished name to a user name.
 #[derive(Clone, Debug)]
 pub enum PrincipalRules {
-    /// The common name alone.
+    /// Uses the common name.
     CommonName,
-    /// The first rule that fits the whole name.
+    /// Uses the first rule that matches the whole distinguished name.
     InOrder(Vec<PrincipalRule>),
 }
 
-/// One of them.
+/// One mapping rule.
 #[derive(Clone, Debug)]
 pub enum PrincipalRule {
-    /// The name as it is.
+    /// Uses the distinguished name unchanged.
     Default,
-    /// What is made of a name that fits.
+    /// Rewrites a distinguished name that matches a pattern.
     Rewrite {
-        /// For the whole name.
+        /// The pattern, which must match the whole name.
         pattern: Regex,
-        /// With `$1` for its first group.
+        /// The replacement, in which `$1` is the first capture group.
         replacement: String,
         /// Whether to convert the result to lower or upper case.
         case: Option<Case>,
     },
 }
 
-/// How letters are written.
+/// The letter case of a rewritten name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Case {
-    /// Small.
+    /// Lower case.
     Lower,
-    /// Large.
+    /// Upper case.
     Upper,
 }
 
-/// Why rules are refused.
+/// Why mapping rules could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidPrincipalRules {
-    /// Something else than a rule.
+    /// The text is not a rule.
     #[error(
         "'{rest}' is no rule: CN, or DEFAULT and RULE:PATTERN/REPLACEMENT/ with commas between"
     )]
     NoRule {
-        /// From there on.
+        /// The input from the point of failure.
         rest: String,
     },
     /// The pattern is not a valid regular expression.
     #[error("'{pattern}' is no pattern")]
     Pattern {
-        /// As given.
+        /// The pattern.
         pattern: String,
     },
 }
 
 impl PrincipalRules {
-    /// Reads `CN`, or rules as Kafka has them.
+    /// Parses `CN`, or a list of rules in Kafka's syntax.
     ///
     /// # Errors
-    /// What is no rule.
+    /// A rule or its pattern is invalid.
     pub fn parse(text: &str) -> Result<Self, InvalidPrincipalRules> {
         if text.trim() == "CN" {
             return Ok(Self::CommonName);
@@ -100,13 +101,13 @@ impl PrincipalRules {
         Ok(Self::InOrder(rules))
     }
 
-    /// The user whom a certificate stands for, if any.
+    /// Returns the user that a certificate maps to, if any.
     pub(crate) fn user_of(&self, certificate: &CertificateDer<'_>) -> Option<String> {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         let subject = parsed.subject();
         let name = match self {
             Self::CommonName => {
-                // As Kafka reads names, from the end.
+                // Use the last common name, as Kafka does.
                 let common = subject.iter_common_name().last()?;
                 common.as_str().ok()?.to_owned()
             }
@@ -126,7 +127,7 @@ fn no_rule(rest: &str) -> InvalidPrincipalRules {
 }
 
 impl PrincipalRule {
-    /// Reads one rule; also returns what stands behind it.
+    /// Parses one rule, and returns it with the remaining text.
     fn parse(text: &str) -> Result<(Self, &str), InvalidPrincipalRules> {
         if let Some(rest) = text.strip_prefix("DEFAULT") {
             return Ok((Self::Default, rest));
@@ -210,7 +211,7 @@ fn braced(replacement: &str) -> String {
     text
 }
 
-/// A name as `X500Principal.getName()` of Java writes it.
+/// Formats a distinguished name like Java's `X500Principal.getName()`.
 fn written(name: &X509Name<'_>) -> Option<String> {
     let sets: Vec<_> = name.iter_rdn().collect();
     let mut text = String::new();
@@ -233,7 +234,7 @@ fn write_attribute(text: &mut String, attribute: &AttributeTypeAndValue<'_>) -> 
     let oid = oid.to_id_string();
     let keyword = KEYWORDS.iter().find(|(id, _)| *id == oid);
     let Some((_, keyword)) = keyword else {
-        // Java writes the value's DER then.
+        // For an attribute without a keyword, Java writes the DER encoding of the value in hex.
         let value = attribute.attr_value();
         write!(text, "{oid}=#{:02x}", value.tag().0).ok()?;
         match value.data.len() {

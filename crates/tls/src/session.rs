@@ -1,4 +1,4 @@
-//! The settings of rustls, made from credentials: one for each role.
+//! Builds the rustls configuration for each role: server, native client, peer and console.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,8 +27,8 @@ use crate::credentials::Credentials;
 /// negotiated, and older releases ignore it.
 pub(crate) const PEER_IDENTITY_ALPN: &[u8] = b"floe-peer-identity";
 
-/// Whose clock and cryptography a session uses. Never the process' default provider: a library that brings
-/// another one could change it.
+/// The clock and cryptography provider for TLS sessions. The process-wide default provider is not
+/// used, because another library could change it.
 #[derive(Clone)]
 pub(crate) struct Means {
     pub(crate) provider: Arc<CryptoProvider>,
@@ -38,7 +38,8 @@ pub(crate) struct Means {
 impl Means {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let mut provider = aws_lc_rs::default_provider();
-        // The cipher that browsers prefer takes a quarter fewer rounds. Other clients keep their own choice.
+        // Prefer AES-128, as browsers do, because it needs about a quarter fewer rounds than
+        // AES-256.
         provider
             .cipher_suites
             .sort_by_key(|one| one.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
@@ -71,7 +72,7 @@ fn with_versions<S: ConfigSide>(
     versions.expect("the provider has ciphers for TLS 1.2 and 1.3")
 }
 
-/// For a port. `asks_all` refuses whoever shows no certificate.
+/// Builds the configuration of a listening port. With `asks_all`, a client certificate is required.
 pub(crate) fn server(
     credentials: &Credentials,
     presenter: Arc<dyn ResolvesServerCert>,
@@ -101,7 +102,8 @@ pub(crate) fn server(
     Ok(config)
 }
 
-/// For a native client, which knows a server by its name and may be `shown` to it by a certificate.
+/// Builds the configuration of a native client, which verifies the server's host name and
+/// optionally presents the certificate `shown`.
 pub(crate) fn client(
     authorities: Arc<RootCertStore>,
     shown: Option<&Credentials>,
@@ -113,7 +115,7 @@ pub(crate) fn client(
     showing(builder, shown)
 }
 
-/// A client that shows a certificate, or none.
+/// Completes a client configuration, with or without a client certificate.
 fn showing(
     builder: ConfigBuilder<ClientConfig, WantsClientCert>,
     shown: Option<&Credentials>,
@@ -143,9 +145,11 @@ pub(crate) fn to_node(
     )
 }
 
-/// Settings for the console, which connects to the client port of every node. `own` is what this node's client port
-/// presents. Its root CA may be unknown here, so the console also accepts that same certificate, one from the same
-/// intermediate CA, and, if it `has_peer_ca`, asks for the node's peer certificate.
+/// Builds the configuration of the console, which connects to the client port of every node.
+///
+/// `own` is the certificate of this node's client port. Its root CA may not be configured here, so
+/// the console also accepts that same certificate, or one from the same intermediate CA. With
+/// `has_peer_ca`, it asks the node to present its peer certificate instead.
 pub(crate) fn for_console(
     authorities: Arc<RootCertStore>,
     own: &Credentials,
@@ -165,7 +169,7 @@ pub(crate) fn for_console(
     config
 }
 
-/// For a client of one server, which shows this certificate and no other.
+/// Builds the configuration of a client that trusts exactly one server certificate.
 pub(crate) fn to_holder_of(certificate: CertificateDer<'static>, means: &Means) -> ClientConfig {
     showing(trusting(vec![Trust::Certificate(certificate)], means), None)
 }
@@ -179,14 +183,15 @@ fn trusting(any_of: Vec<Trust>, means: &Means) -> ConfigBuilder<ClientConfig, Wa
         .with_custom_certificate_verifier(Arc::new(NodeVerifier { any_of, provider }))
 }
 
-/// What makes a server's certificate good.
+/// A condition under which a server's certificate is accepted.
 #[derive(Debug)]
 enum Trust {
-    /// A chain to one of these, for any host.
+    /// It chains to one of these CAs. The host name is not checked.
     Authorities(Arc<RootCertStore>),
-    /// A chain to one of these, for the host that was dialled. They may issue certificates to anybody.
+    /// It chains to one of these CAs and matches the host name, because they may also issue
+    /// certificates to others.
     IssuersForHost(RootCertStore),
-    /// That it is this one, whatever is in it.
+    /// It is exactly this certificate.
     Certificate(CertificateDer<'static>),
 }
 

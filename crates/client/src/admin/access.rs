@@ -1,4 +1,4 @@
-//! Users, rules and quotas.
+//! Administration of users, ACLs and quotas.
 
 use floe_access::{AccessEdit, Secret, UserName, password_edits};
 use floe_rpc::{AccessEdits, AccessQuestion, AccessReport};
@@ -9,10 +9,10 @@ use crate::error::Cause;
 use crate::routing::Call;
 
 impl Admin {
-    /// Who may do what, as any node knows it.
+    /// Describes users, ACLs and quotas, as reported by the first node that responds.
     ///
     /// # Errors
-    /// `Incompatible` where nodes are of an older build, which knows no users; `Unavailable`, `TimedOut`.
+    /// `Incompatible` if the node runs a release without access control; `Unavailable`, `TimedOut`.
     pub async fn access(&self, question: AccessQuestion) -> Result<AccessReport, Error> {
         let mut last = None;
         for addr in self.client.addrs_to_ask(None) {
@@ -24,11 +24,11 @@ impl Admin {
         Err(last.unwrap_or_else(|| Cause::NoSeeds.into()))
     }
 
-    /// Like [`Admin::access`] without ACLs and quotas, but lists only the user `name`, if it exists. The cost does not
-    /// depend on the number of users.
+    /// Like [`Admin::access`], but omits ACLs and quotas and lists only the user `name`, if it
+    /// exists. The cost does not depend on the number of users.
     ///
     /// # Errors
-    /// Those of [`Admin::access`].
+    /// The same as [`Admin::access`].
     pub async fn access_of(&self, name: &UserName) -> Result<AccessReport, Error> {
         let ask = |call: Call| {
             let name = name.clone();
@@ -58,10 +58,11 @@ impl Admin {
         Err(last.unwrap_or_else(|| Cause::NoSeeds.into()))
     }
 
-    /// Like [`Admin::access`], as the node knows it that serves clients at `addr`, with what it let through.
+    /// Like [`Admin::access`], but queries the node whose client listener is at `addr`. The report
+    /// includes the requests that this node allowed only because ACLs are not enforced yet.
     ///
     /// # Errors
-    /// Those of [`Admin::access`].
+    /// The same as [`Admin::access`].
     pub async fn access_at(
         &self,
         addr: &str,
@@ -74,10 +75,11 @@ impl Admin {
             .await
     }
 
-    /// Changes users, rules and quotas, all or nothing. What is so already stays so.
+    /// Changes users, ACLs and quotas atomically. An edit that is already in effect is ignored.
     ///
     /// # Errors
-    /// `InvalidInput` for what the cluster refuses, and where this client may not; `Unavailable`, `TimedOut`.
+    /// `InvalidInput` if the cluster rejects an edit or the client is not authorized;
+    /// `Unavailable`, `TimedOut`.
     pub async fn alter_access(&self, edits: Vec<AccessEdit>) -> Result<(), Error> {
         let ask = |call: Call| {
             let request = AccessEdits {
@@ -88,11 +90,11 @@ impl Admin {
         self.client.ask_any_patiently(self.timeout, ask).await
     }
 
-    /// What gives a user a password, and makes the user if there is none, for [`Admin::alter_access`]. Nothing
-    /// that could log in leaves this process.
+    /// Returns the edits that set a user's password, and that create the user if necessary. Pass
+    /// them to [`Admin::alter_access`]. The password is hashed locally and is never sent.
     ///
     /// # Errors
-    /// `InvalidInput` for a name that no user can have.
+    /// `InvalidInput` if the user name is invalid.
     pub async fn password_edits(
         &self,
         user: &str,

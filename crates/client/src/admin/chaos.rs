@@ -1,4 +1,4 @@
-//! Faults of nodes whose configuration allows them.
+//! Fault injection on nodes whose configuration allows it.
 
 use floe_rpc::{ChaosRequest, ChaosState};
 
@@ -7,11 +7,11 @@ use crate::Error;
 use crate::routing::Call;
 
 impl Admin {
-    /// Injects, ends or describes faults of the node that serves clients at `addr`. A request
-    /// that is not answered in time is sent again, so a fault may be injected twice.
+    /// Injects, heals or describes faults on the node whose client listener is at `addr`. A request
+    /// that times out is retried, so a fault may be injected twice.
     ///
     /// # Errors
-    /// `InvalidInput` where faults are not allowed, `Unavailable`.
+    /// `InvalidInput` if the node does not allow fault injection; `Unavailable`.
     pub async fn chaos(&self, addr: &str, request: ChaosRequest) -> Result<ChaosState, Error> {
         let ask = |call: Call| {
             let request = request.clone();

@@ -1,4 +1,4 @@
-//! What nodes find wrong.
+//! Health findings, as shown by `floe doctor`.
 
 use floe_rpc::NodeFindings;
 
@@ -7,10 +7,11 @@ use crate::Error;
 use crate::routing::Call;
 
 impl Admin {
-    /// What the node that serves clients at `addr` finds wrong with itself and the cluster.
+    /// Returns the problems that the node at `addr` has detected in itself and in the cluster.
     ///
     /// # Errors
-    /// `Incompatible` for a node of an older build, which cannot tell; `Unavailable`, `TimedOut`.
+    /// `Incompatible` if the node's release does not support this request; `Unavailable`,
+    /// `TimedOut`.
     pub async fn findings(&self, addr: &str) -> Result<NodeFindings, Error> {
         let ask = |call: Call| async move { call.api.findings(call.context).await };
         self.client

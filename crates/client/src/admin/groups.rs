@@ -1,4 +1,4 @@
-//! Consumer groups: list, describe, move, delete.
+//! Administration of consumer groups: list, describe, delete and reset offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,29 +10,29 @@ use super::Admin;
 use crate::routing::{Call, Coordinator, stored_group};
 use crate::{Error, ErrorKind};
 
-/// How long coordinators without a node that answers are waited for: an election takes less.
+/// How long to wait for an unreachable coordinator. An election finishes within this time.
 const ELECTION: Duration = Duration::from_secs(3);
-/// Between two looks for them.
+/// The interval at which unreachable coordinators are polled.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
-/// The groups of a cluster, as far as their coordinators could be asked.
+/// The consumer groups of all coordinators that could be reached.
 #[derive(Clone, Debug)]
 pub struct GroupList {
-    /// By name.
+    /// The groups, sorted by name.
     pub groups: Vec<GroupListing>,
-    /// How many coordinators share all groups.
+    /// The total number of coordinators in the cluster.
     pub coordinators: usize,
-    /// Those that could not be asked, so that their groups are missing here: the node of each, if it
-    /// is known.
+    /// One entry for each unreachable coordinator: its node, if known. The groups of these
+    /// coordinators are missing from `groups`.
     pub silent: Vec<Option<NodeId>>,
 }
 
 impl Admin {
-    /// All groups, by name, of the coordinators that can be asked. Check `silent` before you take a
-    /// group that is not there for one that does not exist.
+    /// Lists the consumer groups of all reachable coordinators, sorted by name. The list is
+    /// complete only if [`GroupList::silent`] is empty.
     ///
     /// # Errors
-    /// `Unavailable` when no node answers in time.
+    /// `Unavailable` if no node responds in time.
     pub async fn groups(&self) -> Result<GroupList, Error> {
         let clock = &self.client.core.env.clock;
         let limit = self.timeout.min(ELECTION);
@@ -64,7 +64,7 @@ impl Admin {
             }
         }
         let after = self.cluster().await?.coordinators;
-        // One that moved meanwhile may have been asked at neither place.
+        // A coordinator that moved during the listing may have been missed on both nodes.
         let was_asked = |(before, after): &(&Option<NodeId>, &Option<NodeId>)| {
             before == after && before.is_some_and(|node| answered.contains(&node))
         };
@@ -79,7 +79,7 @@ impl Admin {
         })
     }
 
-    /// One group in full.
+    /// Describes a group, including its members and committed offsets.
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`.
@@ -97,7 +97,7 @@ impl Admin {
             .await
     }
 
-    /// Deletes a group without members, and its offsets.
+    /// Deletes a group and its committed offsets. The group must have no members.
     ///
     /// # Errors
     /// `NotFound`, `GroupNotEmpty`, `Unavailable`.
@@ -114,13 +114,13 @@ impl Admin {
             .ask_coordinator(&Coordinator::new(group.clone()), self.timeout, ask)
             .await
         {
-            // An earlier attempt of ours has done it.
+            // An earlier attempt of this call has already deleted the group.
             Err(error) if asked_before && error.kind() == ErrorKind::NotFound => Ok(()),
             outcome => outcome,
         }
     }
 
-    /// The committed offsets of a group.
+    /// Returns the committed offsets of a group.
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`.
@@ -134,11 +134,11 @@ impl Admin {
             .await
     }
 
-    /// Sets committed offsets of a group without members, making the group if needed.
+    /// Resets the committed offsets of a group that has no members. Creates the group if necessary.
     ///
     /// # Errors
-    /// `GroupNotEmpty` or `Fenced` while it has members, `NotFound` for a missing partition,
-    /// `Unavailable`.
+    /// `GroupNotEmpty` or `Fenced` if the group has members, `NotFound` if a partition does not
+    /// exist, `Unavailable`.
     pub async fn seek_group(
         &self,
         group: impl Into<String>,

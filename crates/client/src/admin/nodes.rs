@@ -1,4 +1,4 @@
-//! Nodes that come and go, and the copies that move then.
+//! Node states, decommissioning and replica reassignment.
 
 use floe_model::RequestId;
 use floe_rpc::{MoveOrder, MovePlan, NodeState, OrderMoves};
@@ -8,11 +8,11 @@ use crate::Error;
 use crate::routing::{ATTEMPT_TIMEOUT, Call, PATIENT_ATTEMPT_TIMEOUT};
 
 impl Admin {
-    /// All nodes as their operator looks at them.
+    /// Returns the operational state of every node.
     ///
     /// # Errors
-    /// `Unavailable` when no node answers in time, or none finds the controller; `Incompatible` when all
-    /// nodes run a build that does not know the request.
+    /// `Unavailable` if no node responds in time or the controller cannot be reached;
+    /// `Incompatible` if no node's release supports this request.
     pub async fn node_states(&self) -> Result<Vec<NodeState>, Error> {
         let ask = |call: Call| async move { call.api.node_states(call.context).await };
         self.client
@@ -20,7 +20,8 @@ impl Admin {
             .await
     }
 
-    /// Orders copies to move, unless some of them could not. Returns what moves, before it does.
+    /// Starts a drain, removal or rebalance, and returns its plan without waiting for the
+    /// reassignments. Nothing is started if any replica cannot be moved; see [`MovePlan::stuck`].
     ///
     /// # Errors
     /// `InvalidInput` for an unknown node, `Unavailable`, `TimedOut`.
@@ -28,7 +29,8 @@ impl Admin {
         self.moves(what, false).await
     }
 
-    /// What an order would move or, if it was given, what it still has to.
+    /// Returns the reassignments that `what` would cause, without changing anything. If `what` is
+    /// already in progress, returns the remaining reassignments.
     ///
     /// # Errors
     /// `InvalidInput` for an unknown node, `Unavailable`.

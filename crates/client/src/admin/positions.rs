@@ -1,4 +1,4 @@
-//! How far groups are behind, for who looks at many at once: one question per node, asked once.
+//! Bulk queries for monitoring consumer lag. Each sends one request to one node, without retries.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,11 @@ use crate::error::Cause;
 use crate::routing::Call;
 
 impl Admin {
-    /// Positions of groups that the node at `addr` coordinates.
+    /// Returns the committed offsets of groups that the node at `addr` coordinates.
     ///
     /// # Errors
-    /// `Incompatible` for a node of an older build, which cannot tell; `Unavailable`, `TimedOut`.
+    /// `Incompatible` if the node's release does not support this request; `Unavailable`,
+    /// `TimedOut`.
     pub async fn group_positions(
         &self,
         addr: &str,
@@ -32,12 +33,13 @@ impl Admin {
             .await
     }
 
-    /// When the first record at each of these offsets or behind it was made, ms since the epoch, in the
-    /// same order; none where there is no such record yet, or the node at `addr` does not lead the
-    /// partition.
+    /// Returns, for each offset in `places`, the timestamp of the first record at or after it, in
+    /// milliseconds since the Unix epoch. An entry is `None` if there is no such record yet, or if
+    /// the node at `addr` does not lead the partition.
     ///
     /// # Errors
-    /// `Incompatible` for a node of an older build, which cannot tell; `Unavailable`, `TimedOut`.
+    /// `Incompatible` if the node's release does not support this request; `Unavailable`,
+    /// `TimedOut`.
     pub async fn record_times(
         &self,
         addr: &str,
@@ -62,7 +64,8 @@ impl Admin {
         Ok(told.into_iter().map(time).collect())
     }
 
-    /// Where partitions of any topics end. Those that the node at `addr` does not lead are absent.
+    /// Returns the high watermarks of the given partitions, which may belong to different topics.
+    /// Partitions that the node at `addr` does not lead are omitted.
     ///
     /// # Errors
     /// `Unavailable`, `TimedOut`.

@@ -1,4 +1,4 @@
-//! Topics, partitions and nodes.
+//! Administration of topics and partitions, and cluster-wide queries.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,19 +15,19 @@ use crate::routing::{ATTEMPT_TIMEOUT, Call, topic_name};
 use crate::{Error, ErrorCode, Start};
 
 impl Admin {
-    /// The cluster as one node sees it.
+    /// Describes the cluster, as seen by the first node that responds.
     ///
     /// # Errors
-    /// `Unavailable` when no node answers in time.
+    /// `Unavailable` if no node responds in time.
     pub async fn cluster(&self) -> Result<ClusterInfo, Error> {
         let ask = |call: Call| async move { call.api.describe_cluster(call.context).await };
         self.client.ask_any(self.timeout, ask).await
     }
 
-    /// All topics, by name.
+    /// Lists all topics, sorted by name.
     ///
     /// # Errors
-    /// `Unavailable` when no node answers in time.
+    /// `Unavailable` if no node responds in time.
     pub async fn topics(&self) -> Result<Vec<TopicInfo>, Error> {
         let ask = |call: Call| async move {
             call.api
@@ -37,7 +37,7 @@ impl Admin {
         Ok(self.client.ask_any(self.timeout, ask).await?.topics)
     }
 
-    /// One topic.
+    /// Describes one topic.
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`.
@@ -52,16 +52,16 @@ impl Admin {
             async move { call.api.topics(call.context, request).await }
         };
         let answer = self.client.ask_any(self.timeout, ask).await?;
-        // Whoever sends next may ask a node that is behind this one.
+        // Cache the metadata, because the next request may go to a node whose metadata is older.
         self.client.core.layouts.merge(&answer);
         let found = answer.topics.into_iter().find(|info| info.name == topic);
         found.ok_or_else(|| Error::code_error(ErrorCode::UnknownTopicOrPartition).in_topic(&topic))
     }
 
-    /// These topics, by name; what does not exist is absent.
+    /// Describes the given topics, sorted by name. Topics that do not exist are omitted.
     ///
     /// # Errors
-    /// `Unavailable` when no node answers in time.
+    /// `Unavailable` if no node responds in time.
     pub async fn describe_topics(&self, topics: &[TopicName]) -> Result<Vec<TopicInfo>, Error> {
         let request = TopicsRequest {
             names: Some(topics.to_vec()),
@@ -74,7 +74,7 @@ impl Admin {
         Ok(self.client.ask_any(self.timeout, ask).await?.topics)
     }
 
-    /// Makes a topic: set it up, then `send()`.
+    /// Returns a request to create a topic. Configure it, then call [`CreateTopicRequest::send`].
     pub fn create_topic(&self, topic: impl Into<String>) -> CreateTopicRequest {
         CreateTopicRequest {
             admin: self.clone(),
@@ -86,7 +86,7 @@ impl Admin {
         }
     }
 
-    /// Changes a topic: set the changes up, then `send()`.
+    /// Returns a request to alter a topic. Add the changes, then call [`AlterTopicRequest::send`].
     pub fn alter_topic(&self, topic: impl Into<String>) -> AlterTopicRequest {
         AlterTopicRequest {
             admin: self.clone(),
@@ -96,7 +96,7 @@ impl Admin {
         }
     }
 
-    /// Deletes a topic and its records.
+    /// Deletes a topic and its records. Returns the id of the deleted topic.
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`, `TimedOut`.
@@ -115,7 +115,7 @@ impl Admin {
         };
         let outcome = self.client.ask_any(self.timeout, ask).await;
         match outcome {
-            // An earlier attempt of ours has done it.
+            // An earlier attempt of this call has already deleted the topic.
             Err(error) if asked_before && error.kind() == crate::ErrorKind::NotFound => {}
             Err(error) => return Err(error.in_topic(&topic)),
             Ok(_) => {}
@@ -124,8 +124,8 @@ impl Admin {
         Ok(topic_id)
     }
 
-    /// Moves leadership of a topic's partition, of all its partitions, or of all topics to the
-    /// preferred replicas, or to node `to`. Returns how many moves were begun.
+    /// Transfers the leadership of one partition, one topic or all topics to the preferred leaders,
+    /// or to the node [`ElectLeaders::to`]. Returns the number of transfers started.
     ///
     /// # Errors
     /// `NotFound`, `InvalidInput`, `Unavailable`.
@@ -137,11 +137,11 @@ impl Admin {
         self.client.ask_any(self.timeout, ask).await
     }
 
-    /// Gives every partition of a topic so many replicas; answers how many partitions change. Their
-    /// leaders carry it out meanwhile.
+    /// Sets the replication factor of a topic and returns the number of partitions affected. The
+    /// partition leaders add or remove replicas in the background.
     ///
     /// # Errors
-    /// `NotFound`, `InvalidInput` when there are too few nodes, `Unavailable`.
+    /// `NotFound`, `InvalidInput` if the cluster has too few nodes, `Unavailable`.
     pub async fn set_replication(
         &self,
         topic: impl Into<String>,
@@ -156,10 +156,11 @@ impl Admin {
         self.client.ask_any(self.timeout, ask).await
     }
 
-    /// Raises the cluster's level to the newest that its nodes read, or only tells how things stand.
+    /// Raises the cluster's feature level to the newest that all nodes support. With
+    /// [`UpgradeCluster::is_question`], only reports the feature levels.
     ///
     /// # Errors
-    /// `InvalidInput` when nodes are in the way, `Unavailable`.
+    /// `InvalidInput` if a node prevents the upgrade, `Unavailable`.
     pub async fn upgrade_cluster(&self, request: UpgradeCluster) -> Result<ClusterLevel, Error> {
         let ask = |call: Call| {
             let request = request.clone();
@@ -170,7 +171,8 @@ impl Admin {
             .await
     }
 
-    /// The offset of each partition of a topic at `at`; none where no record is that late.
+    /// Looks up the offset at `at` in each partition of a topic. For a timestamp, the offset is
+    /// `None` if the partition has no record at or after that time.
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`.
@@ -195,7 +197,7 @@ impl Admin {
             .collect())
     }
 
-    /// Deletes the records of a partition below `before`.
+    /// Deletes the records of a partition whose offset is less than `before`.
     ///
     /// # Errors
     /// `NotFound`, `OutOfRange`, `Unavailable`.
@@ -221,7 +223,7 @@ impl Admin {
         outcome.map_err(|error| error.in_partition(&topic, partition))
     }
 
-    /// Counters of one node.
+    /// Returns the counters of one node.
     ///
     /// # Errors
     /// `NotFound` for an unknown node, `Unavailable`.
@@ -234,7 +236,7 @@ impl Admin {
     }
 }
 
-/// A topic to make.
+/// A request to create a topic, returned by [`Admin::create_topic`].
 #[derive(Clone, Debug)]
 #[must_use = "nothing happens before send()"]
 pub struct CreateTopicRequest {
@@ -247,31 +249,31 @@ pub struct CreateTopicRequest {
 }
 
 impl CreateTopicRequest {
-    /// Number of partitions. Default 1.
+    /// Sets the number of partitions. The default is 1.
     pub fn partitions(mut self, partitions: u32) -> Self {
         self.partitions = partitions;
         self
     }
 
-    /// Replicas of each partition. Default three, or one per node where there are fewer.
+    /// Sets the replication factor. The default is 3, or the number of nodes if that is lower.
     pub fn replication(mut self, replication: u32) -> Self {
         self.replication = Some(replication);
         self
     }
 
-    /// Sets a topic setting, by Kafka's name.
+    /// Sets a topic setting by its Kafka name, such as `retention.ms`.
     pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.configs.insert(name.into(), value.into());
         self
     }
 
-    /// Succeeds when the topic exists already.
+    /// Makes the request succeed if the topic already exists.
     pub fn if_not_exists(mut self) -> Self {
         self.if_not_exists = true;
         self
     }
 
-    /// Makes the topic; returns when every partition can be written.
+    /// Creates the topic and waits until every partition accepts writes.
     ///
     /// # Errors
     /// `AlreadyExists`, `InvalidInput`, `Unavailable`, `TimedOut`.
@@ -299,7 +301,7 @@ impl CreateTopicRequest {
     }
 }
 
-/// Changes of a topic.
+/// A request to alter a topic, returned by [`Admin::alter_topic`].
 #[derive(Clone, Debug)]
 #[must_use = "nothing happens before send()"]
 pub struct AlterTopicRequest {
@@ -310,25 +312,25 @@ pub struct AlterTopicRequest {
 }
 
 impl AlterTopicRequest {
-    /// New total number of partitions.
+    /// Increases the total number of partitions to `partitions`.
     pub fn partitions(mut self, partitions: u32) -> Self {
         self.partitions = Some(partitions);
         self
     }
 
-    /// Sets a topic setting, by Kafka's name.
+    /// Sets a topic setting by its Kafka name, such as `retention.ms`.
     pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.configs.insert(name.into(), Some(value.into()));
         self
     }
 
-    /// Puts a topic setting back to its default.
+    /// Resets a topic setting to its default.
     pub fn reset_config(mut self, name: impl Into<String>) -> Self {
         self.configs.insert(name.into(), None);
         self
     }
 
-    /// Makes the changes.
+    /// Applies the changes and returns the updated topic.
     ///
     /// # Errors
     /// `NotFound`, `InvalidInput`, `Unavailable`, `TimedOut`.

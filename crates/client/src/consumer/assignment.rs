@@ -1,8 +1,9 @@
-//! What a consumer holds: its partitions, the messages ready to return, its lease on them.
+//! A consumer's assigned partitions, their prefetched batches, and its lease on them.
 //!
-//! Shared by the consumer, its fetcher and its membership; each looks in for a moment. Nothing is
-//! returned once the lease is over: a member that slept through its session must hear from the
-//! group first.
+//! The consumer, the fetcher task and the membership task share this state under one lock.
+//!
+//! Invariant: no message is returned after the lease expires. A member that was paused for longer
+//! than its session must first receive a heartbeat response.
 
 mod losses;
 
@@ -18,10 +19,10 @@ use floe_rpc::PartitionKey;
 use super::partition::{Partition, StartPosition};
 use crate::Error;
 
-/// Errors kept until the consumer's caller asks for the next message.
+/// The maximum number of errors buffered until the application requests the next message.
 const ERRORS_MAX: usize = 64;
 
-/// A batch on its way to the caller.
+/// A prefetched batch that is next to be returned to the application.
 pub(super) struct ReadyBatch {
     pub(super) key: PartitionKey,
     pub(super) version: u64,
@@ -29,15 +30,15 @@ pub(super) struct ReadyBatch {
     pub(super) batch: StampedBatch,
 }
 
-/// A commit as it is asked for, however often that takes.
+/// An offset commit request, which stays the same across retries.
 #[derive(Debug)]
 pub(super) struct Commit {
-    /// Grows from one to the next.
+    /// Increases with each commit.
     pub(super) number: u64,
     pub(super) progress: Vec<Progress>,
 }
 
-/// What a commit says of one partition.
+/// The offset to commit for one partition.
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
     pub(super) key: PartitionKey,
@@ -46,25 +47,25 @@ pub(super) struct Progress {
     pub(super) token: Option<FencingToken>,
 }
 
-/// All that a consumer holds.
+/// The assigned partitions and the group state of a consumer.
 pub(super) struct HeldPartitions {
     pub(super) partitions: BTreeMap<PartitionKey, Partition>,
     names: BTreeMap<TopicPartition, PartitionKey>,
-    /// Partitions with batches ahead, in the order in which they get their turn.
+    /// Partitions with prefetched batches, in round-robin order.
     turns: VecDeque<PartitionKey>,
     pub(super) ahead_bytes: usize,
     errors: VecDeque<Error>,
-    /// The partition whose message the caller is working on.
+    /// The partition and version of the message that the application is processing.
     in_hand: Option<(PartitionKey, u64)>,
     waker: Option<Waker>,
-    /// From then on the member may have been expelled, unless it hears from the group before.
+    /// After this time the member may have been expelled. Each heartbeat response extends it.
     pub(super) lease_until: Duration,
     pub(super) member_id: String,
     pub(super) generation: Generation,
-    /// Taken away with progress that was not committed, and not reported yet. Owning the partition
-    /// again brings nothing of that back.
+    /// Partitions that were lost with uncommitted progress, and not yet reported. An entry remains
+    /// even if the partition is assigned again.
     lost: BTreeSet<TopicPartition>,
-    /// Up to where messages were returned of partitions while they were held before.
+    /// For each previously assigned partition, the offset up to which messages were returned.
     returned_before: BTreeMap<TopicPartition, Offset>,
     next_version: u64,
 }
@@ -96,7 +97,7 @@ impl HeldPartitions {
         self.partitions.get(self.names.get(name)?)
     }
 
-    /// A number for something new: a version, a fetch, a commit.
+    /// Returns the next unique number, for use as a partition version, fetch id or commit number.
     pub(super) fn number(&mut self) -> u64 {
         self.next_version += 1;
         self.next_version
@@ -126,12 +127,12 @@ impl HeldPartitions {
         }
     }
 
-    /// Stops returning messages of a partition; what was fetched ahead is forgotten.
+    /// Stops returning messages from a partition, and discards its prefetched batches.
     pub(super) fn quiet(&mut self, key: PartitionKey, quiet: impl FnOnce(&mut Partition)) {
         let version = self.number();
         if let Some(partition) = self.partitions.get_mut(&key) {
             self.ahead_bytes -= partition.ahead_bytes;
-            // The message in the caller's hand stays a matter of this partition.
+            // Keep tracking the message in progress under the partition's new version.
             if self.in_hand == Some((key, partition.version)) {
                 self.in_hand = Some((key, version));
             }
@@ -141,13 +142,13 @@ impl HeldPartitions {
         }
     }
 
-    /// A partition that was neither paused nor moved since it had this version.
+    /// Returns the partition, unless a pause or seek has changed its version.
     pub(super) fn unmoved(&mut self, key: PartitionKey, version: u64) -> Option<&mut Partition> {
         let partition = self.partitions.get_mut(&key);
         partition.filter(|partition| partition.version == version)
     }
 
-    /// Takes in what a fetch brought.
+    /// Adds fetched batches to a partition's prefetch buffer.
     pub(super) fn stock(&mut self, key: PartitionKey, batches: Vec<StampedBatch>) {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
@@ -168,7 +169,7 @@ impl HeldPartitions {
         self.wake();
     }
 
-    /// The next batch, of the partition whose turn it is.
+    /// Takes the next prefetched batch, visiting the partitions in round-robin order.
     pub(super) fn next_ready(&mut self) -> Option<ReadyBatch> {
         while let Some(key) = self.turns.pop_front() {
             let Some(partition) = self.partitions.get_mut(&key) else {
@@ -195,18 +196,19 @@ impl HeldPartitions {
         None
     }
 
-    /// The partition that a batch was taken from, if it may still be returned.
+    /// Returns the partition if batches fetched at `version` may still be returned to the
+    /// application.
     pub(super) fn readable(&mut self, key: PartitionKey, version: u64) -> Option<&mut Partition> {
         let partition = self.partitions.get_mut(&key)?;
         (partition.version == version && partition.is_readable()).then_some(partition)
     }
 
-    /// A message goes into the caller's hand.
+    /// Records that the application is now processing a message of this partition.
     pub(super) fn hand_over(&mut self, key: PartitionKey, version: u64) {
         self.in_hand = Some((key, version));
     }
 
-    /// The caller is done with the message in its hand.
+    /// Marks the message in progress as processed, and returns its partition.
     pub(super) fn finish(&mut self) -> Option<PartitionKey> {
         let (key, version) = self.in_hand.take()?;
         let partition = self.partitions.get_mut(&key)?;
@@ -216,16 +218,17 @@ impl HeldPartitions {
         Some(key)
     }
 
-    /// Whether the caller works on a message of this partition.
+    /// Whether the application is processing a message of this partition.
     pub(super) fn is_in_hand(&self, key: PartitionKey) -> bool {
         self.in_hand.is_some_and(|(in_hand, _)| in_hand == key)
     }
 
-    /// A commit of this progress, later than all before it.
+    /// Builds a commit of these offsets, with a higher number than all earlier commits.
     pub(super) fn commit(&mut self, progress: Vec<Progress>) -> Commit {
         for Progress { key, offset, .. } in &progress {
             if let Some(partition) = self.partitions.get_mut(key) {
-                // The program is done with a message that it commits, so no automatic commit may go back before it.
+                // A committed message counts as processed, so that auto-commit never moves the
+                // offset back.
                 let returned = partition.position.min(Some(*offset));
                 partition.processed = partition.processed.max(returned);
             }
@@ -234,7 +237,8 @@ impl HeldPartitions {
         Commit { number, progress }
     }
 
-    /// A commit of everything processed and not committed, of the partitions that `which` picks.
+    /// Builds a commit of the processed but uncommitted offsets in the partitions that `which`
+    /// selects.
     pub(super) fn commit_processed(&mut self, which: impl Fn(PartitionKey) -> bool) -> Commit {
         let all = self.partitions.iter().filter(|(key, _)| which(**key));
         let progress = all.filter_map(|(key, partition)| {
@@ -260,7 +264,7 @@ impl HeldPartitions {
         }
     }
 
-    /// The group was heard of.
+    /// Extends the lease after a response from the coordinator.
     pub(super) fn renew_lease(&mut self, lease_until: Duration) {
         self.lease_until = lease_until;
         self.wake();

@@ -1,4 +1,4 @@
-//! Settings of consumers: members of a group, and readers of chosen partitions.
+//! Builders for consumers, with and without a consumer group.
 
 use std::time::Duration;
 
@@ -7,33 +7,33 @@ use floe_rpc::Assignor;
 use super::Consumer;
 use crate::{Client, Error, Offset};
 
-/// Where to begin where nothing is committed.
+/// A position in a partition: where to start reading if there is no committed offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// At the log start.
+    /// The first record that the partition still holds (Kafka's `earliest`).
     #[default]
     Start,
-    /// Behind the last committed record.
+    /// The end of the partition, so that only new records are read (Kafka's `latest`).
     End,
-    /// At this offset.
+    /// This offset.
     Offset(Offset),
-    /// At the first record of this time (milliseconds since the epoch) or later.
+    /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
     Timestamp(i64),
 }
 
-/// What to do when retention removed the records to be read next.
+/// What a consumer does when retention has deleted the records that it would read next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OutOfRange {
-    /// Go on at the log start.
+    /// Continue at the first record that the partition still holds.
     #[default]
     Start,
-    /// Go on at the end.
+    /// Continue at the end of the partition.
     End,
-    /// Report it and stay there until a seek.
+    /// Return an error, and stop reading the partition until [`Consumer::seek`] is called.
     Fail,
 }
 
-/// How records are fetched, group or not.
+/// Fetch settings that apply with and without a group.
 #[derive(Clone, Debug)]
 pub(crate) struct FetchSettings {
     pub(crate) prefetch_bytes: usize,
@@ -51,7 +51,8 @@ impl Default for FetchSettings {
     }
 }
 
-/// Makes a [`Consumer`] that shares topics with the other members of its group.
+/// Builds a [`Consumer`] that shares the partitions of its topics with the other members of its
+/// group. Returned by [`Client::consumer`].
 #[derive(Clone, Debug)]
 #[must_use = "a consumer exists only after build()"]
 pub struct ConsumerBuilder {
@@ -83,93 +84,98 @@ impl ConsumerBuilder {
         }
     }
 
-    /// Topics to read.
+    /// Subscribes to these topics. At least one topic is required.
     pub fn topics<T: Into<String>>(mut self, topics: impl IntoIterator<Item = T>) -> Self {
         self.topics.extend(topics.into_iter().map(Into::into));
         self
     }
 
-    /// Where to begin where the group has committed nothing. Default at the log start. A partition that a
-    /// topic gets while this member is there is read from its start.
+    /// Sets where to start in a partition that has no committed offset. The default is
+    /// [`Start::Start`]. A partition that is added while this consumer runs is always read from its
+    /// beginning.
     pub fn start(mut self, start: Start) -> Self {
         self.start = start;
         self
     }
 
-    /// Commits what was processed at this interval: the default, every second. A message counts
-    /// as processed when the next one is asked for.
+    /// Commits processed messages at this interval. Auto-commit is enabled by default, with an
+    /// interval of one second. A message counts as processed when the next one is requested.
     pub fn auto_commit(mut self, interval: Duration) -> Self {
         self.auto_commit = Some(interval);
         self
     }
 
-    /// Commits only when told to.
+    /// Disables auto-commit. Call [`Consumer::commit`] or [`Consumer::commit_offsets`] instead.
     pub fn manual_commit(mut self) -> Self {
         self.auto_commit = None;
         self
     }
 
-    /// Silence after which the group gives this member's partitions to others. Default 10 s.
+    /// Sets how long the group waits for a heartbeat before it reassigns this member's partitions.
+    /// The default is 10 seconds.
     pub fn session_timeout(mut self, session_timeout: Duration) -> Self {
         self.session_timeout = session_timeout;
         self
     }
 
-    /// How long this member may take to give partitions up. Default 10 s. A member that has not reached its
-    /// coordinator for so long returns no message until it does, since it may have been expelled.
+    /// Sets how long this member may take to release revoked partitions. The default is 10 seconds.
+    /// A member that cannot reach its coordinator for this long may have been expelled, so it
+    /// returns no messages until it reaches the coordinator again.
     pub fn rebalance_timeout(mut self, rebalance_timeout: Duration) -> Self {
         self.rebalance_timeout = rebalance_timeout;
         self
     }
 
-    /// How partitions are spread over members. Default sticky.
+    /// Sets how partitions are assigned to members. The default is [`Assignor::StickyCooperative`].
     pub fn assignor(mut self, assignor: Assignor) -> Self {
         self.assignor = assignor;
         self
     }
 
-    /// A name that outlives restarts of this member: its partitions wait for it, one session timeout at
-    /// most, also when it was closed.
+    /// Enables static membership, like Kafka's `group.instance.id`. When this member closes or
+    /// restarts, the group reserves its partitions for up to one session timeout.
     pub fn instance_id(mut self, instance_id: impl Into<String>) -> Self {
         self.instance_id = Some(instance_id.into());
         self
     }
 
-    /// Memory for records fetched ahead. Default 32 MiB.
+    /// Sets the memory limit for prefetched records. The default is 32 MiB.
     pub fn prefetch_bytes(mut self, prefetch_bytes: usize) -> Self {
         self.fetch.prefetch_bytes = prefetch_bytes;
         self
     }
 
-    /// Longest wait of a node for new records before it answers without. Default 500 ms.
+    /// Sets how long a node waits for new records before it returns an empty fetch response. The
+    /// default is 500 ms.
     pub fn fetch_wait(mut self, wait: Duration) -> Self {
         self.fetch.wait = wait;
         self
     }
 
-    /// What to do when retention removed the records to be read next. Default go on at the log
-    /// start.
+    /// Sets what happens when retention has deleted the next records to read. The default is
+    /// [`OutOfRange::Start`].
     pub fn out_of_range(mut self, policy: OutOfRange) -> Self {
         self.fetch.out_of_range = policy;
         self
     }
 
-    /// Joins the group. Partitions arrive later, with the first rebalance.
+    /// Joins the group. Partitions are assigned later, by the first rebalance.
     ///
     /// # Errors
-    /// `InvalidInput` for bad names or settings, `NotFound` for a missing topic, `Unavailable`
-    /// when nobody coordinates the group.
+    /// `InvalidInput` for invalid names or settings, `NotFound` if a topic does not exist,
+    /// `Unavailable` if the group's coordinator cannot be reached.
     pub async fn build(self) -> Result<Consumer, Error> {
         Consumer::join(self).await
     }
 }
 
-/// Makes a [`Consumer`] of chosen partitions, outside any group.
+/// Builds a [`Consumer`] that reads specific partitions without a consumer group. Returned by
+/// [`Client::reader`].
 #[derive(Clone, Debug)]
 #[must_use = "a reader exists only after build()"]
 pub struct ReaderBuilder {
     pub(super) client: Client,
-    /// Topic, partition (none for all of the topic), and where to begin.
+    /// The topic, the partition (`None` for all partitions) and the start position.
     pub(super) choices: Vec<(String, Option<u32>, Start)>,
     pub(super) fetch: FetchSettings,
 }
@@ -189,36 +195,37 @@ impl ReaderBuilder {
         self
     }
 
-    /// Reads all partitions that the topic has now, from `start`.
+    /// Reads all current partitions of the topic from `start`. Partitions added later are not read.
     pub fn topic(mut self, topic: impl Into<String>, start: Start) -> Self {
         self.choices.push((topic.into(), None, start));
         self
     }
 
-    /// Memory for records fetched ahead. Default 32 MiB.
+    /// Sets the memory limit for prefetched records. The default is 32 MiB.
     pub fn prefetch_bytes(mut self, prefetch_bytes: usize) -> Self {
         self.fetch.prefetch_bytes = prefetch_bytes;
         self
     }
 
-    /// Longest wait of a node for new records before it answers without. Default 500 ms.
+    /// Sets how long a node waits for new records before it returns an empty fetch response. The
+    /// default is 500 ms.
     pub fn fetch_wait(mut self, wait: Duration) -> Self {
         self.fetch.wait = wait;
         self
     }
 
-    /// What to do when retention removed the records to be read next. Default go on at the log
-    /// start.
+    /// Sets what happens when retention has deleted the next records to read. The default is
+    /// [`OutOfRange::Start`].
     pub fn out_of_range(mut self, policy: OutOfRange) -> Self {
         self.fetch.out_of_range = policy;
         self
     }
 
-    /// Starts reading.
+    /// Looks up the partitions and starts fetching.
     ///
     /// # Errors
-    /// `InvalidInput` for bad names or settings, `NotFound` for a missing topic or partition,
-    /// `Unavailable` when no node answers.
+    /// `InvalidInput` for invalid names or settings, `NotFound` if a topic or partition does not
+    /// exist, `Unavailable` if no node responds.
     pub async fn build(self) -> Result<Consumer, Error> {
         Consumer::read(self).await
     }

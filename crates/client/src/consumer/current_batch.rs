@@ -1,4 +1,4 @@
-//! The batch whose messages are being returned, decoded.
+//! The decoded batch from which the consumer is currently returning messages.
 
 use std::sync::Arc;
 use std::vec;
@@ -11,10 +11,10 @@ use super::assignment::{HeldPartitions, ReadyBatch};
 use crate::error::Cause;
 use crate::{Error, Message};
 
-/// A batch may not grow beyond this when decompressed.
+/// The maximum size of a batch after decompression.
 const DECOMPRESSED_BYTES_MAX: usize = 8 * limits::BATCH_BYTES_MAX;
 
-/// What is left of one batch.
+/// The records of one batch that have not been returned yet.
 pub(super) struct CurrentBatch {
     key: PartitionKey,
     version: u64,
@@ -24,7 +24,7 @@ pub(super) struct CurrentBatch {
     records: vec::IntoIter<(Offset, Record)>,
 }
 
-/// What a batch holds for readers.
+/// Decodes the records of a batch. A control batch has no records for consumers.
 pub(crate) fn records_of(batch: &StampedBatch) -> Result<Vec<(Offset, Record)>, BatchError> {
     let limits = Limits {
         batch_bytes_max: limits::FRAME_BYTES_MAX,
@@ -56,7 +56,8 @@ impl CurrentBatch {
         })
     }
 
-    /// The next message, which goes into the caller's hand; none when the batch is used up or void.
+    /// Returns the next message and marks it as in progress. Returns `None` if the batch is
+    /// exhausted, or was invalidated by a seek, pause or revocation.
     pub(super) fn next(&mut self, holding: &mut HeldPartitions) -> Option<Message> {
         let partition = holding.readable(self.key, self.version)?;
         let position = partition.position.unwrap_or(Offset::ZERO);

@@ -1,34 +1,35 @@
-//! What a group member is told of its rebalances.
+//! Rebalance notifications for members of a consumer group.
 
 use floe_model::TopicPartition;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
-/// Events kept for a slow reader.
+/// The number of events buffered for a slow subscriber.
 pub(super) const EVENTS_KEPT: usize = 64;
 
-/// A change of what a group member owns.
+/// A change in the partitions assigned to a group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RebalanceEvent {
-    /// These partitions are read from now on.
+    /// These partitions were assigned to the consumer.
     Assigned(Vec<TopicPartition>),
-    /// These were given up in order; with automatic commits, what was processed of them is
-    /// committed.
+    /// These partitions were released in an orderly rebalance. With auto-commit, their processed
+    /// messages were committed first.
     Revoked(Vec<TopicPartition>),
-    /// These were taken away: the session ended first. Others may have read on from the last
-    /// commit.
+    /// These partitions were reassigned without an orderly release, for example after a session
+    /// timeout. Other members may already be reading them from the last committed offsets.
     Lost(Vec<TopicPartition>),
 }
 
-/// Rebalance events from the moment of asking on.
+/// A subscription to rebalance events. Returned by
+/// [`Consumer::rebalance_events`](crate::Consumer::rebalance_events).
 #[derive(Debug)]
 pub struct RebalanceEvents {
     pub(super) events: broadcast::Receiver<RebalanceEvent>,
 }
 
 impl RebalanceEvents {
-    /// The next event; none after the consumer is gone. Only the newest 64 are kept for a slow
-    /// reader.
+    /// Waits for the next event. Returns `None` after the consumer is closed or dropped. A
+    /// subscriber that falls behind receives only the newest 64 events.
     pub async fn next(&mut self) -> Option<RebalanceEvent> {
         loop {
             match self.events.recv().await {

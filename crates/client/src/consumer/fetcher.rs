@@ -1,9 +1,10 @@
-//! The task that reads ahead: it keeps every held partition stocked, within the memory allowed.
+//! The task that prefetches records for all assigned partitions, within the consumer's memory
+//! limit.
 //!
-//! Partitions that want records are fetched from their leaders, those of one leader together, with
-//! a wait at the node until there is something. A partition is in one fetch at a time, so its
-//! batches arrive in order. A fetch that stays unanswered longer than it may wait makes the task
-//! look for a new leader and ask there.
+//! Partitions with the same leader share one long-polling fetch request. If a fetch is overdue, the
+//! task refreshes the metadata and fetches from the new leader, if there is one.
+//!
+//! Invariant: a partition is in at most one fetch at a time, so its batches arrive in order.
 
 mod answers;
 
@@ -24,14 +25,14 @@ use crate::Error;
 use crate::connection::Connections;
 use crate::routing::Call;
 
-/// Fetches in flight to one node: those that wait for records, and those that have some to bring.
+/// The maximum number of fetches in flight to one node, including long polls.
 const FETCHES_PER_NODE_MAX: usize = 4;
-/// Most bytes of one fetch and of one partition in it.
+/// The size limits of one fetch, and of one partition within a fetch.
 const FETCH_BYTES_MAX: usize = 4 << 20;
 const PARTITION_BYTES_MAX: usize = 1 << 20;
-/// What a fetch may take beyond the wait that it asked for before the leader is doubted.
+/// A fetch that exceeds its long-poll time by this much triggers a metadata refresh.
 const SLOW_AFTER: Duration = Duration::from_millis(300);
-/// Time for the answer of a fetch, on top of its wait.
+/// A fetch times out when it exceeds its long-poll time by this much.
 const ANSWER_SLACK: Duration = Duration::from_secs(5);
 const LOOK_SPACING: Duration = Duration::from_millis(50);
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,13 +46,13 @@ pub(super) struct Fetcher {
     /// Fetches in flight by node.
     busy: BTreeMap<NodeId, usize>,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
-    /// Topics whose leaders are looked for.
+    /// Topics whose metadata must be refreshed.
     unknown: BTreeSet<TopicName>,
     is_looking: bool,
     look_not_before: Duration,
-    /// Since when answers lack a topic.
+    /// For each topic that metadata responses omit, the time of the first such response.
     missing_since: BTreeMap<TopicName, Duration>,
-    /// Which partition comes first in a fetch: they take turns.
+    /// Rotates the order of partitions in a fetch, so that no partition is starved.
     turn: usize,
 }
 
@@ -109,7 +110,7 @@ impl Fetcher {
         }
     }
 
-    /// Does what can be done now. Returns when there may be more to do without an event.
+    /// Starts all work that is due. Returns when to run again if no event arrives first.
     fn work(&mut self) -> Duration {
         let now = self.now();
         let hungry_due = self.feed(now);
@@ -125,7 +126,7 @@ impl Fetcher {
         due
     }
 
-    /// Starts fetches and lookups for all partitions that want one.
+    /// Starts a fetch or an offset lookup for every partition that needs one.
     fn feed(&mut self, now: Duration) -> Duration {
         let shared = Arc::clone(&self.shared);
         let mut holding = shared.holding.lock();
@@ -254,7 +255,8 @@ impl Fetcher {
         self.events.push(send.boxed());
     }
 
-    /// Doubts leaders that keep a fetch longer than it may wait.
+    /// Schedules a metadata refresh for the topics of overdue fetches, whose leader may have
+    /// failed.
     fn watch_slow(&mut self, now: Duration) -> Duration {
         let mut due = Duration::MAX;
         let mut doubted = BTreeSet::new();

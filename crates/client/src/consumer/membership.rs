@@ -1,9 +1,13 @@
-//! The task that keeps a consumer in its group: heartbeats, rebalances, commits, farewell.
+//! The task that maintains a consumer's group membership: it joins, sends heartbeats, follows
+//! rebalances, commits and leaves.
 //!
-//! Each heartbeat says what the member holds and hears what it should hold. A partition to be given
-//! up stops at once; when the caller is done with the message in its hand (or has had its time),
-//! what was processed is committed, and only then it is missing from the next heartbeat, which lets
-//! the group hand it on. A new partition begins at its committed offset.
+//! Each heartbeat lists the partitions that the member holds, and the response lists those that it
+//! should hold. A newly assigned partition starts at its committed offset. A revoked partition is
+//! released in three steps:
+//! - The consumer immediately stops returning its messages.
+//! - When the application has finished the message in progress, or a deadline passes, auto-commit
+//!   commits the processed offset.
+//! - The next heartbeat omits the partition, which allows the group to reassign it.
 
 mod lease;
 
@@ -23,9 +27,9 @@ use super::{ConsumerCore, MembershipSettings, RebalanceEvent};
 use crate::routing::Call;
 use crate::{Error, ErrorKind};
 
-/// How long the farewell may take.
+/// The timeout for the final commit, and for the request to leave the group.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Heartbeats while the group is between two assignments.
+/// The heartbeat interval during a rebalance.
 const REBALANCE_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause before joining again after a refusal.
 const REJOIN_PAUSE: Duration = Duration::from_millis(200);
@@ -38,11 +42,11 @@ pub(super) struct Membership {
     commit_due: Duration,
     is_member: bool,
     lease: Lease,
-    /// Whether it ever asked to join.
+    /// Whether a join request has ever been sent.
     has_asked: bool,
-    /// The name under which this member was last heard of, if the group may still wait for it.
+    /// This consumer's previous member id, if the group may still count it as a member.
     former_id: Option<String>,
-    /// Partitions to be given up, and when at the latest.
+    /// Revoked partitions, each with the deadline for releasing it.
     leaving: BTreeMap<PartitionKey, Duration>,
 }
 
@@ -65,7 +69,7 @@ impl Membership {
         Ok(membership)
     }
 
-    /// Runs until the consumer is closed or dropped, then takes leave.
+    /// Runs until the consumer is closed or dropped, and then leaves the group.
     pub(super) async fn run(mut self) -> Result<(), Error> {
         let stop = self.shared.stop.clone();
         loop {
@@ -187,7 +191,8 @@ impl Membership {
                     self.interval
                 };
                 let is_changed = self.follow(reply).await;
-                // The group waits to hear what was given up, and what was taken up.
+                // The rebalance waits for this member to confirm its changed partitions, so
+                // heartbeat now.
                 self.beat_due = if is_changed {
                     self.now()
                 } else {
@@ -198,7 +203,7 @@ impl Membership {
         }
     }
 
-    /// A heartbeat had no good answer.
+    /// Handles a failed heartbeat.
     fn missed(&mut self, error: &Error) {
         let now = self.now();
         self.beat_due = now + REBALANCE_INTERVAL;
@@ -213,13 +218,14 @@ impl Membership {
         if error.code() == Some(ErrorCode::UnknownMember) || is_over {
             let member_id = self.shared.new_member_id();
             let former_id = std::mem::replace(&mut self.shared.holding.lock().member_id, member_id);
-            // The group may keep the former id's partitions until its session ends, so remember to sign it off.
+            // The group may reserve partitions for the old id until its session ends, so leave
+            // under that id later.
             self.former_id = is_over.then_some(former_id);
         }
         self.is_member = false;
     }
 
-    /// Does what the group says. Whether what the member holds has changed.
+    /// Applies the assignment in a heartbeat response. Returns whether the held partitions changed.
     async fn follow(&mut self, reply: GroupHeartbeatReply) -> bool {
         let now = self.now();
         let assigned = reply.assigned.into_iter().map(|a| (a.key, a));
@@ -262,7 +268,7 @@ impl Membership {
         is_smaller || is_larger
     }
 
-    /// Lets go of partitions whose last message is dealt with, after a commit.
+    /// Commits and releases the revoked partitions whose last message has been processed.
     async fn give_up_finished(&mut self, now: Duration) -> bool {
         let commits = self.group().auto_commit.is_some();
         let finished: Vec<PartitionKey> = {
@@ -272,7 +278,7 @@ impl Membership {
                 None => true,
                 Some(_) if now >= due => true,
                 Some(_) if holding.is_in_hand(key) => false,
-                // Without automatic commits the caller gets time for its own.
+                // Without auto-commit, give the application time to commit.
                 Some(partition) => commits || !partition.has_uncommitted(),
             };
             let leaving = self.leaving.iter();
@@ -293,7 +299,7 @@ impl Membership {
                 .commit_each(commit, self.group().session_timeout / 3)
                 .await
             {
-                // The next owner goes on from the commit before.
+                // The next owner resumes from the previous commit.
                 tracing::warn!(%error, "revoked partitions were not committed");
             }
         }
@@ -306,7 +312,7 @@ impl Membership {
         true
     }
 
-    /// Starts reading new partitions from where the group is.
+    /// Starts reading newly assigned partitions from their committed offsets.
     async fn take_up(
         &mut self,
         wanted: Vec<(floe_model::TopicName, PartitionKey, FencingToken)>,
@@ -321,7 +327,8 @@ impl Membership {
         {
             Ok(committed) => committed,
             Err(error) => {
-                // They stand in the next answer again.
+                // The next heartbeat response lists these partitions again, which retries the
+                // lookup.
                 tracing::warn!(%error, "committed offsets are not known yet");
                 return false;
             }
@@ -359,11 +366,11 @@ impl Membership {
         }
     }
 
-    /// Commits what was processed, if that is done automatically, and leaves.
+    /// Commits the processed offsets if auto-commit is enabled, and leaves the group.
     async fn leave(mut self) -> Result<(), Error> {
         let mut outcome = Ok(());
         if self.group().auto_commit.is_some() {
-            // Nothing is held without a membership.
+            // If the membership has ended, no partitions are held and this commit is empty.
             let commit = self.shared.holding.lock().commit_processed(|_| true);
             outcome = self.shared.commit_each(commit, LEAVE_TIMEOUT).await;
             let mut holding = self.shared.holding.lock();
@@ -371,7 +378,8 @@ impl Membership {
             outcome = outcome.and(holding.tell_lost());
         }
         if !self.is_member {
-            // The answer to a join may still be on its way. Nothing hangs on it: sessions end by themselves.
+            // A join may still be in flight, so try to leave anyway. If that fails, the session
+            // times out.
             let own_id = self.shared.holding.lock().member_id.clone();
             let own_id = self.has_asked.then_some(own_id);
             let ids = self.former_id.take().into_iter().chain(own_id);
@@ -391,7 +399,8 @@ impl Membership {
         Ok(())
     }
 
-    /// Takes a member out of the group, but for one with a static name: its partitions wait for it.
+    /// Removes a member from the group. A static member stays, so that it keeps its partitions
+    /// across a restart.
     async fn sign_off(&self, member_id: String, timeout: Duration) -> Result<(), Error> {
         if self.group().instance_id.is_some() {
             return Ok(());
@@ -425,7 +434,7 @@ impl Membership {
     }
 }
 
-/// Whether the group knows no such member, or there is no such group.
+/// Whether the error means that the member is not in the group, or that the group does not exist.
 fn is_out(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Fenced | ErrorKind::NotFound)
 }

@@ -1,10 +1,10 @@
-//! One partition that a consumer reads: how far it is, and what was fetched ahead.
+//! The read state of one assigned partition: its offsets and its prefetched batches.
 //!
-//!   committed <= processed <= position <= fetch_from
+//! Invariant: `committed <= processed <= position <= fetch_from`.
 //!
-//! `position` is the offset of the next message to return; below `processed` the caller is done;
-//! between `position` and `fetch_from` lie the batches fetched ahead. A seek starts a new
-//! `version`: whatever an older version had under way is void.
+//! The application has finished all messages below `processed`. `position` is the offset of the
+//! next message to return. The prefetched batches lie between `position` and `fetch_from`. A seek
+//! changes `version`, which invalidates all requests in flight for the partition.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ const PAUSE_LONGEST: Duration = Duration::from_millis(500);
 /// Where reading begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StartPosition {
-    /// At a known offset; committed already, or not.
+    /// A known offset, which may be the group's committed offset.
     At { offset: Offset, is_committed: bool },
-    /// Where a lookup says.
+    /// An offset that must first be looked up at the leader.
     LookUp(Start),
 }
 
@@ -45,24 +45,24 @@ impl StartPosition {
 pub(super) struct Partition {
     pub(super) topic: Arc<TopicName>,
     pub(super) index: PartitionIndex,
-    /// Proof of ownership, of group members.
+    /// The fencing token that proves ownership. Only group members have one.
     pub(super) token: Option<FencingToken>,
     pub(super) version: u64,
-    /// What is still to be looked up before reading can begin.
+    /// The start position that must be resolved to an offset before fetching can begin.
     pub(super) look_up: Option<Start>,
     pub(super) position: Option<Offset>,
     pub(super) processed: Option<Offset>,
     pub(super) committed: Option<Offset>,
-    /// The number of the commit that `committed` is from.
+    /// The number of the commit that set `committed`.
     pub(super) committed_by: u64,
-    /// Behind the furthest message returned.
+    /// The offset after the highest message returned so far.
     pub(super) returned: Option<Offset>,
     /// Epoch of the last message returned.
     pub(super) position_epoch: LeaderEpoch,
     pub(super) fetch_from: Option<Offset>,
     pub(super) ahead: VecDeque<StampedBatch>,
     pub(super) ahead_bytes: usize,
-    /// The fetch or lookup under way.
+    /// The id of the fetch or offset lookup in flight.
     pub(super) asked: Option<u64>,
     pub(super) asked_epoch: LeaderEpoch,
     /// Where this consumer began.
@@ -70,11 +70,11 @@ pub(super) struct Partition {
     pub(super) not_before: Duration,
     pub(super) backoff: Backoff,
     pub(super) is_paused: bool,
-    /// To be given up; no message is returned any more.
+    /// The partition was revoked, so no more messages are returned.
     pub(super) is_revoked: bool,
     /// Reading cannot go on without a seek.
     pub(super) is_stuck: bool,
-    /// The last fetch failed in a way that another leader would mend.
+    /// The last fetch failed with an error that a leader change could explain.
     pub(super) doubts_leader: bool,
     pub(super) high_watermark: Option<Offset>,
 }
@@ -96,7 +96,7 @@ impl Partition {
             position: None,
             processed: None,
             committed: None,
-            // Answers to commits of before say nothing of this one.
+            // Ignore responses to commits from an earlier assignment of this partition.
             committed_by: version,
             returned: None,
             position_epoch: LeaderEpoch(-1),
@@ -134,7 +134,7 @@ impl Partition {
         }
     }
 
-    /// Reads on from `offset`; what was fetched ahead is void.
+    /// Continues reading at `offset`, and discards the prefetched batches.
     pub(super) fn begin_at(&mut self, offset: Offset) {
         self.look_up = None;
         self.begin.get_or_insert(offset);
@@ -153,7 +153,7 @@ impl Partition {
         self.begin_at(offset);
     }
 
-    /// Forgets what was fetched ahead, to fetch it again from the position.
+    /// Discards the prefetched batches, so that fetching restarts at the current position.
     pub(super) fn rewind(&mut self) {
         self.fetch_from = self.position;
         self.ahead.clear();
@@ -167,7 +167,7 @@ impl Partition {
         !self.is_paused && !self.is_revoked
     }
 
-    /// Whether it wants to be fetched, or looked up, as far as it is concerned.
+    /// Whether this partition is ready for a fetch or an offset lookup.
     pub(super) fn is_hungry(&self, now: Duration, ahead_bytes_max: usize) -> bool {
         self.is_readable()
             && !self.is_stuck
@@ -176,17 +176,17 @@ impl Partition {
             && self.ahead_bytes < ahead_bytes_max
     }
 
-    /// Whether messages were returned that the group has not stored.
+    /// Whether the application has received messages that are not committed yet.
     pub(super) fn has_uncommitted(&self) -> bool {
         self.position.min(self.returned) > self.committed.or(self.begin)
     }
 
-    /// Whether `offset` lies on the way that was read since it began, ends included.
+    /// Whether `offset` is within the range read since the assignment or last seek, inclusive.
     pub(super) fn has_passed(&self, offset: Offset) -> bool {
         self.begin <= Some(offset) && Some(offset) <= self.position.max(self.returned)
     }
 
-    /// What is processed and not yet committed.
+    /// Returns the processed offset, if it is ahead of the committed offset.
     pub(super) fn to_commit(&self) -> Option<Offset> {
         self.processed.filter(|_| self.processed > self.committed)
     }

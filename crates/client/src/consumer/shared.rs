@@ -1,4 +1,4 @@
-//! What a consumer, its fetcher and its membership share.
+//! The state shared by a consumer, its fetcher task and its membership task.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,27 +21,27 @@ use crate::{Client, Error};
 pub(super) struct ConsumerCore {
     pub(super) client: Client,
     pub(super) fetch: FetchSettings,
-    /// None for a reader.
+    /// `None` for a consumer without a group.
     pub(super) group: Option<MembershipSettings>,
-    /// Held to look in for a moment.
+    /// Locked only briefly.
     pub(super) holding: Mutex<HeldPartitions>,
-    /// The fetcher has something new to look at.
+    /// Wakes the fetcher task when the state changes.
     pub(super) fetch_wake: Notify,
-    /// The membership has something new to look at.
+    /// Wakes the membership task when the state changes.
     pub(super) member_wake: Notify,
-    /// The membership is to heartbeat at once.
+    /// Whether the membership task must send a heartbeat immediately.
     is_nudged: AtomicBool,
     pub(super) events: broadcast::Sender<RebalanceEvent>,
     pub(super) stop: CancellationToken,
 }
 
-/// The membership asked for.
+/// The group settings from the builder.
 pub(super) struct MembershipSettings {
     pub(super) coordinator: Coordinator,
     pub(super) topics: Vec<TopicName>,
     pub(super) instance_id: Option<String>,
     pub(super) start: Start,
-    /// How many partitions each topic had when this member was made.
+    /// The partition count of each topic when this consumer was built.
     pub(super) partition_counts: BTreeMap<TopicId, u32>,
     pub(super) auto_commit: Option<Duration>,
     pub(super) session_timeout: Duration,
@@ -50,8 +50,9 @@ pub(super) struct MembershipSettings {
 }
 
 impl MembershipSettings {
-    /// Where to begin in a partition without a committed offset. A partition created after this member is read
-    /// from its start, whatever `start` says, because all its records are new and none may be missed.
+    /// Returns where to start in a partition without a committed offset. A partition that was
+    /// created after this consumer is read from its beginning, regardless of `start`, because all
+    /// its records are new.
     pub(super) fn start_of(&self, key: PartitionKey) -> Start {
         let count = self.partition_counts.get(&key.topic_id);
         match count.is_some_and(|&count| key.partition.0 < count) {
@@ -67,7 +68,7 @@ impl ConsumerCore {
         fetch: FetchSettings,
         group: Option<MembershipSettings>,
     ) -> Self {
-        // A reader answers to nobody; a member has no lease before it has joined.
+        // A consumer without a group needs no lease. A group member gets its lease when it joins.
         let lease_until = match group {
             Some(_) => Duration::ZERO,
             None => Duration::MAX,
@@ -90,7 +91,7 @@ impl ConsumerCore {
         member_id(&self.client)
     }
 
-    /// Makes the membership heartbeat at once.
+    /// Makes the membership task send a heartbeat immediately.
     pub(super) fn nudge(&self) {
         self.is_nudged.store(true, Ordering::Relaxed);
         self.member_wake.notify_one();
@@ -100,14 +101,14 @@ impl ConsumerCore {
         self.is_nudged.swap(false, Ordering::Relaxed)
     }
 
-    /// Tells whoever listens.
+    /// Publishes a rebalance event to all subscribers.
     pub(super) fn tell(&self, event: RebalanceEvent) {
         tracing::debug!(?event, "rebalance");
-        // Nobody listening is fine.
+        // The send fails only if there are no subscribers.
         drop(self.events.send(event));
     }
 
-    /// A partition belongs to another member by now.
+    /// Drops a partition that the group has reassigned to another member.
     pub(super) fn lose_one(&self, key: PartitionKey, error: &Error) {
         let names = self.holding.lock().lose(&[key]);
         if !names.is_empty() {
@@ -117,7 +118,7 @@ impl ConsumerCore {
         self.nudge();
     }
 
-    /// The membership is over.
+    /// Drops all partitions, because this consumer is no longer a member of the group.
     pub(super) fn lose_all(&self) {
         let names = {
             let mut holding = self.holding.lock();
@@ -129,10 +130,11 @@ impl ConsumerCore {
         }
     }
 
-    /// Commits progress to the group. Partitions that this member no longer owns do not block the others.
+    /// Commits offsets to the group. Partitions that this member no longer owns do not block the
+    /// others.
     ///
     /// # Errors
-    /// `Fenced` when there were such; the others are committed then.
+    /// `Fenced` if the member no longer owns some partitions. The others are still committed.
     pub(super) async fn commit_each(&self, commit: Commit, timeout: Duration) -> Result<(), Error> {
         let clock = &self.client.core.env.clock;
         let due = clock.now() + timeout;
@@ -155,7 +157,7 @@ impl ConsumerCore {
         fenced.map_or(Ok(()), Err)
     }
 
-    /// Stores progress with the group, all or none.
+    /// Commits offsets to the group atomically.
     pub(super) async fn commit(&self, commit: &Commit, timeout: Duration) -> Result<(), Error> {
         let Some(group) = &self.group else {
             return Err(Cause::NoGroup.into());

@@ -1,8 +1,13 @@
-//! Records accepted and not yet sent: per partition a queue of batches, the last one still open.
+//! The producer's record accumulator: a list of unsent batches per partition, of which only the
+//! last accepts more records.
 //!
-//! Callers add records under a short lock, the sender takes whole batches. Records of a partition
-//! leave in the order in which they came. While the sender works on a partition its queue is held
-//! and not offered. Memory is accounted for outside, before a record gets here.
+//! Callers add records under a short lock, and the sender task takes whole batches. The caller has
+//! already reserved the memory for each record.
+//!
+//! Invariants:
+//! - The records of a partition leave in the order in which they were added.
+//! - While the sender has batches of a partition, that partition is held: it is not listed as
+//!   ready.
 
 mod ready;
 
@@ -21,19 +26,19 @@ use crate::error::Cause;
 use crate::partitioner::partition_for_key;
 use crate::{Error, Record};
 
-/// A batch that gathers records.
+/// A batch that is still accumulating records.
 pub(super) struct OpenBatch {
     pub(super) builder: BatchBuilder,
     pub(super) slot: Arc<BatchSlot>,
-    /// Grows with every batch of the producer.
+    /// Increases with every batch of the producer.
     pub(super) number: u64,
-    /// When its first record came.
+    /// When the first record was added.
     pub(super) opened_at: Duration,
-    /// When the caller of its first record began to wait for room; it expires by that.
+    /// When `enqueue` was called for the first record. The delivery timeout counts from this time.
     pub(super) called_at: Duration,
-    /// Bytes to give back to the buffer when it is settled.
+    /// The bytes to return to the memory budget when the batch completes.
     pub(super) charged_bytes: usize,
-    /// Whether it takes no more.
+    /// Whether the batch accepts no more records.
     pub(super) is_full: bool,
 }
 
@@ -44,28 +49,29 @@ struct Queue {
     is_held: bool,
 }
 
-/// All that waits, and what the producer's handles share about it.
+/// The unsent batches of all partitions, and the delivery state shared by the producer's clones.
 pub(super) struct Buffers {
     batch_bytes: usize,
-    /// Longest time between the calls that add a batch's first and last record. Bounded because they expire together.
+    /// The maximum time between the `enqueue` calls for the first and last record of a batch. It is
+    /// bounded because the records expire together.
     call_span: Duration,
     compression: Compression,
     queues: Vec<Queue>,
-    /// The oldest batch of each queue that is not held: its number, which orders by age, and the
-    /// partition.
+    /// The number and partition of the oldest batch of each partition that is not held, oldest
+    /// first.
     by_age: BTreeSet<(u64, u32)>,
-    /// Partitions in `by_age` whose oldest batch can take no more.
+    /// The partitions in `by_age` whose oldest batch is full.
     full: BTreeSet<u32>,
-    /// Where records without a key go until their batch is full or taken.
+    /// The partition that receives records without a key, until its batch is full or sent.
     sticky: u32,
     rng: Rng,
     next_number: u64,
-    /// Numbers of the batches neither acknowledged nor failed.
+    /// The numbers of the batches that are neither acknowledged nor failed.
     unsettled: BTreeSet<u64>,
     /// A lower bound on the call time of every record that is neither acknowledged nor failed.
     pub(super) oldest_call: Duration,
     pub(super) pending_records: u64,
-    /// Callers that want everything out without lingering.
+    /// The number of flushes in progress. While there is one, batches are sent without lingering.
     pub(super) flushes: u32,
     /// Why no more records are accepted.
     pub(super) refusal: Option<Error>,
@@ -111,8 +117,8 @@ impl Buffers {
         u32::try_from(self.queues.len()).unwrap_or(u32::MAX)
     }
 
-    /// Follows the topic's partition count, which falls when the topic is made again. Returns the
-    /// batches of partitions that are gone.
+    /// Adapts to the topic's partition count, which can decrease if the topic is recreated. Returns
+    /// the batches of partitions that no longer exist.
     pub(super) fn resize(&mut self, partition_count: u32) -> Vec<OpenBatch> {
         let mut stranded = Vec::new();
         for partition in partition_count..self.partition_count() {
@@ -128,8 +134,8 @@ impl Buffers {
         stranded
     }
 
-    /// Adds a record that its caller has wanted to add since `called_at`. With its delivery comes
-    /// whether the sender has something new to look at.
+    /// Adds a record for which `enqueue` was called at `called_at`. Returns its `Delivery`, and
+    /// whether the sender task must be woken.
     pub(super) fn push(
         &mut self,
         record: Record,
@@ -182,8 +188,8 @@ impl Buffers {
         Ok((delivery, has_news))
     }
 
-    /// Takes batches of a partition, open or not: up to `count_max`, until `bytes_max` are reached.
-    /// The queue is held from then on.
+    /// Takes up to `count_max` batches of a partition, stopping once `bytes_max` is reached. The
+    /// partition is then held until `release` is called.
     pub(super) fn take(
         &mut self,
         partition: PartitionIndex,
@@ -211,7 +217,7 @@ impl Buffers {
         taken
     }
 
-    /// Offers the partition's queue again.
+    /// Ends the hold on a partition, so that it can be listed as ready again.
     pub(super) fn release(&mut self, partition: PartitionIndex) {
         if let Some(queue) = self.queues.get_mut(place_of(partition.0)) {
             queue.is_held = false;
@@ -219,7 +225,8 @@ impl Buffers {
         }
     }
 
-    /// Takes every batch that was called for at `called_by` or earlier, held or not.
+    /// Takes every batch whose first record was enqueued at or before `called_by`, including those
+    /// of held partitions.
     pub(super) fn take_called_by(&mut self, called_by: Duration) -> Vec<OpenBatch> {
         let mut taken = Vec::new();
         for partition in 0..self.partition_count() {
@@ -236,7 +243,7 @@ impl Buffers {
         taken
     }
 
-    /// When the oldest batch in any queue was called for.
+    /// Returns the enqueue time of the oldest buffered batch.
     pub(super) fn oldest_called_at(&self) -> Option<Duration> {
         let oldest = self.queues.iter().filter_map(|queue| queue.batches.front());
         oldest.map(|batch| batch.called_at).min()
@@ -250,8 +257,8 @@ impl Buffers {
         }
     }
 
-    /// The number that the next batch will have. Open batches are closed, so that every record
-    /// accepted so far is in a batch of a lower number.
+    /// Closes all open batches and returns the number of the next batch. Every record accepted so
+    /// far is then in a batch with a lower number.
     pub(super) fn close_batches(&mut self) -> u64 {
         for partition in 0..self.partition_count() {
             let queue = &mut self.queues[place_of(partition)];
@@ -265,7 +272,7 @@ impl Buffers {
         self.next_number
     }
 
-    /// Whether every batch with a lower number is settled.
+    /// Whether every batch with a lower number is acknowledged or has failed.
     pub(super) fn is_settled_below(&self, number: u64) -> bool {
         self.unsettled.first().is_none_or(|&first| first >= number)
     }
@@ -301,7 +308,7 @@ impl Buffers {
         self.list(partition);
     }
 
-    /// Moves records without a key to another partition, drawn at random.
+    /// Picks another random partition for records without a key.
     fn stick_elsewhere(&mut self) {
         let count = u64::from(self.partition_count());
         if count > 1 {

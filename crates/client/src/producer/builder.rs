@@ -1,4 +1,4 @@
-//! Settings of a producer.
+//! The builder for producers.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use super::Producer;
 use crate::error::Cause;
 use crate::{Client, Error};
 
-/// Makes a [`Producer`]. Every setting has a default that is safe.
+/// Builds a [`Producer`]. Returned by [`Client::producer`]. With the default settings, no
+/// acknowledged record is lost or duplicated.
 #[derive(Clone, Debug)]
 #[must_use = "a producer exists only after build()"]
 pub struct ProducerBuilder {
@@ -39,42 +40,43 @@ impl ProducerBuilder {
         }
     }
 
-    /// How long a record may wait for company while its node is busy with earlier ones; an idle
-    /// node gets it at once. Default 5 ms.
+    /// Sets how long a record may wait for its batch to fill while earlier requests to the leader
+    /// are in flight. If none is in flight, the record is sent immediately. The default is 5 ms.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.linger = linger;
         self
     }
 
-    /// Size at which a batch is sent without waiting. Default 256 KiB; a larger record travels
-    /// alone.
+    /// Sets the size at which a batch is sent without lingering. A larger record is sent in a batch
+    /// of its own. The default is 256 KiB.
     pub fn batch_bytes(mut self, batch_bytes: usize) -> Self {
         self.batch_bytes = batch_bytes;
         self
     }
 
-    /// How batches are compressed. Default not at all.
+    /// Sets the compression codec for batches. The default is no compression.
     pub fn compression(mut self, compression: Compression) -> Self {
         self.compression = compression;
         self
     }
 
-    /// When a record counts as sent. The default, quorum, is the only level under which no
-    /// acknowledged record is lost or doubled.
+    /// Sets when a record is acknowledged. Only the default, [`Acks::Quorum`], guarantees that no
+    /// acknowledged record is lost or duplicated.
     pub fn acks(mut self, acks: Acks) -> Self {
         self.acks = acks;
         self
     }
 
-    /// How long a record is tried before it fails, counted from the call that sends it, so that
-    /// waiting for room in the buffer is part of it; `build` takes no longer either. Default 120 s.
+    /// Sets how long a record is retried before it fails. The time counts from the call to `send`
+    /// or `enqueue`, so it includes waiting for buffer space. It also limits the duration of
+    /// `build`. The default is 120 seconds.
     pub fn delivery_timeout(mut self, delivery_timeout: Duration) -> Self {
         self.delivery_timeout = delivery_timeout;
         self
     }
 
-    /// Memory for records not yet acknowledged; above it, `enqueue` and `send` wait. Default
-    /// 32 MiB.
+    /// Sets the memory limit for unacknowledged records. When it is reached, `enqueue` and `send`
+    /// wait. The default is 32 MiB.
     pub fn buffer_bytes(mut self, buffer_bytes: usize) -> Self {
         self.buffer_bytes = buffer_bytes;
         self
@@ -89,11 +91,11 @@ impl ProducerBuilder {
         self
     }
 
-    /// Looks the topic up and starts the producer.
+    /// Looks up the topic and starts the producer.
     ///
     /// # Errors
-    /// `InvalidInput` for settings out of range, `NotFound` for a topic that does not exist and
-    /// is not made on demand, `Unavailable` or `TimedOut` when no node answers in time.
+    /// `InvalidInput` if a setting is out of range, `NotFound` if the topic does not exist and is
+    /// not created automatically, `Unavailable` or `TimedOut` if no node responds in time.
     pub async fn build(self) -> Result<Producer, Error> {
         let check = |is_valid: bool, option, range| match is_valid {
             true => Ok(()),

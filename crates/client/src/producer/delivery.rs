@@ -1,6 +1,7 @@
-//! How a record's sender learns what became of it.
+//! Reports the outcome of each record to the application.
 //!
-//! All records of a batch share one slot: an accepted record costs one reference, not one channel.
+//! All records of a batch share one result slot, so a record costs one reference instead of a
+//! channel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -13,29 +14,30 @@ use parking_lot::Mutex;
 
 use crate::Error;
 
-/// Where a record was committed.
+/// The acknowledgement of a record: the partition and offset at which it was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ack {
     /// The partition.
     pub partition: PartitionIndex,
-    /// The offset; -1 with `Acks::None`, where nobody says.
+    /// The offset, or -1 with `Acks::None`, because the node then reports none.
     pub offset: Offset,
 }
 
-/// Resolves when its record is acknowledged or has failed. Dropping it changes nothing.
+/// A future that resolves when a record is acknowledged or has failed. Dropping it does not cancel
+/// the send.
 #[derive(Debug)]
 #[must_use = "the record is on its way; the delivery only tells what became of it"]
 pub struct Delivery {
     slot: Arc<BatchSlot>,
-    /// The record's place in its batch.
+    /// The record's index in its batch.
     index: u32,
 }
 
-/// The outcome of one batch and those who wait for it.
+/// The outcome of one batch, and the tasks that wait for it.
 #[derive(Debug)]
 pub(super) struct BatchSlot {
     partition: PartitionIndex,
-    /// Held to look, to leave a waker, or to settle.
+    /// Locked only to read or set the outcome, or to register a waker.
     state: Mutex<SlotState>,
 }
 
@@ -67,7 +69,7 @@ impl BatchSlot {
         }
     }
 
-    /// Tells everybody. Later outcomes are ignored.
+    /// Sets the outcome and wakes all waiters. Later outcomes are ignored.
     pub(super) fn settle(&self, outcome: Result<Offset, Error>) {
         let wakers = {
             let mut state = self.state.lock();
@@ -79,7 +81,8 @@ impl BatchSlot {
         wakers.into_values().for_each(Waker::wake);
     }
 
-    /// Whether the sender of the record at `index` was told of its failure.
+    /// Whether the application has seen the failure of the record at `index` through its
+    /// `Delivery`.
     pub(super) fn was_reported(&self, index: u32) -> bool {
         self.state.lock().reported.contains(&index)
     }

@@ -1,8 +1,8 @@
-//! Waiting until everything accepted so far has an outcome.
+//! Implements `flush`, which waits until every record enqueued so far has an outcome.
 
 use super::ProducerCore;
 
-/// A caller that waits for what was accepted before; while one does, nothing lingers.
+/// A flush in progress. While it exists, batches are sent without lingering.
 pub(super) struct FlushGuard<'a> {
     shared: &'a ProducerCore,
     upto: u64,

@@ -1,12 +1,15 @@
-//! One partition's batches between buffer and acknowledgement.
+//! The sealed batches of one partition, from when they leave the buffer until they are
+//! acknowledged.
 //!
-//! Batches get their sequence when they are sealed and keep it through every attempt, so that a
-//! leader recognises what it has. At most one request of a lane is in flight and at most five
-//! batches are in it, which is what a partition remembers of a producer. Invariant: a batch whose
-//! fate is unknown is only ever sent again under the same identity and sequence; a batch gets a
-//! new sequence only when it is certain that it was not appended.
+//! This is the client side of idempotent produce. A batch gets its sequence number when it is
+//! sealed and keeps it across retries, so that the leader can detect duplicates.
 //!
-//!   unacked:  [ sent | sent | .. | sealed ]      sequences ascend without gaps
+//! Invariants:
+//! - At most one request per partition is in flight. It carries at most five batches, which is how
+//!   many the leader remembers per producer.
+//! - The sequence numbers of the unacknowledged batches ascend without gaps.
+//! - A batch whose outcome is unknown is resent only with the same producer id and sequence number.
+//! - A batch gets a new sequence number only if it was certainly not appended.
 
 mod failure;
 mod sequence;
@@ -29,7 +32,7 @@ use crate::backoff::Backoff;
 const PAUSE_FIRST: Duration = Duration::from_millis(10);
 const PAUSE_LONGEST: Duration = Duration::from_millis(250);
 
-/// A batch ready to travel.
+/// An encoded batch that is ready to be sent.
 #[derive(Debug)]
 pub(super) struct SealedBatch {
     pub(super) partition: PartitionIndex,
@@ -40,7 +43,7 @@ pub(super) struct SealedBatch {
     pub(super) record_count: u32,
     called_at: Duration,
     base_sequence: Sequence,
-    /// Whether an attempt may have appended it without our hearing of it.
+    /// Whether an attempt may have appended the batch without the client receiving a response.
     is_doubted: bool,
 }
 
@@ -60,18 +63,18 @@ impl From<OpenBatch> for SealedBatch {
     }
 }
 
-/// A batch that is through, one way or the other.
+/// A batch that was acknowledged or has failed permanently.
 pub(super) struct SettledBatch {
     pub(super) sealed: SealedBatch,
     pub(super) outcome: Result<Offset, Error>,
 }
 
-/// What a failed attempt asks of the sender.
+/// What the sender must refresh after a failed attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RefreshNeeds {
-    /// Look for the leader.
+    /// The topic's metadata, to find the current leader.
     pub(super) layout: bool,
-    /// Get a new producer identity.
+    /// The producer id and epoch.
     pub(super) identity: bool,
 }
 
@@ -80,18 +83,18 @@ pub(super) struct RefreshNeeds {
 pub(super) struct Lane {
     compression: Compression,
     identity: Option<ProducerIdentity>,
-    /// The identity that must not be taken again: its sequence is lost.
+    /// A producer identity whose sequence has a gap, so this partition must not use it again.
     retired: Option<ProducerIdentity>,
     next_sequence: Sequence,
     unacked: VecDeque<SealedBatch>,
     /// How many of `unacked` the request in flight carries.
     sent_count: usize,
     in_flight: Option<u64>,
-    /// Epoch of the leader last asked.
+    /// The leader epoch that the last request was sent to.
     asked_epoch: LeaderEpoch,
     backoff: Backoff,
     not_before: Duration,
-    /// After a refusal that names no batch: find out which.
+    /// Set after a request with several batches is rejected, to find out which batch caused it.
     one_at_a_time: bool,
     disorder: u32,
     last_error: Option<Error>,
@@ -121,7 +124,7 @@ impl Lane {
         self.unacked.is_empty()
     }
 
-    /// Whether a request is on its way.
+    /// Whether a request is in flight.
     pub(super) fn is_in_flight(&self) -> bool {
         self.in_flight.is_some()
     }
@@ -136,17 +139,17 @@ impl Lane {
         self.last_error.as_ref()
     }
 
-    /// Epoch of the leader last asked.
+    /// The leader epoch that the last request was sent to.
     pub(super) fn asked_epoch(&self) -> LeaderEpoch {
         self.asked_epoch
     }
 
-    /// When the oldest sealed batch was called for.
+    /// The enqueue time of the oldest sealed batch.
     pub(super) fn oldest_called_at(&self) -> Option<Duration> {
         self.unacked.front().map(|sealed| sealed.called_at)
     }
 
-    /// Takes a batch over from the buffer and gives it its sequence.
+    /// Takes a batch from the buffer and assigns its sequence number.
     pub(super) fn seal(&mut self, mut gathered: OpenBatch) {
         let base_sequence = self.next_sequence;
         if let Some(identity) = self.identity {
@@ -165,8 +168,9 @@ impl Lane {
         self.unacked.push_back(sealed);
     }
 
-    /// The batches of the next request, about `bytes_max` of them, at least one. One that is larger
-    /// than the topic is known to accept goes alone: its refusal then says nothing of others.
+    /// Returns the batches for the next request: at least one, and about `bytes_max` in total. A
+    /// batch above the topic's size limit is sent alone, so that its rejection does not affect
+    /// others.
     pub(super) fn send(
         &mut self,
         request: u64,
@@ -198,7 +202,7 @@ impl Lane {
         batches
     }
 
-    /// Whether an answer to `request` still matters here; if so, it is awaited no longer.
+    /// Records that `request` has completed. Returns false if this queue no longer waits for it.
     pub(super) fn arrived(&mut self, request: u64) -> bool {
         let matters = self.in_flight == Some(request);
         if matters {
@@ -207,7 +211,7 @@ impl Lane {
         matters
     }
 
-    /// Waits no longer for the request in flight: somebody else leads by now.
+    /// Stops waiting for the request in flight, because the partition has a new leader.
     pub(super) fn abandon(&mut self, now: Duration) {
         if self.in_flight.take().is_some() {
             self.last_error = Some(Error::code_error(ErrorCode::NotLeader));
@@ -216,25 +220,26 @@ impl Lane {
         }
     }
 
-    /// The leader is another than the one asked last: no reason to wait.
+    /// Cancels the backoff, because the partition has a new leader.
     pub(super) fn leader_moved(&mut self, now: Duration) {
         self.backoff.reset();
         self.not_before = self.not_before.min(now);
     }
 
-    /// Whether the answer has an offset for every batch sent, where offsets are told.
+    /// Whether the response has an offset for every batch sent. `Acks::None` returns no offsets.
     pub(super) fn is_answered_by(&self, produced: &ProduceReceipt, acks: Acks) -> bool {
         acks == Acks::None || produced.base_offsets.len() == self.sent_count
     }
 
-    /// Whether the last attempt failed in a way that another leader would mend.
+    /// Whether the last attempt failed with an error that a leader change could explain.
     pub(super) fn doubts_leader(&self) -> bool {
         let is_answer =
             |error: &Error| matches!(error.code(), Some(ErrorCode::Busy | ErrorCode::DiskFull));
         self.in_flight.is_none() && self.last_error.as_ref().is_some_and(|e| !is_answer(e))
     }
 
-    /// All sealed batches go out again as if for the first time, under a new identity.
+    /// Treats all sealed batches as never sent, so that they are sent again under a new producer
+    /// identity.
     pub(super) fn start_anew(&mut self) {
         self.in_flight = None;
         self.sent_count = 0;
@@ -244,7 +249,7 @@ impl Lane {
         self.retire();
     }
 
-    /// Every batch sent is appended, at these offsets.
+    /// Completes the batches in flight, which the leader appended at `base_offsets`.
     pub(super) fn acknowledged(&mut self, base_offsets: &[Offset]) -> Vec<SettledBatch> {
         self.backoff.reset();
         self.disorder = 0;
@@ -259,19 +264,19 @@ impl Lane {
         sent.into_iter().enumerate().map(settle).collect()
     }
 
-    /// Whether some batch may be appended without our knowing. Such batches come first.
+    /// Whether any batch has an unknown outcome. Such batches are always at the front of the queue.
     fn has_doubt(&self) -> bool {
         self.unacked.front().is_some_and(|sealed| sealed.is_doubted)
     }
 
-    /// Of the first `count` batches nobody knows whether they are appended.
+    /// Marks the outcome of the first `count` batches as unknown.
     fn doubt_first(&mut self, count: usize) {
         for sealed in self.unacked.iter_mut().take(count) {
             sealed.is_doubted = true;
         }
     }
 
-    /// Forgets the troubles of batches that are all gone.
+    /// Clears the error state once the queue is empty.
     fn rest(&mut self) {
         if self.unacked.is_empty() {
             self.one_at_a_time = false;

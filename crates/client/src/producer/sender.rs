@@ -1,10 +1,11 @@
-//! The task that turns buffered records into requests and answers into acknowledgements.
+//! The task that sends buffered batches to partition leaders and handles the responses.
 //!
-//! It owns every partition's lane and all requests in flight. A node that is idle gets what there
-//! is at once; while it is busy, batches gather until they are full, have lingered long enough, or
-//! an answer comes. What goes to one node travels in one request. A request that stays unanswered
-//! for long makes it look for a new leader and send the same batches there: the sequence makes
-//! that safe.
+//! The task owns all partition queues and all requests in flight. Batches for the same node share
+//! one request. If a node has no request in flight, its batches are sent immediately. Otherwise
+//! they accumulate until they are full, the linger time passes, or a response arrives.
+//!
+//! If a request is overdue, the task refreshes the metadata and resends the batches to the new
+//! leader. Sequence numbers prevent duplicates.
 
 mod answers;
 mod failures;
@@ -31,13 +32,13 @@ use crate::layout::Layout;
 use crate::routing::Call;
 use crate::{Error, ErrorKind};
 
-/// Time between two looks for a leader.
+/// The minimum interval between two metadata refreshes.
 const LOOK_SPACING: Duration = Duration::from_millis(50);
-/// Age at which a layout is asked for again, to see new partitions.
+/// Metadata of this age is refreshed, to discover new partitions.
 const LAYOUT_AGE_MAX: Duration = Duration::from_secs(60);
-/// Longest that a node may take to answer a request; then it is sent again.
+/// How long a node may work on a produce request. The request is retried after that.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for the answer itself, on top of what the node was given.
+/// Extra time for the response to arrive, in addition to the request's timeout.
 const ANSWER_SLACK: Duration = Duration::from_secs(1);
 
 /// The sender's state.
@@ -47,10 +48,11 @@ pub(super) struct Sender {
     layout: Arc<Layout>,
     /// Nodes that lead some partition of the layout.
     leaders: BTreeSet<NodeId>,
-    /// The identity for lanes that need one; none when acks do not allow idempotence.
+    /// The current producer id and epoch. `None` unless `acks` is quorum, which idempotence
+    /// requires.
     identity: Option<ProducerIdentity>,
     lanes: BTreeMap<PartitionIndex, Lane>,
-    /// Lanes with sealed batches and no request in flight.
+    /// Partitions with sealed batches and no request in flight.
     again: BTreeSet<PartitionIndex>,
     requests: BTreeMap<u64, Request>,
     next_request: u64,
@@ -127,7 +129,7 @@ impl Sender {
         self.give_up(&Cause::Closed.into());
     }
 
-    /// Does what can be done now. Returns when there may be more to do without an event.
+    /// Starts all work that is due. Returns when to run again if no event arrives first.
     fn work(&mut self) -> Duration {
         let now = self.now();
         if now >= self.expiry_due() {
@@ -164,11 +166,12 @@ impl Sender {
                 match outcome {
                     Ok(layout) => self.take_layout(layout, now),
                     Err(error) if error.kind() == ErrorKind::NotFound => {
-                        // What the topic had is gone with it, so that no outcome is unknown.
+                        // The topic was deleted with all its records, so no batch has an unknown
+                        // outcome.
                         self.lanes.values_mut().for_each(Lane::start_anew);
                         self.give_up(&error);
                     }
-                    // Whoever needs it will ask again.
+                    // A partition that still needs the metadata triggers another refresh.
                     Err(error) => tracing::debug!(%error, "layout is not known"),
                 }
             }

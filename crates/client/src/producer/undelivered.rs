@@ -1,4 +1,4 @@
-//! Records that could not be delivered, kept for whoever closes the producer.
+//! Keeps records that could not be delivered, so that `Producer::close` can return them.
 
 use std::collections::VecDeque;
 
@@ -9,23 +9,25 @@ use floe_record::{Limits, StampedBatch, records};
 use super::partition_queue::SealedBatch;
 use crate::{Error, Record};
 
-/// Records that could not be delivered and whose senders were not told.
+/// The error of [`Producer::close`](crate::Producer::close): records that failed, and whose failure
+/// was not reported through their [`Delivery`](crate::Delivery).
 #[derive(Debug, thiserror::Error)]
 #[error("{} records were not delivered{}", .records.len() as u64 + .forgotten, FirstRecordText(.records))]
 pub struct Undelivered {
-    /// By time of failure; the records of one partition are in the order of their enqueue.
+    /// The records, ordered by time of failure. Within a partition they are in enqueue order.
     pub records: Vec<UndeliveredRecord>,
-    /// Records that failed before these and were not kept: together they were larger than
-    /// [`buffer_bytes`](crate::ProducerBuilder::buffer_bytes).
+    /// The number of earlier failed records that were discarded, because the failed records
+    /// together exceeded [`buffer_bytes`](crate::ProducerBuilder::buffer_bytes).
     pub forgotten: u64,
 }
 
 /// One record that could not be delivered.
 #[derive(Clone, Debug)]
 pub struct UndeliveredRecord {
-    /// The record, with its partition and time filled in.
+    /// The record, with its partition and timestamp filled in.
     pub record: Record,
-    /// Why. See [`Error::is_outcome_unknown`]: it may have been committed all the same.
+    /// The reason. If [`Error::is_outcome_unknown`] is true, the record may still have been
+    /// committed.
     pub error: Error,
 }
 
@@ -40,12 +42,12 @@ impl std::fmt::Display for FirstRecordText<'_> {
     }
 }
 
-/// Batches that failed, up to a number of bytes; beyond it the oldest are forgotten.
+/// Failed batches, up to a size limit. The oldest are discarded when the limit is exceeded.
 #[derive(Debug, Default)]
 pub(super) struct FailedBatches {
     batches: VecDeque<FailedBatch>,
     bytes: usize,
-    /// Records of the forgotten batches whose senders had not been told.
+    /// The number of records in discarded batches whose failure was never reported.
     forgotten: u64,
 }
 
@@ -56,7 +58,7 @@ struct FailedBatch {
 }
 
 impl FailedBatches {
-    /// Keeps a batch, and forgets older ones if there is no room for all.
+    /// Stores a failed batch, and discards older ones if the total exceeds `bytes_max`.
     pub(super) fn keep(&mut self, sealed: SealedBatch, error: Error, bytes_max: usize) {
         self.bytes += sealed.batch.len();
         self.batches.push_back(FailedBatch { sealed, error });
@@ -70,7 +72,7 @@ impl FailedBatches {
         }
     }
 
-    /// Every record whose sender was not told; `Ok` when there is none.
+    /// Returns every record whose failure was not reported, or `Ok` if there are none.
     pub(super) fn into_result(self) -> Result<(), Undelivered> {
         let mut undelivered = Vec::new();
         for FailedBatch { sealed, error } in self.batches {

@@ -1,4 +1,4 @@
-//! The attempts at one request and the time they have together.
+//! The retry state of one request: its deadline, its backoff and whether it may have taken effect.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,9 +19,9 @@ pub(crate) struct Tries<'a> {
     timeout: Duration,
     deadline: Duration,
     backoff: Backoff,
-    /// Why the attempt before the last one failed.
+    /// The error of the second-to-last attempt.
     before: Option<Error>,
-    /// Whether an attempt may have been carried out.
+    /// Whether an attempt may have taken effect.
     pub(crate) is_unsure: bool,
 }
 
@@ -43,11 +43,11 @@ impl<'a> Tries<'a> {
             .saturating_sub(self.client.core.env.clock.now())
     }
 
-    /// Waits before the next attempt; fails, saying why, when there is no time for one.
+    /// Waits for the backoff before the next attempt. Fails if the deadline would pass first.
     pub(crate) async fn pause(&mut self, error: Error) -> Result<(), Error> {
         let pause = self.backoff.next(&self.client.core.env.rng);
         if pause >= self.left() {
-            // An attempt that had no time for an answer tells nothing.
+            // If the deadline cut the last attempt short, the previous error is more informative.
             let before = self.before.take().filter(|_| was_cut_short(&error));
             return Err(Cause::DeadlineExceeded {
                 after: self.timeout,
@@ -71,7 +71,8 @@ fn was_cut_short(error: &Error) -> bool {
 /// Whether another attempt cannot help.
 pub(crate) fn is_final(error: &Error) -> bool {
     match error.code() {
-        // A node that has not heard of a topic yet says so; it is for the layout to judge.
+        // "Unknown topic" is final here. Callers that can refresh the metadata handle it
+        // themselves.
         Some(code) => !code.is_retriable() || code == ErrorCode::RebalanceInProgress,
         None => !error.is_retriable(),
     }

@@ -1,7 +1,8 @@
-//! Questions that nodes of older builds do not know.
+//! Requests that nodes of older releases do not support.
 //!
-//! Such a node ends the connection that the question came over. So these have connections of their own,
-//! where nobody else waits for an answer, and a node that did not know one is left in peace for a while.
+//! An older node closes the connection when it receives an unknown request. These requests
+//! therefore use separate connections, so that no other request fails with them. The client
+//! remembers such a node for a while and does not send it the request again.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -17,13 +18,13 @@ use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
 use crate::{AccessFault, Client, Error};
 
-/// How long a node counts as one of an older build: it may be updated meanwhile.
+/// How long a node is assumed to run an older release. It may be upgraded at any time.
 const OLDER_FOR: Duration = Duration::from_secs(30);
 
-/// What a client needs for such questions.
+/// The connections and state for requests that older releases do not support.
 pub(crate) struct NewerQuestions {
     connections: Connections,
-    /// Nodes that did not know one, and until when they are not asked again. Locked only for one read.
+    /// For each node and unsupported method, the time until which the method is not sent again.
     older_until: Mutex<BTreeMap<(String, &'static str), Duration>>,
 }
 
@@ -37,8 +38,8 @@ impl NewerQuestions {
 }
 
 impl Client {
-    /// Like `ask_any`, for a request that the first release does not know. Fails with `Incompatible`, without
-    /// waiting for the timeout, if every reachable node runs such a build.
+    /// Like `ask_any`, for a request that the first release does not support. Fails with
+    /// `Incompatible`, without waiting for the timeout, if every reachable node runs that release.
     pub(crate) async fn ask_any_newer<T, F>(
         &self,
         timeout: Duration,
@@ -63,7 +64,7 @@ impl Client {
         }
     }
 
-    /// The error of one node, if all reachable nodes run a build without the node commands.
+    /// Returns an `OlderBuild` error if no reachable node supports the `node_states` request.
     async fn only_older_builds(&self, timeout: Duration) -> Option<Error> {
         let probe = |call: Call| async move { call.api.node_states(call.context).await };
         let timeout = timeout.min(ATTEMPT_TIMEOUT);
@@ -80,8 +81,8 @@ impl Client {
         older
     }
 
-    /// Asks the node at `addr` something that an older build does not know, once; `question` is its name.
-    /// Fails with `Incompatible` for such a node.
+    /// Sends the request named `method` to the node at `addr`, without the usual retries. Fails
+    /// with `Incompatible` if the node's release does not support it.
     pub(crate) async fn ask_newer<T, F>(
         &self,
         addr: &str,
@@ -106,8 +107,8 @@ impl Client {
         if until.is_some_and(|until| connections.now() < until) {
             return Err(older());
         }
-        // A node that stops ends its connections, too: it is older if that happens twice though it answers
-        // in between.
+        // A node that shuts down also closes its connections. The node counts as older only if it
+        // closes the connection twice and serves another request in between.
         for _ in 0..2 {
             match connections.ask(addr, timeout, false, &mut ask).await {
                 Err(error) if matches!(error.cause(), Cause::ConnectionLost { .. }) => {}

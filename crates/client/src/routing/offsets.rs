@@ -1,4 +1,4 @@
-//! Looking up offsets: of partitions at their leaders, of groups at their coordinator.
+//! Offset lookups: log offsets at partition leaders, and committed offsets at group coordinators.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::error::Cause;
 use crate::{Client, Error};
 
 impl Client {
-    /// The offset of each place of one topic; none where no record is that late.
+    /// Resolves a `Start` to an offset for each given partition of one topic. The offset is `None`
+    /// if the partition has no record at or after the requested timestamp.
     pub(crate) async fn list_offsets(
         &self,
         topic: &TopicName,
@@ -44,7 +45,7 @@ impl Client {
                 return Err(error);
             }
             tries.pause(error).await?;
-            // `NotFound` when the topic is gone; any other trouble shows at the next attempt.
+            // Fail if the topic was deleted. Any other failure recurs in the next attempt.
             match self.fresh_layout_of(topic, false, tries.left()).await {
                 Err(error) if is_final(&error) => return Err(error),
                 // The topic was recreated, so the wanted partitions no longer exist.
@@ -58,8 +59,8 @@ impl Client {
         Ok(found)
     }
 
-    /// The offset at which reading each place of one topic begins. Where no record is that late, that
-    /// is the next one.
+    /// Returns the offset at which to start reading each given partition of one topic. If a
+    /// partition has no record at or after the requested timestamp, reading starts at its end.
     pub(crate) async fn begin_offsets(
         &self,
         topic: &TopicName,
@@ -79,8 +80,8 @@ impl Client {
         Ok(found.into_iter().filter_map(or_end).collect())
     }
 
-    /// Asks each leader once, moving what it answers from `wanted` to `found`. Fails with the last
-    /// error if anything is left.
+    /// Sends one request to each leader and moves the resolved partitions from `wanted` to `found`.
+    /// Fails with the last error if any partition remains.
     async fn list_once(
         &self,
         topic: &TopicName,
@@ -137,7 +138,7 @@ impl Client {
         }
     }
 
-    /// Offsets that a group has committed, of some partitions or of all.
+    /// Returns a group's committed offsets for the given partitions, or for all partitions.
     pub(crate) async fn committed_offsets(
         &self,
         coordinator: &Coordinator,

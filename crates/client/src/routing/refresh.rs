@@ -1,4 +1,4 @@
-//! Learning the layout of topics, also while the nodes that would know are silent.
+//! Refreshes topic metadata with hedged requests, so that an unresponsive node causes little delay.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,15 +13,15 @@ use crate::error::{Attempt, Cause};
 use crate::layout::Layout;
 use crate::{Client, Error};
 
-/// A node silent for this long is asked no longer alone.
+/// If a node has not responded after this time, the request is also sent to the next node.
 const HEDGE_AFTER: Duration = Duration::from_millis(200);
-/// How long a topic may be missing before it counts as missing: nodes learn of new ones one
-/// after the other.
+/// How long to keep retrying before a topic is reported as missing. A new topic takes a moment to
+/// reach all nodes.
 const NEWS_DELAY: Duration = Duration::from_millis(500);
 
 impl Client {
-    /// Asks for the layout of `topics` and takes it in. Nodes are asked one after the other,
-    /// without waiting long for a silent one.
+    /// Requests the metadata of `topics` and merges it into the cache. Tries one node after
+    /// another, without waiting long for an unresponsive one.
     pub(crate) async fn refresh(
         &self,
         topics: &[TopicName],
@@ -41,7 +41,7 @@ impl Client {
             })
     }
 
-    /// `refresh` without a limit of its own.
+    /// The body of `refresh`, without the overall timeout.
     async fn ask_for_layout(
         &self,
         topics: &[TopicName],
@@ -81,7 +81,8 @@ impl Client {
                 Some((addr, Ok(answer))) => {
                     *self.core.preferred.lock() = Some(addr);
                     if !self.core.layouts.merge(&answer) {
-                        // A node that is cut off from the others answers, too, and knows nothing new.
+                        // A node that is cut off from the cluster still responds, but with stale
+                        // metadata.
                         self.core.want_second_opinion();
                     }
                     return Ok(answer);
@@ -98,7 +99,7 @@ impl Client {
         }
     }
 
-    /// The layout of a topic, asked for now.
+    /// Fetches the current layout of a topic from the cluster, bypassing the cache.
     pub(crate) async fn fresh_layout_of(
         &self,
         topic: &TopicName,

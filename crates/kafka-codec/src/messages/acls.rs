@@ -1,10 +1,10 @@
-//! Who may do what: DescribeAcls, CreateAcls, DeleteAcls.
+//! ACL administration: DescribeAcls, CreateAcls, DeleteAcls.
 
 use crate::KafkaError;
 use crate::describe::messages;
 
 messages! {
-    /// Asks for the rules that match a filter. Null matches everything.
+    /// Requests the ACLs that match a filter. A null field matches everything.
     struct DescribeAclsRequest {
         resource_type_filter: i8,
         resource_name_filter: Option<String>,
@@ -15,7 +15,7 @@ messages! {
         permission_type: i8,
     }
 
-    /// The rules by resource.
+    /// The ACLs, grouped by resource.
     struct DescribeAclsResponse {
         throttle_time_ms: i32,
         error_code: KafkaError,
@@ -37,7 +37,7 @@ messages! {
         permission_type: i8,
     }
 
-    /// Makes rules.
+    /// Creates ACLs.
     struct CreateAclsRequest {
         creations: Vec<AclCreation>,
     }
@@ -52,7 +52,7 @@ messages! {
         permission_type: i8,
     }
 
-    /// The outcome per rule.
+    /// The result for each ACL.
     struct CreateAclsResponse {
         throttle_time_ms: i32,
         results: Vec<AclCreationResult>,
@@ -63,7 +63,7 @@ messages! {
         error_message: Option<String>,
     }
 
-    /// Removes the rules that match filters.
+    /// Deletes the ACLs that match the filters.
     struct DeleteAclsRequest {
         filters: Vec<DeleteAclsFilter>,
     }
@@ -78,7 +78,7 @@ messages! {
         permission_type: i8,
     }
 
-    /// The outcome per filter, and what matched it.
+    /// The result for each filter, with the ACLs that it matched.
     struct DeleteAclsResponse {
         throttle_time_ms: i32,
         filter_results: Vec<DeleteAclsFilterResult>,

@@ -1,18 +1,18 @@
-//! ApiVersions: the first request of a connection.
+//! ApiVersions: the first request on a connection.
 //!
-//! To a version it does not know, a broker answers in version 0.
+//! If the broker does not support the request's version, it responds in version 0.
 
 use crate::KafkaError;
 use crate::describe::messages;
 
 messages! {
-    /// Asks what is served, and says which client asks.
+    /// Requests the supported APIs, and identifies the client software.
     struct ApiVersionsRequest {
         client_software_name: String [3..],
         client_software_version: String [3..],
     }
 
-    /// What is served, and cluster features.
+    /// The supported APIs and the cluster's features.
     struct ApiVersionsResponse {
         error_code: KafkaError,
         api_keys: Vec<ApiVersion>,

@@ -1,5 +1,5 @@
-//! What the cluster and its topics look like: Metadata, DescribeCluster, DescribeQuorum,
-//! DescribeTopicPartitions, UnregisterBroker.
+//! Cluster and topic metadata: Metadata, DescribeCluster, DescribeQuorum, DescribeTopicPartitions,
+//! UnregisterBroker.
 
 use floe_model::{NodeUuid, TopicId};
 
@@ -84,7 +84,7 @@ messages! {
         is_fenced: bool [2..],
     }
 
-    /// Asks for the state of the metadata group, which is a partition of a topic to Kafka.
+    /// Requests the state of the metadata quorum, which Kafka addresses as a topic partition.
     struct DescribeQuorumRequest {
         topics: Vec<DescribeQuorumTopic>,
     }
@@ -141,12 +141,12 @@ messages! {
         port: u16,
     }
 
-    /// Asks to forget a node.
+    /// Removes a node from the cluster.
     struct UnregisterBrokerRequest {
         broker_id: i32,
     }
 
-    /// Whether it is forgotten.
+    /// The result of the removal.
     struct UnregisterBrokerResponse {
         throttle_time_ms: i32,
         error_code: KafkaError,

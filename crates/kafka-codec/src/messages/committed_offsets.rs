@@ -1,7 +1,7 @@
 //! Committed offsets of groups: OffsetCommit, OffsetFetch, OffsetDelete.
 //!
-//! OffsetFetch asks for one group up to version 7 and for several from version 8 on, in fields of
-//! their own.
+//! OffsetFetch names one group up to version 7. From version 8 on, it names several groups in
+//! different fields.
 
 use crate::KafkaError;
 use crate::describe::messages;
@@ -93,7 +93,7 @@ messages! {
         error_code: KafkaError,
     }
 
-    /// Forgets committed offsets.
+    /// Deletes committed offsets.
     struct OffsetDeleteRequest {
         group_id: String,
         topics: Vec<OffsetDeleteRequestTopic>,

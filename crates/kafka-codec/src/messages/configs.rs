@@ -17,7 +17,7 @@ messages! {
         configuration_keys: Option<Vec<String>>,
     }
 
-    /// Values, where they come from, and what they override.
+    /// The values, with their sources and the defaults that they override.
     struct DescribeConfigsResponse {
         throttle_time_ms: i32,
         results: Vec<DescribeConfigsResult>,

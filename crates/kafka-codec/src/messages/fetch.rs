@@ -1,7 +1,7 @@
 //! Fetch: record batches for consumers.
 //!
-//! Up to version 12 topics are named, from 13 on they are identified. A session (from version 7) lets
-//! a consumer send only what changed.
+//! Topics are identified by name up to version 12, and by id from version 13 on. From version 7 on,
+//! a fetch session lets a consumer send only the partitions that changed.
 
 use floe_model::{NodeUuid, TopicId};
 
@@ -10,7 +10,8 @@ use crate::messages::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::{KafkaError, RecordSlices};
 
 messages! {
-    /// Reads record batches from offsets on, waiting for `min_bytes` up to `max_wait_ms`.
+    /// Reads record batches from the given offsets. Waits up to `max_wait_ms` for `min_bytes` of
+    /// data.
     struct FetchRequest {
         replica_id: i32 [..=14] = -1,
         max_wait_ms: i32,

@@ -1,4 +1,5 @@
-//! Who leads now, told along with the error to a client that asked another node.
+//! The current leader of a partition, returned with the error when a client contacts the wrong
+//! node.
 
 use crate::describe::messages;
 

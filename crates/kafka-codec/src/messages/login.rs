@@ -1,15 +1,15 @@
-//! Logging in: SaslHandshake, SaslAuthenticate.
+//! SASL authentication: SaslHandshake, SaslAuthenticate.
 
 use crate::describe::messages;
 use crate::{KafkaError, SecretBytes};
 
 messages! {
-    /// Names the way in which the client wants to log in.
+    /// Selects the SASL mechanism.
     struct SaslHandshakeRequest {
         mechanism: String,
     }
 
-    /// Whether it is served, and which are.
+    /// Whether the mechanism is supported, and the list of supported mechanisms.
     struct SaslHandshakeResponse {
         error_code: KafkaError,
         mechanisms: Vec<String>,
@@ -20,7 +20,7 @@ messages! {
         auth_bytes: SecretBytes,
     }
 
-    /// The next step, or how it ended.
+    /// The server's next SASL message, or the error.
     struct SaslAuthenticateResponse {
         error_code: KafkaError,
         error_message: Option<String>,

@@ -1,6 +1,6 @@
 //! Membership in classic groups: FindCoordinator, JoinGroup, SyncGroup, Heartbeat, LeaveGroup.
 //!
-//! The broker carries what members say to each other (`metadata`, `assignment`) as opaque bytes.
+//! The broker treats the members' `metadata` and `assignment` fields as opaque bytes.
 
 use bytes::Bytes;
 
@@ -52,7 +52,7 @@ messages! {
         metadata: Bytes,
     }
 
-    /// The generation; for its leader with the metadata of all members.
+    /// The new generation. The group's leader also receives the metadata of all members.
     struct JoinGroupResponse {
         throttle_time_ms: i32 [2..],
         error_code: KafkaError,
@@ -71,7 +71,8 @@ messages! {
         metadata: Bytes,
     }
 
-    /// Asks for an assignment; the leader sends all of them.
+    /// Requests this member's assignment. The group's leader includes the assignments of all
+    /// members.
     struct SyncGroupRequest {
         group_id: String,
         generation_id: i32,
@@ -104,7 +105,7 @@ messages! {
         group_instance_id: Option<String> [3..],
     }
 
-    /// Whether the generation still stands.
+    /// Whether the member's generation is still current.
     struct HeartbeatResponse {
         throttle_time_ms: i32 [1..],
         error_code: KafkaError,

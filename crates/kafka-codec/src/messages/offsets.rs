@@ -4,7 +4,7 @@ use crate::KafkaError;
 use crate::describe::messages;
 
 messages! {
-    /// Asks for the offset of a timestamp, or of one of the ends for a negative one.
+    /// Requests the offset for a timestamp. Negative timestamps select the start or end of the log.
     struct ListOffsetsRequest {
         replica_id: i32,
         isolation_level: i8 [2..],
@@ -59,7 +59,7 @@ messages! {
         leader_epoch: i32,
     }
 
-    /// The largest epoch up to the one asked for, and its end.
+    /// The largest epoch that does not exceed the requested one, and its end offset.
     struct OffsetForLeaderEpochResponse {
         throttle_time_ms: i32,
         topics: Vec<OffsetForLeaderTopicResult>,

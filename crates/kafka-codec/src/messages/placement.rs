@@ -71,7 +71,7 @@ messages! {
         error_message: Option<String>,
     }
 
-    /// Asks which replicas are on the move.
+    /// Requests the reassignments in progress.
     struct ListPartitionReassignmentsRequest {
         timeout_ms: i32 = 60_000,
         topics: Option<Vec<ListPartitionReassignmentsTopic>>,
@@ -102,7 +102,7 @@ messages! {
         removing_replicas: Vec<i32>,
     }
 
-    /// Asks what the data directory holds. Null means all partitions.
+    /// Requests the replicas in the data directory. Null means all partitions.
     struct DescribeLogDirsRequest {
         topics: Option<Vec<DescribableLogDirTopic>>,
     }

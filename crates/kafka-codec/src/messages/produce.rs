@@ -25,7 +25,7 @@ messages! {
         records: Option<Bytes>,
     }
 
-    /// Where the batches went. There is none for `acks` 0.
+    /// The offsets of the appended batches. With `acks=0`, no response is sent.
     struct ProduceResponse {
         responses: Vec<ProduceTopicResponse>,
         throttle_time_ms: i32,

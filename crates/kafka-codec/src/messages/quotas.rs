@@ -1,4 +1,4 @@
-//! Limits of clients: DescribeClientQuotas, AlterClientQuotas.
+//! Client quotas: DescribeClientQuotas, AlterClientQuotas.
 
 use std::fmt;
 
@@ -30,7 +30,7 @@ impl fmt::Debug for Float64 {
 }
 
 messages! {
-    /// Asks for the quotas of the clients that match.
+    /// Requests the quotas that match a filter.
     struct DescribeClientQuotasRequest {
         components: Vec<QuotaFilterComponent>,
         strict: bool,
@@ -65,7 +65,7 @@ messages! {
         value: Float64,
     }
 
-    /// Sets quotas, and takes them away.
+    /// Sets and removes quotas.
     struct AlterClientQuotasRequest {
         entries: Vec<AlteredClientQuota>,
         validate_only: bool,

@@ -1,4 +1,4 @@
-//! Making and removing topics and partitions: CreateTopics, DeleteTopics, CreatePartitions.
+//! Topic administration: CreateTopics, DeleteTopics, CreatePartitions.
 
 use floe_model::TopicId;
 
@@ -57,7 +57,7 @@ messages! {
         is_sensitive: bool,
     }
 
-    /// Deletes topics, by name up to version 5, then by name or id.
+    /// Deletes topics. Up to version 5 they are identified by name, and later by name or id.
     struct DeleteTopicsRequest {
         topics: Vec<DeleteTopicState> [6..],
         topic_names: Vec<String> [..=5],

@@ -12,7 +12,7 @@ messages! {
         transactional_id_pattern: Option<String> [2..],
     }
 
-    /// The transactions, and the states asked for that do not exist.
+    /// The transactions, and the requested state filters that are unknown.
     struct ListTransactionsResponse {
         throttle_time_ms: i32,
         error_code: KafkaError,

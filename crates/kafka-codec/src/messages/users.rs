@@ -4,7 +4,7 @@ use crate::describe::messages;
 use crate::{KafkaError, SecretBytes};
 
 messages! {
-    /// Asks how passwords of users are kept; null for all users.
+    /// Requests the SCRAM mechanisms of users. Null means all users.
     struct DescribeUserScramCredentialsRequest {
         users: Option<Vec<ScramUserName>>,
     }
@@ -33,7 +33,7 @@ messages! {
         iterations: i32,
     }
 
-    /// Takes passwords away, and sets others.
+    /// Deletes and sets SCRAM credentials.
     struct AlterUserScramCredentialsRequest {
         deletions: Vec<ScramCredentialDeletion>,
         upsertions: Vec<ScramCredentialUpsertion>,

@@ -1,4 +1,4 @@
-//! Messages about users, rules and quotas.
+//! Messages about users, ACLs and quotas.
 
 use floe_access::{
     AccessEdit, Mechanism, Operation, Phase, QuotaEntity, QuotaKey, QuotaRate, Rule, UserName,
@@ -6,74 +6,77 @@ use floe_access::{
 use floe_model::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// What to tell of who may do what.
+/// Selects what an [`AccessReport`] contains.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessQuestion {
-    /// Whether to list rules and quotas, of which there may be many.
+    /// Whether to list ACLs and quotas, which can be numerous.
     pub wants_rules: bool,
 }
 
-/// Who may do what, as one node knows it.
+/// The users, ACLs and quotas of the cluster, as known to one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessReport {
-    /// The node.
+    /// The node that produced this report.
     pub answered_by: NodeId,
-    /// How far the cluster has come with users and rules.
+    /// Whether the cluster requires authentication and enforces ACLs.
     pub phase: Phase,
-    /// Whether every user may do everything with what no rule is about.
+    /// Whether a resource without ACLs is open to all users, like Kafka's
+    /// `allow.everyone.if.no.acl.found`.
     pub allows_without_rules: bool,
-    /// Every user, by name.
+    /// All users, sorted by name.
     pub users: Vec<UserInfo>,
-    /// Every rule, if wanted.
+    /// All ACLs, if they were requested.
     pub rules: Vec<Rule>,
-    /// Every quota, if wanted.
+    /// All quotas, if they were requested.
     pub quotas: Vec<QuotaInfo>,
-    /// What this node let through since its start though a closed cluster would have refused it.
+    /// The operations that this node has allowed since it started, but would have denied with ACLs
+    /// enforced.
     pub let_through: Vec<LetThroughInfo>,
-    /// Live nodes whose peer port accepts any caller as a node. The cluster cannot be closed while there are any.
+    /// Live nodes whose peer port does not authenticate other nodes. ACL enforcement cannot be
+    /// enabled while there are any.
     pub unguarded: Vec<NodeId>,
 }
 
 /// A user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UserInfo {
-    /// The name.
+    /// The user name.
     pub name: UserName,
-    /// Whether the user may do everything.
+    /// Whether the user is a superuser, to whom ACLs do not apply.
     pub is_superuser: bool,
-    /// How the user can log in.
+    /// The SCRAM mechanisms with which the user can authenticate.
     pub mechanisms: Vec<Mechanism>,
 }
 
 /// A quota.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuotaInfo {
-    /// Who is limited.
+    /// The user, client id or address that the quota applies to.
     pub entity: QuotaEntity,
-    /// What is limited.
+    /// The quantity that is limited.
     pub key: QuotaKey,
-    /// To how much.
+    /// The limit.
     pub rate: QuotaRate,
 }
 
-/// Something that the rules do not allow and nobody refused.
+/// An operation that the ACLs do not permit, but that succeeded because they were not enforced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LetThroughInfo {
-    /// Who did it, such as `User:alice`.
+    /// The principal, such as `User:alice`.
     pub asker: String,
-    /// What.
+    /// The operation.
     pub operation: Operation,
-    /// With what.
+    /// The resource that was accessed.
     pub resource: String,
-    /// How often.
+    /// The number of occurrences.
     pub count: u64,
-    /// When last, ms since 1970.
+    /// The time of the last occurrence, in milliseconds since the Unix epoch.
     pub last_ms: i64,
 }
 
-/// Changes of users, rules and quotas.
+/// Changes to users, ACLs and quotas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessEdits {
-    /// All of them, or none.
+    /// The edits, which are applied atomically.
     pub edits: Vec<AccessEdit>,
 }

@@ -7,95 +7,95 @@ use floe_model::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The cluster.
+/// A description of the cluster, as seen by one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterInfo {
-    /// Its identity.
+    /// The unique id of the cluster.
     pub cluster_id: ClusterId,
-    /// Its configured name.
+    /// The configured cluster name.
     pub name: String,
     /// The leader of the metadata group, if one is known and alive.
     pub controller: Option<NodeId>,
-    /// The node that answered.
+    /// The node that produced this description.
     pub answered_by: NodeId,
-    /// All registered nodes, ascending.
+    /// All registered nodes, sorted by id.
     pub nodes: Vec<NodeInfo>,
-    /// Grows with every change of the metadata.
+    /// A version that increases with every metadata change.
     pub metadata_version: u64,
-    /// For each of the coordinators that share all groups, the node where it is or was last; none
-    /// while that is not known. The node may be dead.
+    /// The last known node of each group coordinator, or `None` if it is unknown. The node may be
+    /// down.
     pub coordinators: Vec<Option<NodeId>>,
 }
 
-/// A node.
+/// The addresses and load of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeInfo {
-    /// Its id.
+    /// The node id.
     pub node: NodeId,
-    /// Native listener, `host:port`.
+    /// The address of the native client listener, as `host:port`.
     pub client_addr: String,
-    /// Kafka listener, once there is one.
+    /// The address of the Kafka listener, if the node has one.
     pub kafka_addr: Option<String>,
-    /// HTTP listener.
+    /// The address of the HTTP listener, if the node has one.
     pub http_addr: Option<String>,
-    /// Rack, when configured.
+    /// The rack, if one is configured.
     pub rack: Option<String>,
-    /// Whether the answering node hears it.
+    /// Whether the responding node receives heartbeats from this node.
     pub alive: bool,
-    /// Partitions it leads as far as metadata knows.
+    /// The number of partitions that the node leads, according to the metadata.
     pub leaders: u32,
-    /// Partition replicas it holds.
+    /// The number of partition replicas on the node.
     pub replicas: u32,
 }
 
-/// Asks for another number of replicas.
+/// A request to change the replication factor of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetReplication {
     /// The topic.
     pub topic: TopicName,
-    /// Replicas of each partition.
+    /// The new replication factor.
     pub replication: u32,
 }
 
 /// Which topics to describe.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicsRequest {
-    /// These, or all when `None`.
+    /// The topics to describe, or `None` for all.
     pub names: Option<Vec<TopicName>>,
-    /// Make missing ones, where the node's configuration allows it.
+    /// Whether to create missing topics, if the node's configuration allows that.
     pub auto_create: bool,
 }
 
-/// Topic layouts.
+/// The partitions and leaders of topics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topics {
-    /// Version of the metadata they were read at.
+    /// The metadata version that this response reflects.
     pub metadata_version: u64,
     /// Addresses of all nodes.
     pub nodes: Vec<NodeInfo>,
-    /// The topics found, by name; a missing one is absent.
+    /// The topics, sorted by name. Topics that do not exist are omitted.
     pub topics: Vec<TopicInfo>,
 }
 
-/// One topic.
+/// A description of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicInfo {
-    /// Its name.
+    /// The topic name.
     pub name: TopicName,
-    /// Its identity.
+    /// The topic id. A topic that is deleted and recreated gets a new id.
     pub topic_id: TopicId,
-    /// Version of the metadata that this is from: of what nodes say of a topic, the newest counts.
+    /// The metadata version that this description reflects. A higher version is more recent.
     pub metadata_version: u64,
-    /// Settings that differ from the defaults, by Kafka's names.
+    /// The settings that differ from the defaults, by their Kafka names.
     pub configs: BTreeMap<String, String>,
-    /// Its partitions, ascending.
+    /// The partitions, sorted by index.
     pub partitions: Vec<PartitionInfo>,
 }
 
-/// One partition.
+/// A description of a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionInfo {
-    /// Its index.
+    /// The partition index.
     pub partition: PartitionIndex,
     /// The leader, when one is known.
     pub leader: Option<NodeId>,
@@ -103,22 +103,23 @@ pub struct PartitionInfo {
     pub leader_epoch: LeaderEpoch,
     /// Replicas, the preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// The in-sync replicas, as far as the answering node knows: on a running node, undamaged and not lagging.
+    /// The in-sync replicas, as far as the responding node knows: those that are on a running node,
+    /// undamaged and not lagging.
     pub alive_replicas: Vec<NodeId>,
-    /// First offset, when the answering node holds a replica.
+    /// The first offset in the log, if the responding node has a replica.
     pub log_start_offset: Option<Offset>,
-    /// First uncommitted offset, when the answering node holds a replica.
+    /// The first uncommitted offset, if the responding node has a replica.
     pub high_watermark: Option<Offset>,
 }
 
-/// A topic to make.
+/// A request to create a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTopic {
     /// Its name.
     pub name: TopicName,
     /// Number of partitions.
     pub partitions: u32,
-    /// Replicas per partition; `None` is min(3, nodes).
+    /// The replication factor. `None` means 3, or the number of nodes if that is lower.
     pub replication: Option<u32>,
     /// Settings by Kafka's names.
     pub configs: BTreeMap<String, String>,
@@ -126,8 +127,8 @@ pub struct CreateTopic {
     pub if_not_exists: bool,
     /// How long to wait for writable leaders, milliseconds.
     pub timeout_ms: u32,
-    /// Chosen at random by a caller that may ask again, and the same in all attempts of one call: they
-    /// make one topic, and one that comes late does not bring a deleted topic back.
+    /// A random id that the caller keeps the same across retries. All attempts then create one
+    /// topic, and a delayed attempt cannot recreate it after it was deleted.
     pub topic_id: Option<TopicId>,
 }
 
@@ -136,55 +137,55 @@ pub struct CreateTopic {
 pub struct AlterTopic {
     /// Its name.
     pub name: TopicName,
-    /// Settings to set (`Some`) or to put back to the default (`None`).
+    /// The settings to set (`Some`) or to reset to their default (`None`).
     pub configs: BTreeMap<String, Option<String>>,
     /// New total number of partitions.
     pub partitions: Option<u32>,
-    /// The same in all attempts of one call: one that comes late does not undo what was changed since.
+    /// The same in all retries of one call, so that a delayed attempt cannot undo a later change.
     pub request_id: RequestId,
 }
 
-/// A request to move leadership.
+/// A request to transfer partition leadership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ElectLeaders {
-    /// Of this topic, or of all.
+    /// The topic, or `None` for all topics.
     pub topic: Option<TopicName>,
-    /// Of this partition, or of all of the topic.
+    /// The partition, or `None` for all partitions of the topic.
     pub partition: Option<PartitionIndex>,
-    /// To this node, or to the preferred replica of each.
+    /// The new leader, or `None` for each partition's preferred leader.
     pub to: Option<NodeId>,
 }
 
-/// Counters of one node since its start.
+/// The counters of one node since it started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NodeStats {
     /// The node.
     pub node: NodeId,
-    /// Process CPU time, microseconds.
+    /// The CPU time of the process, in microseconds.
     pub cpu_us: u64,
-    /// Resident memory, bytes.
+    /// The resident memory, in bytes.
     pub rss_bytes: u64,
-    /// Synced journal writes.
+    /// The number of synced journal writes.
     pub journal_syncs: u64,
-    /// Bytes written to the journal and to partition segments.
+    /// The bytes written to the journal and to partition segments.
     pub bytes_written: u64,
-    /// Partitions led now.
+    /// The number of partitions that the node currently leads.
     pub leaders: u32,
-    /// Replicas held now.
+    /// The number of replicas that the node currently holds.
     pub replicas: u32,
-    /// Whether its store takes records.
+    /// The state of the node's storage.
     pub store: StoreHealth,
 }
 
-/// Whether a node's store takes records.
+/// Whether a node's storage accepts writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StoreHealth {
-    /// Everything works.
+    /// The storage accepts writes.
     #[default]
     Healthy,
-    /// Produce is refused until there is space again; then it goes on by itself.
+    /// The disk is full. Produce requests are rejected until space is available again.
     Full,
-    /// A write or sync failed: the node is of no use until it is restarted on a disk that works.
+    /// A write or sync failed. The node serves nothing until it is restarted on a working disk.
     Failed,
 }

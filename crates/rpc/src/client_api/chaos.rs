@@ -1,82 +1,82 @@
-//! Messages about faults that a node makes itself suffer, where its configuration allows it.
+//! Messages for fault injection, which a node accepts only if its configuration allows it.
 
 use floe_model::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// What to do about faults.
+/// A fault injection request to one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChaosRequest {
-    /// Nothing: answer with the state.
+    /// Changes nothing, and only returns the state.
     Describe,
-    /// Suffer a fault, which ends by itself.
+    /// Injects a fault that ends after a given time.
     Inject {
-        /// Which.
+        /// The fault to inject.
         fault: ChaosFault,
-        /// For how long, milliseconds; a node has an upper limit.
+        /// The duration in milliseconds. The node enforces an upper limit.
         length_ms: u32,
     },
-    /// End all faults that last.
+    /// Ends all active faults.
     Heal,
 }
 
-/// A fault of one node.
+/// A fault that can be injected into a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChaosFault {
-    /// The process dies as by SIGKILL and is started again after the length.
+    /// The process is killed, as by SIGKILL, and restarted after the fault's duration.
     Kill,
-    /// The process stands still as by SIGSTOP.
+    /// The process is suspended, as by SIGSTOP.
     Pause,
-    /// Nothing passes on the connections that the node makes to these others.
+    /// All traffic is blocked on the connections that this node opens to the given nodes.
     Cut {
-        /// The nodes that it cannot reach.
+        /// The nodes that become unreachable.
         from: Vec<NodeId>,
     },
-    /// Syncs of its disk fail; it stops by itself and is started again.
+    /// Disk syncs fail, so the node stops and is then restarted.
     DiskSyncFails,
-    /// Its disk is full.
+    /// The disk is full.
     DiskFull,
-    /// Its disk is slow.
+    /// The disk is slow.
     DiskSlow {
-        /// Added to each write and sync, milliseconds.
+        /// The delay added to each write and sync, in milliseconds.
         delay_ms: u32,
     },
-    /// Its wall clock is off.
+    /// The wall clock is shifted.
     ClockOffset {
-        /// By this much, milliseconds.
+        /// The shift in milliseconds.
         offset_ms: i64,
     },
 }
 
-/// A node as a tester of it sees it.
+/// The fault injection state of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChaosState {
-    /// Whether its configuration allows faults.
+    /// Whether the node's configuration allows fault injection.
     pub allowed: bool,
-    /// Whether it has a supervisor, without which it can be neither killed nor paused.
+    /// Whether the node runs under a supervisor, which is required to kill or pause it.
     pub supervised: bool,
-    /// Whether it serves.
+    /// Whether the node is ready to serve requests.
     pub ready: bool,
-    /// Whether a fault is on that lasts.
+    /// Whether a fault is active.
     pub broken: bool,
-    /// Its start: grows with each.
+    /// The incarnation of the process, which increases with each start.
     pub incarnation: Incarnation,
-    /// Calls that faults have changed since its start.
+    /// The number of operations that faults have affected since the node started.
     pub hits: ChaosHits,
 }
 
-/// Evidence that faults took effect.
+/// Counters that show whether injected faults took effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChaosHits {
-    /// Reads, writes and connects that a cut held.
+    /// The number of network reads, writes and connects that were blocked.
     pub cut: u64,
-    /// File operations that failed or were slowed down.
+    /// The number of file operations that failed or were delayed.
     pub disk: u64,
-    /// Readings of the wall clock that were off.
+    /// The number of wall clock readings that were shifted.
     pub clock: u64,
 }
 
 impl ChaosHits {
-    /// The count that grows when `fault` takes effect; 0 for a fault that changes no call.
+    /// Returns the counter that increases when `fault` takes effect, or 0 for `Kill` and `Pause`.
     #[must_use]
     pub fn of(self, fault: &ChaosFault) -> u64 {
         match fault {

@@ -1,9 +1,10 @@
-//! What a failed request ran into: facts with fields, for programs and for people.
+//! Structured details of a failed request.
 //!
-//! A code says what kind of failure it is; a detail says which limit, which value, which
-//! setting. Both the enum and its fields are part of the wire format of the protocol version,
-//! and programs match all variants, so there are no new ones. Invariant: text in a detail is at
-//! most [`Excerpt::BYTES_MAX`] bytes, also when a foreign node sends more.
+//! An error code gives the kind of failure. A detail names the limit, value or setting involved.
+//! The enum and its fields are part of the wire format, and programs match on all variants, so no
+//! variant may be added.
+//!
+//! Invariant: text in a detail is at most [`Excerpt::BYTES_MAX`] bytes long. Decoding rejects more.
 
 use std::fmt;
 
@@ -11,13 +12,13 @@ use floe_model::{FencingToken, Generation, Offset};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// The facts of one failure.
+/// The details of a node's rejection, such as the limit or setting that was violated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum FailureDetail {
     /// A record batch exceeds the topic's limit.
     #[error("batch of {size_bytes} bytes exceeds max.message.bytes, which is {limit_bytes}")]
     BatchSize {
-        /// Bytes of the batch as sent.
+        /// The size of the batch as it was sent.
         size_bytes: u64,
         /// The topic's `max.message.bytes`.
         limit_bytes: u64,
@@ -25,135 +26,135 @@ pub enum FailureDetail {
     /// A record batch fails validation.
     #[error("batch {batch} of the request: {fault}")]
     Batch {
-        /// Place among the batches for its partition, from 0.
+        /// The zero-based index of the batch among the request's batches for this partition.
         batch: u32,
-        /// What is wrong with it.
+        /// The validation error.
         fault: Excerpt,
     },
-    /// An offset outside the log.
+    /// An offset is outside the log.
     #[error("offset {offset} is outside {log_start_offset}..{log_end_offset}")]
     OffsetRange {
-        /// Asked for.
+        /// The requested offset.
         offset: Offset,
-        /// First offset there is.
+        /// The first offset in the log.
         log_start_offset: Offset,
-        /// First offset there is not.
+        /// The offset after the last record in the log.
         log_end_offset: Offset,
     },
-    /// No such setting.
+    /// A topic setting does not exist.
     #[error("there is no topic setting '{key}'")]
     UnknownSetting {
-        /// As given.
+        /// The name that was given.
         key: Excerpt,
     },
-    /// A setting that is a whole number.
+    /// A topic setting requires an integer.
     #[error("topic setting '{key}' is a whole number, not '{value}'")]
     SettingNotANumber {
         /// The setting.
         key: Excerpt,
-        /// As given.
+        /// The value that was given.
         value: Excerpt,
     },
-    /// A setting outside its range.
+    /// A topic setting is outside its allowed range.
     #[error("topic setting '{key}' is {value}, allowed are {min} to {max}")]
     SettingOutOfRange {
         /// The setting.
         key: Excerpt,
-        /// As given.
+        /// The value that was given.
         value: i64,
-        /// Smallest.
+        /// The smallest allowed value.
         min: i64,
-        /// Largest.
+        /// The largest allowed value.
         max: i64,
     },
-    /// A setting that takes one of some words.
+    /// A topic setting is not one of its supported values.
     #[error("topic setting '{key}' cannot be '{value}', supported: {choices}")]
     SettingNotAChoice {
         /// The setting.
         key: Excerpt,
-        /// As given.
+        /// The value that was given.
         value: Excerpt,
-        /// The words.
+        /// The supported values.
         choices: Excerpt,
     },
-    /// More replicas than can be placed, or none.
+    /// The replication factor is zero, or higher than the cluster can provide.
     #[error("{given} replicas, allowed are 1 to {max}: each is on a node of its own")]
     Replication {
-        /// Asked for.
+        /// The requested replication factor.
         given: u32,
-        /// Most: the nodes of the cluster, or the limit.
+        /// The maximum, which depends on the number of nodes.
         max: u32,
     },
-    /// Too many or too few partitions.
+    /// The partition count is out of range.
     #[error("{given} partitions, allowed are {min} to {max}{}", only_growing(*min))]
     Partitions {
-        /// Asked for.
+        /// The requested count.
         given: u32,
-        /// Fewest: partitions are never taken away.
+        /// The minimum. The partition count of a topic cannot decrease.
         min: u32,
-        /// Most.
+        /// The maximum.
         max: u32,
     },
-    /// A fencing token that is not the owner's.
+    /// The fencing token does not belong to the partition's current owner.
     #[error("token {given} is not the owner's")]
     Token {
-        /// Presented.
+        /// The token in the request.
         given: FencingToken,
-        /// The owner's, if the partition has one.
+        /// The token of the current owner, if the partition has one.
         owner: Option<FencingToken>,
     },
-    /// A generation that is not the group's.
+    /// The generation is not the group's current one.
     #[error("generation is {current}, not {given}")]
     Generation {
-        /// Of the group.
+        /// The group's generation.
         current: Generation,
-        /// Presented.
+        /// The generation in the request.
         given: Generation,
     },
-    /// Nobody of that name in the group.
+    /// The member id is not in the group.
     #[error("'{member_id}' is not a member")]
     Member {
-        /// Presented.
+        /// The member id in the request.
         member_id: Excerpt,
     },
     /// The group has members.
     #[error("the group has {members} members")]
     Members {
-        /// How many.
+        /// The number of members.
         members: u32,
     },
-    /// A budget of the node is used up.
+    /// The node's memory budget for produce requests is exhausted.
     #[error("{in_use_bytes} of {limit_bytes} bytes of produce are in progress on the node")]
     ProduceInProgress {
-        /// Taken.
+        /// The bytes in use.
         in_use_bytes: u64,
-        /// The budget.
+        /// The size of the budget.
         limit_bytes: u64,
     },
-    /// Not finished in the time given.
+    /// The request timed out.
     #[error("waited {waited_ms} ms for {what}")]
     Waited {
-        /// For what.
+        /// What the request was waiting for.
         what: WaitTarget,
-        /// How long.
+        /// How long it waited, in milliseconds.
         waited_ms: u32,
     },
-    /// What no other detail says.
+    /// A free-form reason, for failures that no other variant describes.
     #[error("{0}")]
     Reason(Excerpt),
-    /// Single records of a batch are refused, and with them all of it.
+    /// Individual records are invalid, so their whole batch is rejected.
     #[error("batch {batch} of the request: {places}: {fault}")]
     Records {
-        /// Place among the batches for its partition, from 0.
+        /// The zero-based index of the batch among the request's batches for this partition.
         batch: u32,
-        /// Which records.
+        /// The indexes of the invalid records.
         places: RecordPlaces,
-        /// What is wrong with them.
+        /// The validation error.
         fault: Excerpt,
     },
 }
 
-/// What a request waited for when its time was up.
+/// What a request was waiting for when it timed out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WaitTarget {
     /// The controller.
@@ -164,7 +165,7 @@ pub enum WaitTarget {
     Majority,
 }
 
-/// Why there is a smallest number of partitions, unless that is one.
+/// Explains a minimum partition count greater than one.
 fn only_growing(min: u32) -> String {
     match min.saturating_sub(1) {
         0 => String::new(),
@@ -182,15 +183,15 @@ impl fmt::Display for WaitTarget {
     }
 }
 
-/// A piece of text, cut to a bound.
+/// Text that is truncated to a maximum length.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Excerpt(String);
 
 impl Excerpt {
-    /// Longest text, bytes.
+    /// The maximum length in bytes.
     pub const BYTES_MAX: usize = 256;
 
-    /// The text, or the beginning of one that is too long.
+    /// Creates an excerpt, and truncates `text` at a character boundary if it is too long.
     #[must_use]
     pub fn new(text: impl Into<String>) -> Self {
         let mut text = text.into();
@@ -227,21 +228,21 @@ impl<'de> Deserialize<'de> for Excerpt {
     }
 }
 
-/// Places of records in a batch, from 0 and in order; the first ones where there are too many.
+/// Zero-based indexes of records in a batch, in ascending order and limited in number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct RecordPlaces(Vec<u32>);
 
 impl RecordPlaces {
-    /// Most places.
+    /// The maximum number of indexes.
     pub const COUNT_MAX: usize = 16_384;
 
-    /// The places, or the first of them.
+    /// Collects the first [`Self::COUNT_MAX`] indexes.
     #[must_use]
     pub fn new(places: impl IntoIterator<Item = u32>) -> Self {
         Self(places.into_iter().take(Self::COUNT_MAX).collect())
     }
 
-    /// The places.
+    /// Returns the indexes.
     #[must_use]
     pub fn as_slice(&self) -> &[u32] {
         &self.0

@@ -1,43 +1,44 @@
-//! What a node finds wrong, in its own words: it may be of a newer build than the client.
+//! Health findings. They are sent as text, so that an older client can display those of a newer
+//! node.
 
 use floe_model::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// All that one node finds wrong.
+/// All problems that one node has detected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFindings {
-    /// The node that looked.
+    /// The reporting node.
     pub node: NodeId,
-    /// Whether it hears the controller. One that does not may be the only one that is away: others
-    /// know better how the cluster is.
+    /// Whether the node is in contact with the controller. If it is not, the node itself may be
+    /// isolated, and other nodes have a more reliable view of the cluster.
     pub hears_controller: bool,
-    /// Worst first.
+    /// The findings, most severe first.
     pub findings: Vec<FindingReport>,
 }
 
-/// One thing that is wrong.
+/// One problem that a node has detected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindingReport {
-    /// How bad it is.
+    /// The severity.
     pub severity: Severity,
-    /// What kind it is, as a name for programs that never changes.
+    /// A stable, machine-readable name for this kind of finding.
     pub name: String,
-    /// The node that has it; `None` where it is the cluster's.
+    /// The affected node, or `None` if the finding concerns the whole cluster.
     pub node: Option<NodeId>,
-    /// What is wrong, in a sentence without its full stop.
+    /// A description of the problem, as one sentence without the final period.
     pub what: String,
-    /// What helps, as words.
+    /// The recommended action.
     pub advice: String,
-    /// The command of `floe` that helps or shows more, without the address of a server.
+    /// A `floe` command that fixes the problem or shows details, without the server address.
     pub command: Option<String>,
 }
 
-/// How bad a finding is. The worst comes first.
+/// The severity of a finding. The most severe sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// Something does not work, or is being lost.
+    /// Something is unavailable, or data is being lost.
     Error,
-    /// The next failure would do that.
+    /// Something needs attention, for example because one more failure would cause an outage.
     Warning,
 }

@@ -1,66 +1,68 @@
-//! Messages of consumer groups.
+//! Messages of the native consumer group protocol.
 //!
-//! A member joins once, then heartbeats. Each heartbeat says which partitions the member holds
-//! under which generation; the reply says what it should hold. A partition that is to move is
-//! first taken out of its holder's reply and handed on only when the holder no longer lists it.
+//! A member joins once and then sends heartbeats. Each heartbeat lists the partitions that the
+//! member holds, and the reply lists those that it should hold. To move a partition, the
+//! coordinator first removes it from the owner's reply, and reassigns it only after the owner stops
+//! listing it.
 
 use floe_model::{FencingToken, Generation, GroupName, LeaderEpoch, NodeId, Offset, TopicName};
 use serde::{Deserialize, Serialize};
 
 use super::PartitionKey;
 
-/// How partitions are spread over members.
+/// The strategy that assigns partitions to the members of a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Assignor {
-    /// Neighbouring partitions of each topic to one member.
+    /// Assigns each member a contiguous range of each topic's partitions.
     Range,
-    /// Even, moving as few partitions as possible, without stopping the others.
+    /// Balances partitions evenly and moves as few as possible. Partitions that do not move are
+    /// consumed throughout the rebalance.
     #[default]
     StickyCooperative,
-    /// The members assign among themselves, as in groups of Kafka clients. Only in
-    /// descriptions: a join with it is refused.
+    /// The members compute the assignment themselves, as in Kafka's classic group protocol. This
+    /// appears only in group descriptions; a join that requests it is rejected.
     Members,
 }
 
-/// A membership asked for.
+/// A request to join a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinGroup {
     /// The group.
     pub group: GroupName,
-    /// Chosen by the client, random; the same on a retry.
+    /// A random id that the client chooses and keeps across retries.
     pub member_id: String,
-    /// A name that outlives restarts of the member.
+    /// The id of a static member, which stays the same across restarts.
     pub instance_id: Option<String>,
     /// Topics to read.
     pub topics: Vec<TopicName>,
-    /// Silence after which the member is out, milliseconds.
+    /// How long the group waits for a heartbeat before it expels the member, in milliseconds.
     pub session_timeout_ms: u32,
-    /// How long a member may take to give partitions up, milliseconds.
+    /// How long the member may take to release revoked partitions, in milliseconds.
     pub rebalance_timeout_ms: u32,
-    /// How to spread.
+    /// The assignment strategy.
     pub assignor: Assignor,
 }
 
-/// A membership granted.
+/// The reply to a successful join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinGroupReply {
     /// How often to heartbeat, milliseconds.
     pub heartbeat_interval_ms: u32,
-    /// The group's generation now; the first assignment comes with a heartbeat.
+    /// The group's current generation. The first assignment arrives with a heartbeat reply.
     pub generation: Generation,
 }
 
-/// A sign of life.
+/// A heartbeat of a group member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupHeartbeat {
     /// The group.
     pub group: GroupName,
     /// The member.
     pub member_id: String,
-    /// The generation the member last heard of.
+    /// The latest generation that the member knows.
     pub generation: Generation,
-    /// What the member holds right now; a revoked partition is absent once its reads stopped
-    /// and its offsets are committed.
+    /// The partitions that the member holds. It omits a revoked partition once it has stopped
+    /// reading it and has committed its offset.
     pub held: Vec<PartitionKey>,
 }
 
@@ -69,20 +71,20 @@ pub struct GroupHeartbeat {
 pub struct GroupHeartbeatReply {
     /// The group's generation.
     pub generation: Generation,
-    /// The member's partitions; all others it must give up.
+    /// The member's assignment. It must release all other partitions.
     pub assigned: Vec<AssignedPartition>,
-    /// Whether the group is between two assignments.
+    /// Whether a rebalance is in progress.
     pub rebalancing: bool,
 }
 
-/// A partition and the proof of owning it.
+/// An assigned partition and its fencing token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AssignedPartition {
     /// The partition.
     pub key: PartitionKey,
     /// Its topic's name.
     pub topic: TopicName,
-    /// Goes with every fetch and commit.
+    /// The proof of ownership, which the member sends with every fetch and commit.
     pub token: FencingToken,
 }
 
@@ -100,85 +102,85 @@ pub struct LeaveGroup {
 pub struct CommitOffsets {
     /// The group.
     pub group: GroupName,
-    /// The member; empty for a commit from outside, allowed only while the group is empty.
+    /// The member id. It is empty for an offset reset, which requires a group without members.
     pub member_id: String,
-    /// Grows with each commit of a member and stays the same on a retry. For each partition the higher number
-    /// wins, whichever commit arrives first. Unused in commits from outside the group.
+    /// Increases with each commit of a member, and stays the same on a retry. For each partition
+    /// the higher number wins, whichever commit arrives first. Offset resets do not use it.
     pub number: u64,
-    /// What to store, and for each partition its owner's token; none from outside.
+    /// The offsets, each with the owner's fencing token. An offset reset has no tokens.
     pub offsets: Vec<(CommittedOffset, Option<FencingToken>)>,
 }
 
-/// Offsets to read; partitions without one are absent from the reply.
+/// A request for committed offsets. The reply omits partitions that have none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchOffsets {
     /// The group.
     pub group: GroupName,
-    /// Of these partitions, or of all.
+    /// The partitions, or `None` for all.
     pub partitions: Option<Vec<PartitionKey>>,
 }
 
-/// How far a group is in a partition, as the native protocol carries it.
+/// The committed offset of a group for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedOffset {
     /// The partition.
     pub key: PartitionKey,
     /// The next offset to read.
     pub offset: Offset,
-    /// Epoch of the last record read; -1 when unknown.
+    /// The leader epoch of the last record read, or -1 if it is unknown.
     pub leader_epoch: LeaderEpoch,
 }
 
-/// Where a group stands.
+/// The state of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupPhase {
-    /// No members.
+    /// The group has no members.
     Empty,
-    /// Between two assignments.
+    /// Partitions are being reassigned.
     Rebalancing,
-    /// Every member has its partitions.
+    /// Every member has its assigned partitions.
     Stable,
 }
 
-/// One line of a group list.
+/// A summary of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupListing {
-    /// The group.
+    /// The group name.
     pub group: GroupName,
-    /// Where it stands.
+    /// The state of the group.
     pub phase: GroupPhase,
-    /// Number of members.
+    /// The number of members.
     pub members: u32,
 }
 
-/// A group in full.
+/// A full description of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupDescription {
-    /// The group.
+    /// The group name.
     pub group: GroupName,
-    /// Where it stands.
+    /// The state of the group.
     pub phase: GroupPhase,
-    /// Its generation.
+    /// The generation, which increases with each new assignment.
     pub generation: Generation,
-    /// How partitions are spread.
+    /// The assignment strategy.
     pub assignor: Assignor,
-    /// The node that coordinates it.
+    /// The node that coordinates the group.
     pub coordinator: NodeId,
-    /// Members by id.
+    /// The members, sorted by id.
     pub members: Vec<GroupMember>,
-    /// Stored offsets.
+    /// The committed offsets.
     pub offsets: Vec<CommittedOffset>,
 }
 
-/// One member.
+/// A member of a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupMember {
-    /// Its id.
+    /// The member id.
     pub member_id: String,
-    /// A name that outlives restarts.
+    /// The instance id, if this is a static member.
     pub instance_id: Option<String>,
-    /// Topics it reads.
+    /// The topics that the member subscribes to.
     pub topics: Vec<TopicName>,
-    /// What it owns.
+    /// The partitions assigned to the member.
     pub partitions: Vec<PartitionKey>,
 }

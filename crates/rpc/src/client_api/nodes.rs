@@ -1,128 +1,128 @@
-//! Messages about nodes that come and go, and about the copies that move then.
+//! Messages about node states, decommissioning and replica reassignment.
 
 use floe_model::{NodeId, PartitionIndex, RequestId, TopicName};
 use serde::{Deserialize, Serialize};
 
 use super::Excerpt;
 
-/// A node as its operator looks at it.
+/// The operational state of a node, as shown by `floe node list`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeState {
-    /// Its id.
+    /// The node id.
     pub node: NodeId,
-    /// Rack, when configured.
+    /// The rack, if one is configured.
     pub rack: Option<String>,
-    /// Whether the answering node hears it.
+    /// Whether the responding node receives heartbeats from this node.
     pub alive: bool,
-    /// For how long it has been silent, milliseconds.
+    /// How long the node has been unreachable, in milliseconds.
     pub silent_ms: u64,
-    /// What its operator ordered.
+    /// The desired state that the operator has set.
     pub order: NodeOrder,
-    /// Its build, if it told.
+    /// The node's release and commit, if it has reported them.
     pub build: Option<String>,
-    /// Size of its disk, bytes.
+    /// The size of the node's disk, in bytes.
     pub disk_size_bytes: Option<u64>,
-    /// What is free there.
+    /// The free space on the node's disk, in bytes.
     pub disk_free_bytes: Option<u64>,
-    /// How far its clock is ahead of that of the answering node, milliseconds.
+    /// How far the node's clock is ahead of the responding node's, in milliseconds.
     pub clock_offset_ms: Option<i64>,
-    /// Partitions that it leads.
+    /// The number of partitions that the node leads.
     pub leaders: u32,
-    /// Copies that it has, of partitions and of coordinators of groups.
+    /// The number of replicas on the node, including those of the internal offsets partitions.
     pub copies: u32,
-    /// Whether it votes on metadata.
+    /// Whether the node is a voter in the metadata quorum.
     pub votes: bool,
 }
 
-/// What is to become of a node.
+/// The desired state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeOrder {
-    /// It keeps its copies and gets new ones.
+    /// The node keeps its replicas and can receive new ones.
     Stay,
-    /// Its leaders and copies go to other nodes.
+    /// The node's leaderships and replicas move to other nodes.
     Drain,
-    /// The same; then it is forgotten.
+    /// The node is drained and then removed from the cluster.
     Remove,
 }
 
-/// A request to move copies.
+/// A request to reassign replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OrderMoves {
-    /// Which.
+    /// The operation.
     pub what: MoveOrder,
-    /// Whether it is only a question what would move, or what still has to.
+    /// Whether this is a dry run, which only returns the planned or remaining moves.
     pub is_question: bool,
-    /// The same in all attempts of one call: one that comes late does not undo what was ordered since.
+    /// The same in all retries of one call, so that a delayed attempt cannot undo a later request.
     pub request_id: RequestId,
 }
 
-/// What is to move.
+/// An operation that reassigns replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MoveOrder {
-    /// What is on a node, if it is to leave; back to it, if it is to stay.
+    /// Sets the desired state of a node. `Drain` and `Remove` move replicas off the node, and
+    /// `Stay` moves them back.
     Node {
         /// The node.
         node: NodeId,
-        /// What is to become of it.
+        /// The desired state.
         order: NodeOrder,
     },
-    /// Starts or stops the moves that balance racks and disks.
+    /// Starts or stops rebalancing replicas across racks and disks.
     Balance {
-        /// Whether anything is.
+        /// `true` starts rebalancing, and `false` stops it.
         is_on: bool,
     },
 }
 
-/// What moves, or would.
+/// The reassignments that an operation causes or would cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovePlan {
-    /// Whether it was ordered. It is not when anything is stuck.
+    /// Whether the operation is in effect. It is not started if any replica is stuck.
     pub is_ordered: bool,
-    /// The moves that are not over, in order of their beginning; the first of them where there are very
-    /// many.
+    /// The unfinished moves, in the order in which they start. A long list is truncated.
     pub moves: Vec<PlannedMove>,
-    /// How many there are.
+    /// The total number of unfinished moves.
     pub moves_total: u32,
-    /// What they have to copy, all together.
+    /// The total number of bytes that the moves must copy.
     pub bytes: u64,
-    /// The most that one node sends and receives of it.
+    /// The largest number of bytes that any single node sends and receives.
     pub bytes_of_busiest: u64,
-    /// Copies that cannot leave their node; the first of them where there are very many.
+    /// The replicas that cannot be moved off their node. A long list is truncated.
     pub stuck: Vec<StuckCopy>,
-    /// How many there are.
+    /// The total number of stuck replicas.
     pub stuck_total: u32,
 }
 
-/// Copies of one partition that move.
+/// The reassignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlannedMove {
-    /// Of what.
+    /// The partition whose replicas move.
     pub copy: CopyOf,
-    /// The nodes that have one, preferred leader first.
+    /// The nodes of the current replicas, with the preferred leader first.
     pub from: Vec<NodeId>,
-    /// The nodes that are to have one.
+    /// The nodes of the target replicas.
     pub to: Vec<NodeId>,
-    /// What the new ones have to receive.
+    /// The number of bytes that the new replicas must receive.
     pub bytes: u64,
 }
 
-/// What there are copies of.
+/// The partition that a replica belongs to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyOf {
-    /// A partition.
+    /// A partition of a topic.
     Partition(TopicName, PartitionIndex),
-    /// One of the coordinators that share all consumer groups.
+    /// The internal offsets partition of one group coordinator.
     Coordinator(u32),
 }
 
-/// A copy that cannot leave its node.
+/// A replica that cannot be moved off its node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StuckCopy {
-    /// Of what.
+    /// The partition that the replica belongs to.
     pub copy: CopyOf,
-    /// The node.
+    /// The node that holds the replica.
     pub node: NodeId,
-    /// Why.
+    /// The reason why it cannot be moved.
     pub why: Excerpt,
 }

@@ -1,58 +1,58 @@
-//! Messages that tell how far groups are behind: the positions of many groups at once, and when records
-//! were made.
+//! Messages for computing consumer lag: the committed offsets of many groups, and record
+//! timestamps.
 
 use floe_model::{GroupName, Offset};
 use serde::{Deserialize, Serialize};
 
 use super::{CommittedOffset, Failure, GroupPhase, PartitionKey};
 
-/// Which positions to tell.
+/// A request for the committed offsets of several groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PositionsRequest {
-    /// Of these groups, or of all that the node coordinates.
+    /// The groups, or `None` for all groups that the node coordinates.
     pub groups: Option<Vec<GroupName>>,
-    /// Of groups behind this one, in the order of names.
+    /// For pagination: only groups whose name sorts after this one are returned.
     pub after: Option<GroupName>,
 }
 
-/// Positions of some groups.
+/// One page of groups with their committed offsets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PositionsPage {
-    /// The groups, by name.
+    /// The groups, sorted by name.
     pub groups: Vec<GroupPositions>,
-    /// Whether there are more behind the last one.
+    /// Whether more groups follow. To get them, pass the last name as [`PositionsRequest::after`].
     pub has_more: bool,
 }
 
-/// How far one group is.
+/// The state and committed offsets of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupPositions {
-    /// The group.
+    /// The group name.
     pub group: GroupName,
-    /// Where it stands.
+    /// The state of the group.
     pub phase: GroupPhase,
-    /// Number of members.
+    /// The number of members.
     pub members: u32,
-    /// When it last committed or lost its last member, ms since the epoch, by the cluster's clock; none
-    /// if it has committed nothing.
+    /// When the group last committed or lost its last member, in milliseconds since the Unix epoch
+    /// by the cluster's clock. `None` if it has never committed.
     pub active_at_ms: Option<i64>,
-    /// Stored offsets.
+    /// The committed offsets.
     pub offsets: Vec<CommittedOffset>,
 }
 
-/// Records whose times to tell.
+/// A request for the timestamps of records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordTimes {
     /// Partitions and the offsets in them.
     pub places: Vec<(PartitionKey, Offset)>,
 }
 
-/// When a record was made.
+/// The timestamp of one record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordTime {
     /// The partition.
     pub key: PartitionKey,
-    /// The timestamp of the first record at that offset or behind it, ms since the epoch; none when there
-    /// is no such record yet.
+    /// The timestamp of the first record at or after the offset, in milliseconds since the Unix
+    /// epoch. `None` if there is no such record yet.
     pub outcome: Result<Option<i64>, Failure>,
 }

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::Failure;
 use crate::Payload;
 
-/// A partition by identity, so that a topic made again under its name is another one.
+/// Identifies a partition by topic id and index. A recreated topic has different keys.
 pub type PartitionKey = floe_model::TopicIdPartition;
 
-/// A record batch (Kafka v2) as stored: prefix by value, body shared.
+/// A record batch in Kafka's v2 format, split so that its body can be shared without copying.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireBatch {
     /// The 21 bytes outside the CRC: base offset, length, epoch, magic, CRC.
@@ -31,9 +31,9 @@ pub struct ProducerIdentity {
 /// Batches to append.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Produce {
-    /// When to answer.
+    /// When the batches are acknowledged.
     pub acks: Acks,
-    /// How long to wait for that, milliseconds.
+    /// How long to wait for the acknowledgement, in milliseconds.
     pub timeout_ms: u32,
     /// By partition.
     pub parts: Vec<ProducePart>,
@@ -42,7 +42,7 @@ pub struct Produce {
 /// Batches for one partition, in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducePart {
-    /// Where to.
+    /// The partition.
     pub key: PartitionKey,
     /// One batch each.
     pub batches: Vec<Payload>,
@@ -51,33 +51,33 @@ pub struct ProducePart {
 /// Outcome for one [`ProducePart`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducePartReply {
-    /// Where to.
+    /// The partition.
     pub key: PartitionKey,
-    /// What happened. A failure holds for the first batch that failed and all behind it.
+    /// The result. A failure applies to the first failed batch and to all later batches.
     pub outcome: Result<ProduceReceipt, Failure>,
 }
 
 /// Appended batches.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProduceReceipt {
-    /// Base offset of each batch. A duplicate has its original one.
+    /// The base offset of each batch. For a duplicate, this is the offset of the original.
     pub base_offsets: Vec<Offset>,
     /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The time that the broker gave the records, where the topic has it do so.
+    /// The timestamp that the broker assigned, if the topic uses `LogAppendTime`.
     pub append_time_ms: Option<i64>,
 }
 
-/// A read.
+/// A fetch request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetch {
     /// Longest wait for `min_bytes`, milliseconds.
     pub wait_ms_max: u32,
-    /// Answer as soon as this many bytes are there.
+    /// The node responds as soon as this many bytes are available.
     pub min_bytes: u32,
-    /// Answer no more than about this many; one batch is always allowed.
+    /// The approximate size limit of the response. One batch is always allowed.
     pub bytes_max: u32,
-    /// By partition, in the order in which to fill the answer.
+    /// The partitions, in the order in which they fill the response.
     pub parts: Vec<FetchPart>,
 }
 
@@ -88,9 +88,9 @@ pub struct FetchPart {
     pub key: PartitionKey,
     /// First offset wanted.
     pub offset: Offset,
-    /// At most about this many bytes of it.
+    /// The approximate size limit for this partition.
     pub bytes_max: u32,
-    /// Set by group members: read only while the group's owner.
+    /// Set by group members. The fetch then succeeds only while the member owns the partition.
     pub owner: Option<Ownership>,
 }
 
@@ -105,7 +105,7 @@ pub struct Ownership {
     pub token: FencingToken,
 }
 
-/// What one partition gave.
+/// The fetch result for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchPartReply {
     /// The partition.
@@ -116,7 +116,7 @@ pub struct FetchPartReply {
     pub high_watermark: Offset,
     /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Whole batches in order; the first may begin below the wanted offset.
+    /// Whole batches, in order. The first batch may start before the requested offset.
     pub outcome: Result<Vec<WireBatch>, Failure>,
 }
 
@@ -136,14 +136,14 @@ pub struct ListOffsetsPart {
     pub at: OffsetAt,
 }
 
-/// A place in a log.
+/// A position in a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OffsetAt {
     /// The log start.
     Start,
     /// The high watermark.
     End,
-    /// The first record with this timestamp (ms since the epoch) or a later one.
+    /// The first record at or after this timestamp, in milliseconds since the Unix epoch.
     Timestamp(i64),
 }
 
@@ -152,7 +152,7 @@ pub enum OffsetAt {
 pub struct ListedOffset {
     /// The partition.
     pub key: PartitionKey,
-    /// The offset; `None` when no record is that late.
+    /// The offset, or `None` if there is no record at or after the timestamp.
     pub outcome: Result<Option<Offset>, Failure>,
 }
 

@@ -1,35 +1,36 @@
-//! Messages about the cluster's level: what all its nodes can read.
+//! Messages about the cluster's feature level, which selects the formats that all nodes must
+//! support.
 
 use floe_model::{Level, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// Asks for a higher level.
+/// A request to raise the cluster's feature level.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpgradeCluster {
-    /// Silent nodes that are not waited for: an older build of them can never come back.
+    /// Unreachable nodes not to wait for. Afterwards they cannot rejoin with an older release.
     pub without: Vec<NodeId>,
-    /// Changes nothing.
+    /// Whether this is a dry run, which only reports the feature levels.
     pub is_question: bool,
 }
 
-/// The level of a cluster and who could take part in which.
+/// The feature level of the cluster, and the levels that its nodes support.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterLevel {
-    /// That of the cluster.
+    /// The cluster's current feature level.
     pub level: Level,
-    /// The newest that the answering node reads.
+    /// The newest feature level that the responding node supports.
     pub newest: Level,
-    /// All nodes, ascending.
+    /// All nodes, sorted by id.
     pub nodes: Vec<NodeLevel>,
 }
 
-/// What a node can take part in.
+/// The feature level that one node supports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeLevel {
     /// The node.
     pub node: NodeId,
-    /// The newest level that its build reads; unknown while it is silent.
+    /// The newest feature level that the node supports, or `None` while it is unreachable.
     pub newest: Option<Level>,
-    /// Its build, as far as it said.
+    /// The node's release and commit, if it has reported them.
     pub build: String,
 }

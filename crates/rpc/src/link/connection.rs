@@ -1,9 +1,13 @@
-//! One of the three connections of a link: dials, keeps, dials again.
+//! Maintains one of the three connections of a link, and reconnects it when it fails.
 //!
-//! An eager line is dialled at once and whenever it was lost; a lazy one when somebody asks.
-//! Invariant: between two failed attempts lies a jittered, growing pause, during which callers
-//! fail at once; a lost connection is redialled without one, because whether the peer's port
-//! still answers is how its death is noticed.
+//! The control connection is eager: it is always kept open. The data and bulk connections are lazy:
+//! they are opened on demand.
+//!
+//! Invariants:
+//! - Failed attempts are separated by exponential backoff with jitter. During the backoff, calls
+//!   fail immediately.
+//! - A lost connection is reopened without backoff, because a refused reconnect is how the failure
+//!   of the peer's process is detected.
 
 use std::time::Duration;
 
@@ -27,7 +31,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A connection that ends sooner counts as a failed attempt.
 const SETTLED_AFTER: Duration = Duration::from_secs(1);
 
-/// A peer that does not answer at its usual address for so long may be elsewhere.
+/// If the usual address fails for this long, the alternative address is tried too.
 const ELSEWHERE_AFTER: Duration = Duration::from_millis(500);
 
 /// One connection of a link.
@@ -35,20 +39,20 @@ pub(crate) struct Line {
     channel: Channel,
     status: watch::Sender<Status>,
     state: watch::Sender<LinkState>,
-    /// Somebody needs a lazy line.
+    /// Notified when a caller needs a lazy connection.
     wanted: Notify,
-    /// The peer may be back: no more pause.
+    /// Notified to end the backoff, because the peer may be up again.
     redial: Notify,
 }
 
 #[derive(Clone)]
 enum Status {
-    /// Not connected and nobody asked.
+    /// Not connected, and no caller needs the connection.
     Idle,
     /// An attempt is under way.
     Dialling,
     Up(PeerStub),
-    /// The last attempt failed; the next one follows a pause.
+    /// The last attempt failed, and the backoff is running.
     Down(LinkError),
 }
 
@@ -78,7 +82,7 @@ impl Line {
         self.redial.notify_one();
     }
 
-    /// The connection, waiting for the attempt under way or the one this starts.
+    /// Returns the connection. Starts an attempt if necessary, and waits for the current attempt.
     pub(crate) async fn ready(&self) -> Result<PeerStub, LinkError> {
         let mut status = self.status.subscribe();
         loop {
@@ -94,7 +98,7 @@ impl Line {
         }
     }
 
-    /// Keeps the line until `stop` is cancelled.
+    /// Maintains the connection until `stop` is cancelled.
     pub(crate) async fn keep(
         &self,
         env: &Env,
@@ -205,7 +209,8 @@ impl Line {
         let newest = identity.levels.newest;
         self.state.send_replace(LinkState::Up { identity });
         let outgrown = async {
-            // Once the sender is gone the level can no longer change, so wait for ever.
+            // If the watch channel is closed, the feature level can no longer change, so wait
+            // forever.
             if now.wait_for(|me| me.levels.sealed > newest).await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -214,7 +219,8 @@ impl Line {
             () = driver => {}
             () = outgrown => {}
         }
-        // A caller must not get the lost connection again; the next attempt tells more.
+        // Do not give the lost connection to another caller. Callers wait for the next attempt
+        // instead.
         self.status.send_replace(Status::Dialling);
         self.lost();
         Ok(())
@@ -248,7 +254,7 @@ impl Line {
             refusal: Some(refusal.clone()),
         };
         let before = self.state.send_replace(state.clone());
-        // Once: whoever runs the node must know of it, and it will be tried again and again.
+        // Log only the first occurrence, because the connection is retried indefinitely.
         if matches!(refusal, Refusal::TlsRequired | Refusal::Untrusted { .. }) && before != state {
             tracing::warn!(%node, %refusal, "no connection to another node");
         }
@@ -267,7 +273,8 @@ impl Line {
     }
 }
 
-/// Whether the node that answered is the one wanted.
+/// Checks that the node that responded is the expected one, in the same cluster and with the same
+/// disk.
 fn check(
     me: &PeerIdentity,
     node_id: NodeId,

@@ -1,7 +1,8 @@
-//! What a node observes of its peers: which it can reach, and which of their replicas lag.
+//! A node's report of which peers it can reach and which of their replicas lag.
 //!
-//! The report follows the [`NodeFacts`](crate::NodeFacts) in the same payload, in the same numbered fields, so
-//! builds that do not know it skip it. A list that exceeds one field continues in another with the same number.
+//! The report follows the [`NodeFacts`](crate::NodeFacts) in the same payload and uses the same
+//! numbered fields, so older releases skip it. A list that is too long for one field continues in
+//! another field with the same number.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ const LAGGING: u16 = 102;
 
 /// Items in one field, whose length must fit 16 bits.
 const FIELD_ITEMS_MAX: usize = 4096;
-/// Items in one list. The longest list then fills less than half of a control message.
+/// The maximum number of items in one list. Such a list fills less than half of a control message.
 const LIST_ITEMS_MAX: usize = 32_768;
 
 impl HealthReport {

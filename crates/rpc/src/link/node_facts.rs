@@ -1,8 +1,8 @@
-//! What nodes tell each other of themselves while they are connected.
+//! The status that connected nodes regularly report to each other.
 //!
-//! Numbered fields, each a number u16, a length u16 (big-endian) and a value: a build skips those that
-//! it does not know and takes a default for those that are missing. So nodes of any two releases can
-//! read each other, and a field is never given another meaning.
+//! Each field is a number (u16), a length (u16, big-endian) and a value. A decoder skips unknown
+//! fields and uses defaults for missing ones, so any two releases can read each other's facts. The
+//! meaning of a field number must never change.
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use floe_access::ScramRecord;
@@ -10,42 +10,42 @@ use floe_model::Level;
 
 use crate::Payload;
 
-/// What a node knows of itself.
+/// The status that a node reports about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeFacts {
-    /// The newest level that its build reads.
+    /// The newest feature level that the node's release supports.
     pub level_newest: Level,
-    /// The highest level of what may be on its disk.
+    /// The highest feature level whose data may be on the node's disk.
     pub level_sealed: Level,
     /// Its build: release and commit.
     pub build: String,
-    /// Its own wall clock, ms since 1970, as it told this.
+    /// The node's wall clock when it sent these facts, in milliseconds since the Unix epoch.
     pub wall_ms: i64,
-    /// Size of the file system that it stores on.
+    /// The size of the file system that holds the data directory.
     pub disk_size_bytes: u64,
-    /// What is free there.
+    /// The free space on that file system.
     pub disk_free_bytes: u64,
-    /// Whether it can do the work of a leader: it takes writes and is to stay.
+    /// Whether the node is fit to lead: it accepts writes and is not being drained or stopped.
     pub is_fit: bool,
     /// For how long its process has run.
     pub running_ms: u64,
-    /// Whether the level rises only when somebody orders it.
+    /// Whether the feature level is raised only on an operator's request.
     pub is_upgrade_manual: bool,
-    /// What keeps others than nodes from its port for nodes.
+    /// How the node's peer port is protected.
     pub peer_guard: PeerGuard,
-    /// The SCRAM-SHA-256 record with which other nodes verify the secret of its console.
+    /// The SCRAM-SHA-256 record with which other nodes verify the secret of this node's console.
     pub console_record: Option<ScramRecord>,
 }
 
-/// What keeps non-nodes away from the peer port, where every caller has full rights.
+/// How the peer port is protected. This matters because every caller on that port has full rights.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerGuard {
-    /// Nothing.
+    /// The port is not protected.
     #[default]
     Nothing,
-    /// Certificates.
+    /// Peers must present a node certificate.
     Certificates,
-    /// The network: nobody else reaches the port.
+    /// Only other nodes can reach the port over the network.
     Network,
 }
 
@@ -100,7 +100,7 @@ impl NodeFacts {
         Payload(out.freeze())
     }
 
-    /// What [`encode`](Self::encode) of any build wrote, as far as this one knows its fields.
+    /// Decodes facts that any release encoded, and skips unknown fields.
     #[must_use]
     pub fn decode(facts: &Payload) -> Self {
         let mut found = Self::default();

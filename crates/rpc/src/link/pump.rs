@@ -1,11 +1,14 @@
-//! Moves appends of all groups to one peer, many in a call.
+//! Batches the appends of all Raft groups for one peer into few RPC calls.
 //!
-//! There is no timer: while all calls of the window are in flight the queue grows, and the next
-//! call takes what has gathered. A full call gains nothing by waiting, so it leaves beyond that window, which keeps
-//! a link with a long round-trip time busy. The number of such calls grows while they are answered quickly, and
-//! shrinks otherwise. Invariant: appends start at the receiver in the order in which
-//! they were queued, as far as they are sent on one connection; each is answered or failed once;
-//! the queue and the calls together hold at most the link's bytes.
+//! Batching needs no timer. While the window of calls is in flight, appends accumulate, and the
+//! next call carries them all. A full call gains nothing by waiting, so it may be sent beyond that
+//! window, which keeps a link with a long round-trip time busy. The limit for full calls increases
+//! while they complete quickly, and decreases otherwise.
+//!
+//! Invariants:
+//! - On one connection, the receiver starts appends in the order in which they were queued.
+//! - Each append gets exactly one reply or error.
+//! - The queue and the calls in flight together stay within the link's memory budget.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,26 +22,27 @@ use tokio_util::sync::CancellationToken;
 use crate::link::connection::{Line, PeerStub};
 use crate::{AppendEntries, AppendReply, CallError, LinkError, LinkLimits, PeerCalls};
 
-/// A full call that takes longer has queued on a saturated link, where more calls would only time out.
+/// A full call that takes longer than this indicates a saturated link, where more calls would only
+/// time out.
 const CONGESTED_AFTER: Duration = Duration::from_millis(400);
 
-/// An append on its way.
+/// An append that waits to be sent.
 pub(crate) struct QueuedAppend {
     pub(crate) request: AppendEntries,
     pub(crate) size_bytes: usize,
     pub(crate) waiter: Waiter,
 }
 
-/// Who waits for an append's reply.
+/// The caller that waits for an append's reply.
 pub(crate) struct Waiter {
     pub(crate) reply: oneshot::Sender<Result<AppendReply, LinkError>>,
-    /// The append's share of the link's bytes.
+    /// The append's share of the link's memory budget.
     pub(crate) _share: OwnedSemaphorePermit,
 }
 
 impl Waiter {
     fn tell(self, outcome: Result<AppendReply, LinkError>) {
-        // Whoever stopped waiting does not want to know.
+        // The send fails only if the caller has stopped waiting.
         drop(self.reply.send(outcome));
     }
 }
@@ -48,10 +52,10 @@ pub(crate) struct Pump {
     line: Arc<Line>,
     limits: LinkLimits,
     clock: Arc<dyn Clock>,
-    /// How many calls may be in flight when a full one leaves.
+    /// The current limit on calls in flight for sending a full call.
     full_calls: usize,
     queue: mpsc::Receiver<QueuedAppend>,
-    /// Taken from the queue for the next call. Only the last one can exceed the limits of a call.
+    /// The appends for the next call. Only the last of them can push it over the size limit.
     gathered: Vec<QueuedAppend>,
     gathered_bytes: usize,
 }
@@ -74,7 +78,7 @@ impl Pump {
         }
     }
 
-    /// Pumps until `stop` is cancelled or the link is dropped; then everything has failed.
+    /// Runs until `stop` is cancelled or the link is dropped, and then fails all pending appends.
     pub(crate) async fn run(mut self, stop: &CancellationToken) {
         tokio::select! {
             biased;

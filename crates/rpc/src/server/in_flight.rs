@@ -1,8 +1,10 @@
-//! The requests a server connection works on.
+//! The requests that one server connection is processing.
 //!
-//! Handlers start in arrival order: each is made and polled once, in the connection's own task,
-//! before the next request is read, and becomes a task only if that did not finish it. Invariant: a request counts against the bounds
-//! from its admission until its handler has ended or is dropped, whatever ended it.
+//! Invariants:
+//! - Handlers start in arrival order. Each is polled once in the connection's task before the next
+//!   request is read, and is spawned as a task only if it has not finished by then.
+//! - A request counts towards the limits from its admission until its handler finishes or is
+//!   dropped.
 
 use std::collections::{BTreeMap, HashMap};
 use std::future::{Future, poll_fn};
@@ -24,12 +26,12 @@ pub(crate) struct InFlight<Resp> {
     limits: ServerLimits,
     bytes: usize,
     running: BTreeMap<u64, RunningRequest>,
-    /// Request ids by task; only ever looked up.
+    /// Request ids by task. The map is never iterated, so its order does not affect determinism.
     by_task: HashMap<task::Id, u64>,
     handlers: JoinSet<Option<Result<Resp, ServerError>>>,
 }
 
-/// What the bounds need to know of a request.
+/// The properties of a request that the limits apply to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestLoad {
     pub(crate) id: u64,
@@ -62,7 +64,8 @@ impl<Resp: Send + 'static> InFlight<Resp> {
         below || self.running.is_empty()
     }
 
-    /// Starts the handler of a request; the reply comes now or from `finished`.
+    /// Starts the handler of a request. Returns the reply if it is ready; otherwise `finished`
+    /// returns it later.
     pub(crate) async fn start<F>(
         &mut self,
         admitted: RequestLoad,
@@ -104,8 +107,8 @@ impl<Resp: Send + 'static> InFlight<Resp> {
         }
     }
 
-    /// Waits for a handler to end. `None` at once when none runs; the inner one when it was
-    /// cancelled or expired and there is nobody to answer.
+    /// Waits for a handler to finish. Returns `None` immediately if none is running, and
+    /// `Some(None)` if the request was cancelled or expired and needs no reply.
     pub(crate) async fn finished(&mut self) -> Option<Option<Response<Resp>>> {
         let ended = self.handlers.join_next_with_id().await?;
         let task = match &ended {
@@ -118,7 +121,7 @@ impl<Resp: Send + 'static> InFlight<Resp> {
         if let Some(running) = self.running.remove(&id) {
             self.bytes -= running.size_bytes;
         }
-        // Panics are caught inside: a task that did not return was cancelled.
+        // Panics are caught inside the task, so a join error means that it was cancelled.
         let message = ended.ok().and_then(|(_, message)| message);
         Some(message.map(|message| reply(id, message)))
     }
@@ -146,7 +149,7 @@ fn reply<Resp>(request_id: u64, message: Result<Resp, ServerError>) -> Response<
     }
 }
 
-/// The answer to a request whose handler could not even be made.
+/// The reply to a request whose handler panicked before returning its future.
 pub(crate) fn panicked<Resp>(request_id: u64) -> Response<Resp> {
     reply(request_id, Err(panic_error()))
 }

@@ -1,9 +1,12 @@
-//! The serving end of one connection, after the handshake.
+//! The server side of one connection after the handshake.
 //!
-//! One task reads requests, starts handlers and writes replies. Invariant: reading stops while
-//! the bounds are reached or the peer does not take its replies, writing never stops for
-//! reading; so memory is bounded and TCP pushes back on whoever sends too fast. A peer that takes
-//! nothing keeps its replies in memory for as long as nobody else needs it.
+//! One task reads requests, starts handlers and writes replies.
+//!
+//! Invariants:
+//! - Reading stops while a limit is reached or the peer does not read its replies. Memory is
+//!   therefore bounded, and TCP slows down a peer that sends too fast.
+//! - Writing never waits for reading.
+//! - A peer that reads no replies is disconnected only when other connections need that memory.
 
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -32,8 +35,8 @@ use crate::{Context, ServerLimits};
 pub struct ReadGate(Arc<Mutex<()>>);
 
 impl ReadGate {
-    /// No request is read until the guard is dropped. A handler that calls this before its first wait is not
-    /// overtaken by the next request.
+    /// Pauses reading until the guard is dropped. If a handler calls this before its first await,
+    /// the next request cannot overtake it.
     pub async fn close(&self) -> MutexGuard<'_, ()> {
         // Yielding for fairness here would let the next request be read first.
         tokio::task::unconstrained(self.0.lock()).await
@@ -44,13 +47,14 @@ impl ReadGate {
 pub(crate) struct Session<Req, Resp, H, W> {
     requests: FramedRead<ReadHalf<Stream>, RequestReader<Req>>,
     replies: FramedWrite<WriteHalf<Stream>, ReplyWriter>,
-    /// The newest reply, kept until the socket has taken it. Reply memory is accounted until the payloads are
-    /// dropped, so this makes it cover the copy in `replies` too, except for [`BUFFER_BYTES`] of older replies.
+    /// The newest reply, kept until it is written to the socket. Reply memory is accounted for
+    /// until the payloads are dropped, so keeping the reply also covers its encoded copy in
+    /// `replies`. Only up to [`BUFFER_BYTES`] of older replies go uncounted.
     unflushed: Option<Response<Resp>>,
     in_flight: InFlight<Resp>,
     handler: H,
     taking_limit: Duration,
-    /// Resolves when others wait for the memory of replies.
+    /// Resolves when other connections wait for reply memory.
     memory_wanted: W,
     read_gate: ReadGate,
 }
@@ -92,8 +96,8 @@ where
         Self { read_gate, ..self }
     }
 
-    /// Serves until the peer closes the connection, it breaks, or `stop` is cancelled; then no
-    /// handler runs any more.
+    /// Serves until the connection closes or breaks, or `stop` is cancelled. All handlers have
+    /// ended when this returns.
     pub(crate) async fn run(mut self, stop: &CancellationToken) -> Result<(), FrameError> {
         let outcome = tokio::select! {
             biased;
@@ -156,7 +160,7 @@ where
         Ok(())
     }
 
-    /// Encodes a reply into the write buffer, which has room when this is called.
+    /// Encodes a reply into the write buffer. The caller has checked that the buffer has space.
     fn answer(&mut self, reply: Response<Resp>) -> Result<(), FrameError> {
         let reply = self.unflushed.insert(reply);
         Pin::new(&mut self.replies).start_send(&*reply)

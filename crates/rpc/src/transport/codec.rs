@@ -1,4 +1,4 @@
-//! Requests and replies in frames.
+//! Encodes requests and replies into frames.
 //!
 //! | frame | bytes (bincode, standard) |
 //! |---|---|
@@ -6,9 +6,13 @@
 //! | cancel | 1 u8, id u64 |
 //! | reply | id u64, `Result` of the service's response enum or the text of a `ServerError` |
 //!
-//! No clock reading and no randomness goes on the wire. Invariant: a reply reaches its caller
-//! only if it is of the method called, which the generated client relies on; and a reply too
-//! large for a frame becomes an error under the same id, so the connection lives.
+//! Frames contain no clock readings and no random values.
+//!
+//! Invariants:
+//! - A reply reaches its caller only if it belongs to the method that was called. The generated
+//!   client relies on this.
+//! - A reply that is too large for a frame is replaced by an error reply, so the connection
+//!   survives.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,7 +35,7 @@ use crate::wire::{self, WireError};
 
 const REQUEST: u8 = 0;
 const CANCEL: u8 = 1;
-/// How bincode begins an `Ok` and an `Err`.
+/// The first byte of an `Ok` in bincode.
 const OK: u8 = 0;
 
 /// What a server reads.
@@ -116,11 +120,12 @@ impl<Resp: Serialize> Encoder<&Response<Resp>> for ReplyWriter {
     }
 }
 
-/// Writes what a client asks and reads what it is answered.
+/// Encodes a client's requests and decodes the replies.
 pub(crate) struct ClientCodec<Req, Resp> {
     limit_bytes: usize,
     pulse: Pulse,
-    /// Of requests without a reply: the method, as the first byte of its enum.
+    /// For each request that awaits a reply, its method: the first byte of the encoded request
+    /// enum.
     awaited: BTreeMap<u64, u8>,
     messages: PhantomData<fn(Req) -> Resp>,
 }
@@ -169,7 +174,7 @@ impl<Req: Serialize, Resp> Encoder<ClientMessage<TimedRequest<Req>>> for ClientC
                     wire::append(&request_id, out, limit_bytes)
                 })?;
             }
-            // tarpc has no other messages; a new one would mean nothing to a server.
+            // tarpc has no other messages today, and a server would not understand a new one.
             _ => {}
         }
         Ok(())

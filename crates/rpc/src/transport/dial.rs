@@ -1,7 +1,9 @@
-//! The calling end of one connection: connect, handshake, tarpc's dispatch.
+//! The client side of one connection: connect, handshake, and start tarpc's dispatcher.
 //!
-//! Invariant: making a connection takes bounded time, and a connection's driver is its only
-//! task: when it ends or is dropped, the connection is closed and all its calls have failed.
+//! Invariants:
+//! - Connecting takes a bounded time.
+//! - The driver future is the connection's only task. When it ends or is dropped, the connection
+//!   closes and all its calls fail.
 
 use std::future::Future;
 use std::io;
@@ -20,7 +22,7 @@ use crate::transport::handshake::{self, HandshakeError, Hello};
 use crate::transport::{login, tls};
 use crate::{ClientLogin, LoginFault, PeerIdentity, Refusal};
 
-/// Why there is no connection.
+/// Why a connection could not be established.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// Nobody listens at this address.
@@ -32,16 +34,17 @@ pub enum ConnectError {
     /// Nobody answered in time.
     #[error("no answer in time")]
     Timeout,
-    /// The caller's time ran out mostly during the DNS lookup, which continues. Another attempt may succeed.
+    /// The timeout expired mostly during the DNS lookup, which continues. Another attempt may
+    /// succeed.
     #[error("the DNS lookup is slow")]
     SlowLookup,
-    /// The node, or this side, refused the other.
+    /// One side refused the other during the handshake.
     #[error("refused: {0}")]
     Refused(Refusal),
-    /// The two agree on no TLS.
+    /// The TLS handshake failed.
     #[error(transparent)]
     Tls(TlsError),
-    /// The two agree on no login.
+    /// The authentication exchange failed.
     #[error(transparent)]
     Login(LoginFault),
 }
@@ -67,7 +70,7 @@ impl From<io::Error> for ConnectError {
     }
 }
 
-/// What is said beside a hello.
+/// The additional data sent with a hello.
 #[derive(Clone, Copy)]
 enum HelloExtra<'a> {
     Nothing,
@@ -76,9 +79,10 @@ enum HelloExtra<'a> {
     Login(&'a ClientLogin),
 }
 
-/// Connects and sends `hello`; returns the stream and the identity of the other side. A node sends extra fields
-/// too. If the other side is too old for them, it dials again without, provided that its disk is at the first
-/// level.
+/// Connects and sends `hello`. Returns the stream and the identity of the other side.
+///
+/// A node also sends extension fields. If the peer's release does not support them, the node
+/// reconnects without them, provided that its own disk is still at the first feature level.
 pub(crate) async fn dial(
     env: &Env,
     port: Port,
@@ -97,7 +101,7 @@ pub(crate) async fn dial(
     greet(env, port, addr, hello, HelloExtra::Nothing).await
 }
 
-/// Connects, says `hello` and logs in.
+/// Connects, sends `hello` and authenticates.
 pub(crate) async fn dial_with_login(
     env: &Env,
     addr: &str,
@@ -136,7 +140,7 @@ async fn greet(
     Ok((stream, server))
 }
 
-/// Turns a stream that has shaken hands into a stub and the future that drives it.
+/// Turns a stream whose handshake is complete into a stub and the future that drives it.
 pub(crate) fn open<Req, Resp>(
     stream: Stream,
     frame_bytes_max: usize,

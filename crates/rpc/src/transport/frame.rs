@@ -1,7 +1,9 @@
-//! Frames: a length (u32, big-endian) and that many bytes.
+//! Framing: each frame is a length (u32, big-endian) followed by that many bytes.
 //!
-//! Invariant: a frame over the limit is never begun to be read or written, and a buffer grows
-//! by [`GROWTH_BYTES`] ahead of what has arrived, not by what a length field promises.
+//! Invariants:
+//! - A frame that exceeds the limit is rejected before its body is read or written.
+//! - The read buffer grows at most [`GROWTH_BYTES`] beyond the received data, whatever length is
+//!   announced.
 
 use std::io;
 
@@ -12,7 +14,7 @@ use crate::wire::WireError;
 
 const LENGTH_BYTES: usize = 4;
 const GROWTH_BYTES: usize = 256 << 10;
-/// An empty write buffer larger than this is given back.
+/// An empty write buffer larger than this is freed.
 const KEPT_BYTES: usize = 4 << 20;
 
 /// Why a connection cannot go on.
@@ -29,27 +31,27 @@ pub enum FrameError {
         /// Bytes allowed.
         limit_bytes: usize,
     },
-    /// A frame's bytes are no message, or a message does not fit a frame.
+    /// A frame does not contain a valid message, or a message does not fit in a frame.
     #[error("bad frame: {0}")]
     Wire(#[from] WireError),
-    /// A request has the id of one that is not answered yet.
+    /// A request reuses the id of a request that is still in progress.
     #[error("request id {id} is in use")]
     DuplicateRequest {
         /// The id.
         id: u64,
     },
-    /// A reply is not of the method that was called.
+    /// A reply belongs to a different method than the one called.
     #[error("reply {id} is to another method")]
     WrongReply {
         /// The id of the request.
         id: u64,
     },
-    /// The peer did not take a reply in time, and others waited for its memory.
+    /// The peer did not read a reply in time, while other connections waited for its memory.
     #[error("reply not taken in time, and others wait for its memory")]
     NotTaken,
 }
 
-/// Appends a frame of what `write` appends. On error `out` is as it was.
+/// Appends one frame whose body `write` produces. After an error, `out` is unchanged.
 pub(crate) fn put(
     out: &mut BytesMut,
     write: impl FnOnce(&mut BytesMut) -> Result<(), WireError>,
@@ -78,7 +80,7 @@ pub(crate) fn put(
     }
 }
 
-/// Takes the frame at the start of `arrived`, if it is there whole.
+/// Removes and returns the first frame in `arrived`, if it is complete.
 pub(crate) fn take(
     arrived: &mut BytesMut,
     limit_bytes: usize,

@@ -1,10 +1,14 @@
-//! The first frame each way: who speaks, which protocol, which cluster.
+//! The handshake, in which both sides exchange their identity, protocol version and cluster.
 //!
-//! A message is magic `FLOE`, protocol version u16, length u16 (big-endian) and that many bytes of
-//! bincode. The answer has the same head, so that builds of different versions can refuse each
-//! other by it alone. Invariant: no request is read before both sides have accepted, a silent or
-//! garbling dialler is gone after [`HANDSHAKE_TIMEOUT`], and no node takes anything from another whose
-//! disk may hold what it cannot read.
+//! A message consists of the magic `FLOE`, a protocol version (u16), a length (u16, big-endian) and
+//! a bincode body. All versions share this header, so any two releases can at least refuse each
+//! other.
+//!
+//! Invariants:
+//! - No request is read before both sides have accepted.
+//! - A peer that sends nothing or garbage is disconnected within [`HANDSHAKE_TIMEOUT`].
+//! - A node accepts no data from a peer whose disk may hold a feature level that the node cannot
+//!   read.
 
 use std::future::Future;
 use std::io;
@@ -22,14 +26,14 @@ use crate::payload::PinPolicy;
 use crate::transport::login::{self, Caller, ClientGate, LoginFault};
 use crate::{Refusal, wire};
 
-/// The protocol that every build speaks.
+/// The version of the native protocol, which every release supports.
 pub const PROTOCOL_VERSION: u16 = 1;
-/// The protocol version with extra fields beside the hello. The dialler first sends only the head, and
-/// continues if the other side answers with the same version.
+/// The protocol version that adds extension fields to the hello. The connecting side first sends
+/// only the header, and continues if the other side replies with the same version.
 const FIELDS_VERSION: u16 = 2;
 
 const MAGIC: [u8; 4] = *b"FLOE";
-/// How every answer of a web server begins.
+/// The first bytes of every HTTP response.
 const HTTP_MAGIC: [u8; 4] = *b"HTTP";
 const HEAD_BYTES: usize = 8;
 const BODY_BYTES_MAX: usize = 4 << 10;
@@ -41,26 +45,26 @@ pub struct PeerIdentity {
     pub cluster_id: Option<ClusterId>,
     /// The configured name of its cluster.
     pub cluster_name: String,
-    /// Its place in the cluster.
+    /// Its node id.
     pub node_id: NodeId,
-    /// Its disk.
+    /// The unique id of its disk.
     pub node_uuid: NodeUuid,
-    /// Its start.
+    /// The incarnation of its process.
     pub incarnation: Incarnation,
-    /// What it reads and holds. Builds of the first release do not say, and read the first level.
+    /// Its feature levels. The first release does not send them, and supports only the first level.
     #[serde(skip)]
     pub levels: Levels,
-    /// Where other nodes reach it; empty when it did not say.
+    /// The address of its peer listener, or empty if it did not send one.
     #[serde(skip)]
     pub peer_addr: String,
 }
 
-/// Which levels a node can take part in.
+/// The feature levels of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Levels {
-    /// The highest of what may be on its disk.
+    /// The highest feature level whose data may be on the node's disk.
     pub sealed: Level,
-    /// The newest that its build reads.
+    /// The newest feature level that the node's release supports.
     pub newest: Level,
 }
 
@@ -87,15 +91,15 @@ pub enum HandshakeError {
     /// The connection broke.
     #[error("connection lost: {0}")]
     Io(#[from] io::Error),
-    /// It did not come to a hello.
+    /// The TLS handshake failed.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The two did not agree on a login.
+    /// The authentication exchange failed.
     #[error(transparent)]
     Login(#[from] LoginFault),
 }
 
-/// What a dialler says.
+/// The first message from the connecting side.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Hello {
     /// A native client, with the cluster it expects.
@@ -108,7 +112,8 @@ pub(crate) enum Hello {
     },
 }
 
-/// Says hello as the first release does, and returns who answered.
+/// Sends a hello without extension fields, as the first release does. Returns the server's
+/// identity.
 pub(crate) async fn dial(
     stream: &mut Stream,
     hello: &Hello,
@@ -126,8 +131,9 @@ pub(crate) async fn dial(
     .await
 }
 
-/// Like `dial`, with the extra fields of the node `me`. The head goes first, so that an older build leaves no
-/// bytes unread when it closes and its refusal is not lost to a reset.
+/// Like `dial`, with the extension fields of the node `me`. The header is sent first on its own.
+/// Otherwise an older node would close the socket with unread bytes, and the TCP reset would
+/// discard its refusal.
 pub(crate) async fn dial_with_fields(
     stream: &mut Stream,
     hello: &Hello,
@@ -140,7 +146,7 @@ pub(crate) async fn dial_with_fields(
     .await
 }
 
-/// Says hello with fields beside it and reads the answer. A build that does not know them refuses the version.
+/// Sends a hello with extension fields and reads the reply. An older release refuses the version.
 pub(crate) async fn say_hello(
     stream: &mut Stream,
     said: &Fields,
@@ -156,7 +162,7 @@ pub(crate) async fn say_hello(
     read_answer(stream).await
 }
 
-/// Reads an answer that has fields beside it.
+/// Reads a reply that has extension fields.
 pub(crate) async fn read_answer(
     stream: &mut Stream,
 ) -> Result<(Fields, PeerIdentity), HandshakeError> {
@@ -166,7 +172,7 @@ pub(crate) async fn read_answer(
     Ok((said, server))
 }
 
-/// Writes an answer that has fields beside it.
+/// Writes a reply that has extension fields.
 pub(crate) async fn write_answer(
     stream: &mut Stream,
     said: &Fields,
@@ -175,7 +181,7 @@ pub(crate) async fn write_answer(
     write(stream, FIELDS_VERSION, &(said, answer)).await
 }
 
-/// Writes fields alone, in the middle of a handshake.
+/// Writes a message with only extension fields, for an intermediate step of the handshake.
 pub(crate) async fn write_fields(stream: &mut Stream, said: &Fields) -> Result<(), HandshakeError> {
     write(stream, FIELDS_VERSION, said).await
 }
@@ -186,7 +192,7 @@ pub(crate) async fn read_fields(stream: &mut Stream) -> Result<Fields, Handshake
     Ok(decode(&message)?)
 }
 
-/// Reads a hello, lets `judge` decide, and answers with `me` or the refusal.
+/// Reads a hello, lets `check_hello` accept or refuse it, and replies with `me` or the refusal.
 pub(crate) async fn accept<T>(
     stream: &mut Stream,
     me: &PeerIdentity,
@@ -200,8 +206,8 @@ pub(crate) async fn accept<T>(
     .await
 }
 
-/// The same for a port of clients, who may log in there, or come as the `user` of their certificate. Without a
-/// `gate` nobody can, and nobody has to.
+/// Like `accept`, for the client port. A client authenticates with SCRAM or as the `user` of its
+/// certificate. Without a `gate`, all clients are anonymous and are accepted.
 pub(crate) async fn accept_client(
     stream: &mut Stream,
     me: &PeerIdentity,
@@ -239,7 +245,7 @@ pub(crate) async fn accept_client(
     .await
 }
 
-/// What a dialler said, in which version.
+/// The hello of the connecting side, and its protocol version.
 struct Greeting {
     version: u16,
     said: Result<(Fields, Hello), Refusal>,
@@ -285,7 +291,7 @@ impl Greeting {
     }
 }
 
-/// Tells the dialler the verdict, in its version.
+/// Sends the verdict to the connecting side, in the protocol version that it used.
 async fn answer<T>(
     stream: &mut Stream,
     version: u16,
@@ -322,7 +328,7 @@ async fn refuse<T>(
     Err(refusal.into())
 }
 
-/// A refusal in the words of the first release, which knows no levels.
+/// Converts a refusal about feature levels to one that the first release can decode.
 fn first_release_reads(refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::OldBuild { .. } | Refusal::Unsealed { .. } => Refusal::UnsupportedVersion {
@@ -333,8 +339,8 @@ fn first_release_reads(refusal: Refusal) -> Refusal {
     }
 }
 
-/// What is said beside a hello or its answer, by number; numbers that are unknown are skipped. Those from 4 on
-/// stand in `login`.
+/// The numbered extension fields of a hello or its reply. Unknown numbers are skipped. The fields
+/// from 4 upwards are defined in `login`.
 pub(crate) type Fields = Vec<(u16, String)>;
 const SEALED: u16 = 1;
 const NEWEST: u16 = 2;
@@ -355,7 +361,7 @@ pub(crate) fn field(said: &Fields, number: u16) -> Option<&str> {
     found.map(|(_, text)| text.as_str())
 }
 
-/// The identity with what was said beside it.
+/// Completes an identity with the values from the extension fields.
 fn completed(identity: PeerIdentity, said: &Fields) -> PeerIdentity {
     let level = |number| {
         let said = field(said, number).and_then(|text| text.parse().ok());
@@ -396,7 +402,8 @@ fn head(version: u16, length: u16) -> [u8; HEAD_BYTES] {
     [m0, m1, m2, m3, v0, v1, l0, l1]
 }
 
-/// Reads one message: its version and its body. Nothing is read of a body whose version is unknown.
+/// Reads one message and returns its version and body. The body is not read if the version is
+/// unknown.
 async fn read_message(stream: &mut Stream) -> Result<(u16, Bytes), HandshakeError> {
     let mut head = [0; HEAD_BYTES];
     stream.read_exact(&mut head).await?;
@@ -423,8 +430,8 @@ fn decode<T: DeserializeOwned>(body: &Bytes) -> Result<T, Refusal> {
     wire::decode_frame(body, BODY_BYTES_MAX, PinPolicy::Free).map_err(|_| Refusal::Malformed)
 }
 
-/// Whether two nodes may belong to one cluster. A node without a cluster id may talk to any
-/// cluster of its name: that is how it finds out.
+/// Checks that two nodes can belong to the same cluster. A node that has no cluster id yet may
+/// connect to any cluster with its configured name, which is how it learns the id.
 pub(crate) fn same_cluster(ours: &PeerIdentity, theirs: &PeerIdentity) -> Result<(), Refusal> {
     if ours.cluster_name != theirs.cluster_name {
         return Err(Refusal::WrongClusterName {
@@ -438,8 +445,8 @@ pub(crate) fn same_cluster(ours: &PeerIdentity, theirs: &PeerIdentity) -> Result
     }
 }
 
-/// Whether a node may take what another one sends: both must read what may be on either disk, and its
-/// own must be marked for it first.
+/// Checks that this node may accept data from the other. Both must support the highest feature
+/// level on either disk, and this node's disk must already be marked with that level.
 fn levels_fit(ours: Levels, theirs: Levels) -> Result<(), Refusal> {
     let level = ours.sealed.max(theirs.sealed);
     let newest = ours.newest.min(theirs.newest);

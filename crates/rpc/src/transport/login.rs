@@ -1,7 +1,10 @@
-//! Logging in of native clients: a SCRAM exchange between their hello and its answer.
+//! Authentication of native clients: a SCRAM exchange inside the handshake.
 //!
-//! Invariants: no password crosses the wire; a client that wants to log in takes no node that did not prove
-//! that it knows the user; and a user that does not exist is refused as one with another password.
+//! Invariants:
+//! - No password is sent over the connection.
+//! - A client that authenticates accepts only a node that proves that it has the user's
+//!   credentials.
+//! - An unknown user gets the same refusal as a wrong password.
 
 use floe_access::{FoundRecord, Mechanism, ScramClient, ScramError, ScramServer, Secret, UserName};
 use floe_env::{Env, Stream};
@@ -14,7 +17,8 @@ use crate::transport::handshake::{
 };
 use crate::{PeerIdentity, Refusal};
 
-/// Beside the hello: who wants to log in, [`USER`], [`LOCAL`], or [`CONSOLE`] followed by a node id.
+/// The extension field with the kind of claim: [`USER`], [`LOCAL`], or [`CONSOLE`] followed by a
+/// node id.
 const CLAIM: u16 = 4;
 /// One message of SCRAM.
 const SCRAM: u16 = 5;
@@ -25,12 +29,12 @@ const USER: &str = "user";
 const LOCAL: &str = "local";
 const CONSOLE: &str = "console:";
 
-/// Whom a client says it is.
+/// The identity that a client claims.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LoginClaim {
     /// A user of the cluster, by name.
     User(String),
-    /// Whoever owns the machine of this node.
+    /// The local administrator, who can read the node's data directory.
     LocalAdministrator,
     /// The console of a node, acting for a user whose client certificate that node has verified.
     Console {
@@ -41,51 +45,51 @@ pub enum LoginClaim {
     },
 }
 
-/// What a client logs in with.
+/// The credentials of a client.
 #[derive(Clone)]
 pub struct ClientLogin {
-    /// Whom it says it is.
+    /// The claimed identity.
     pub claim: LoginClaim,
-    /// What proves it.
+    /// The password that proves the claim.
     pub password: Secret,
 }
 
-/// Who came in.
+/// The identity of a connected client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// Somebody who did not log in.
+    /// A client that did not authenticate.
     Stranger,
-    /// A user who proved the password.
+    /// A user who authenticated with a password.
     User(UserName),
-    /// The user whom a certificate stands for, whether anybody made him or not.
+    /// The user that a client certificate names. The user need not exist in the metadata.
     Certified(UserName),
-    /// Whoever owns the machine of this node.
+    /// The local administrator, who can read the node's data directory.
     LocalAdministrator,
 }
 
-/// Why a client and a node did not agree on a login, other than by the node's refusal.
+/// Why authentication failed, other than by the node rejecting the credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginFault {
-    /// The node does not know what users are.
+    /// The node's release does not support authentication.
     #[error("the node knows no users: its build is older")]
     OlderBuild,
-    /// The node does not do its part.
+    /// The node's SCRAM messages are invalid.
     #[error("{0}")]
     Scram(#[from] ScramError),
 }
 
-/// Who may come in as a native client, as a node knows it.
+/// The node's authentication policy and credential store for native clients.
 pub trait ClientGate: Send + Sync {
-    /// Whether clients that do not log in are served; `None` when the node does not know soon.
+    /// Whether anonymous clients are accepted, or `None` if the node cannot determine that in time.
     fn admits_strangers(&self) -> BoxFuture<'_, Option<bool>>;
 
     /// Called before the handshake if the connection does not use TLS.
     fn note_plaintext(&self) {}
 
-    /// At least 128 random bits as printable characters without a comma, others with every call.
+    /// Returns a new nonce: at least 128 random bits, as printable characters without a comma.
     fn nonce(&self) -> String;
 
-    /// What the proof of a claim is checked against.
+    /// Returns the SCRAM record against which a claim is verified.
     fn find(&self, claim: &LoginClaim) -> (Mechanism, FoundRecord);
 
     /// Whether a proof that failed against `used` would also fail against any newer record. Deliberately slow,
@@ -97,12 +101,12 @@ pub trait ClientGate: Send + Sync {
     ) -> BoxFuture<'a, bool>;
 }
 
-/// Whether the one who said hello wants to log in.
+/// Whether the client's hello requests authentication.
 pub(crate) fn is_wanted(said: &Fields) -> bool {
     field(said, CLAIM).is_some()
 }
 
-/// Has a client prove its claim. Answers who came in, and what the node says last.
+/// Runs the server side of SCRAM. Returns the caller, and the fields for the node's final reply.
 pub(crate) async fn serve(
     stream: &mut Stream,
     said: &Fields,
@@ -121,7 +125,8 @@ pub(crate) async fn serve(
         None => LoginClaim::User(name.to_owned()),
     };
     if !is_local {
-        // A node that just started may still know users who were deleted. Strangers wait for the same.
+        // Wait for current metadata, because a node that just started may still have users that
+        // were deleted.
         gate.admits_strangers().await;
     }
     let begun = ScramServer::first(first.as_bytes(), &gate.nonce(), |name| {
@@ -153,14 +158,15 @@ pub(crate) async fn serve(
             tracing::debug!(?claim, %error, "login refused");
             match gate.is_refusal_final(&claim, server.found()).await {
                 true => Ok(Err(Refusal::LoginFailed)),
-                // The client tries again, and by then this node may know more.
+                // The client retries on `NotReady`, and this node may have newer credentials by
+                // then.
                 false => Ok(Err(Refusal::NotReady)),
             }
         }
     }
 }
 
-/// Says hello and logs in; returns who answered.
+/// Sends the hello and runs the client side of SCRAM. Returns the node's identity.
 pub(crate) async fn dial(
     env: &Env,
     stream: &mut Stream,
@@ -203,7 +209,7 @@ pub(crate) async fn dial(
     .await
 }
 
-/// A message of this side, which is text.
+/// Converts a locally generated SCRAM message, which is always UTF-8, to a string.
 fn text(message: Vec<u8>) -> String {
     String::from_utf8(message).unwrap_or_default()
 }

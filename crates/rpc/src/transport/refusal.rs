@@ -1,11 +1,12 @@
-//! Why nodes, or a client and a node, do not talk to each other.
+//! The reasons for refusing a handshake.
 //!
-//! Travels in answers to handshakes: new variants come at the end and reach only builds that know them.
+//! Refusals are sent over the wire. New variants must be added at the end, and sent only to
+//! releases that can decode them.
 
 use floe_model::{ClusterId, Level, NodeId, NodeUuid};
 use serde::{Deserialize, Serialize};
 
-/// Why a node does not talk to another.
+/// Why one side refused a handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// Another protocol.
@@ -35,7 +36,7 @@ pub enum Refusal {
     /// Another node listens here.
     #[error("this is node {actual}, not {expected}")]
     WrongNode {
-        /// Whom the dialler wanted.
+        /// The node that the connecting side expected.
         expected: NodeId,
         /// Who answered.
         actual: NodeId,
@@ -50,7 +51,7 @@ pub enum Refusal {
         /// The disk presented.
         actual: NodeUuid,
     },
-    /// The listener serves nodes and a client came, or the other way round.
+    /// A client connected to the peer listener, or a node to the client listener.
     #[error("wrong listener")]
     WrongListener,
     /// The node cannot serve yet.
@@ -62,28 +63,29 @@ pub enum Refusal {
     /// An HTTP server answered, as on a node's metrics port.
     #[error("an HTTP server")]
     Http,
-    /// Another process of the node is alive and has the same disk: one of the two is a copy.
+    /// Another process of this node is running with the same disk id, so one of the two disks is a
+    /// clone.
     #[error("node {node_id} runs already, on another copy of this disk")]
     DiskInUse {
         /// The node.
         node_id: NodeId,
     },
-    /// One side's build is too old for the cluster's level.
+    /// The release of one side does not support the cluster's feature level.
     #[error("the cluster is at level {level}, and this node's build reads up to level {newest}")]
     OldBuild {
-        /// What the disk of one side may hold.
+        /// The highest feature level on either disk.
         level: Level,
-        /// What the other side reads.
+        /// The newest feature level that the older side supports.
         newest: Level,
     },
-    /// A disk has yet to be marked for the level of the other side, which takes a moment.
+    /// A disk is not yet marked with the other side's feature level. This is temporary.
     #[error("disk not marked for level {level} yet")]
     Unsealed {
         /// The level.
         level: Level,
     },
-    /// The connection began without TLS. Older clients and nodes take this for a malformed answer; they are
-    /// refused all the same.
+    /// The port requires TLS, and the connection did not use it. Older releases report this as a
+    /// malformed reply.
     #[error("this port takes TLS only")]
     TlsRequired,
     /// One side does not trust the other's certificate.
@@ -92,10 +94,10 @@ pub enum Refusal {
         /// What is wrong with it.
         reason: String,
     },
-    /// The cluster is closed: it serves only clients that log in. Older clients take this for a malformed answer.
+    /// The cluster requires authentication. Older clients report this as a malformed reply.
     #[error("this cluster serves only clients that log in")]
     LoginRequired,
-    /// No such user, or another password.
+    /// The user does not exist, or the password is wrong.
     #[error("user name or password is wrong")]
     LoginFailed,
 }

@@ -1,7 +1,8 @@
-//! TLS under the handshake, on the ports that have it.
+//! The TLS layer below the handshake, on ports that are configured for it.
 //!
-//! Invariant: no byte of a handshake is written to a connection without TLS where that is required, but for
-//! the refusal; and between nodes each end is who its certificate says.
+//! Invariants:
+//! - If TLS is required, the only handshake message ever sent in plaintext is the refusal.
+//! - Between nodes, the identity in the handshake must match the certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::transport::dial::ConnectError;
 use crate::transport::handshake::{self, HandshakeError};
 use crate::{PeerIdentity, Refusal};
 
-/// Time for TLS with a client, who may be far away.
+/// The time limit for a TLS handshake with a client, which may have a high latency.
 const CLIENT_LIMIT: Duration = Duration::from_secs(5);
 
 fn limit(port: Port) -> Duration {
@@ -25,8 +26,8 @@ fn limit(port: Port) -> Duration {
     }
 }
 
-/// Connects to `addr`, over TLS where this side has it for such ports. Where it is not required and the other
-/// side seems to know none, a second connection does without.
+/// Connects to `addr`, with TLS if it is configured for this kind of port. If TLS is optional and
+/// the other side does not seem to support it, reconnects in plaintext.
 pub(crate) async fn connect(
     env: &Env,
     port: Port,
@@ -51,7 +52,8 @@ pub(crate) async fn connect(
     }
 }
 
-/// Takes an accepted connection through TLS, where its port has it. Nothing when `stop` came first.
+/// Runs the TLS handshake on an accepted connection, if the port uses TLS. Returns `None` if `stop`
+/// is cancelled first.
 pub(crate) async fn accept(
     connection: Connection,
     port: Port,
@@ -76,7 +78,7 @@ pub(crate) async fn accept(
     }
 }
 
-/// Whether a node is who its certificate says, where it has shown one.
+/// Checks that a node's certificate, if it presented one, matches its claimed identity.
 pub(crate) fn check_node(uris: Option<&[String]>, node: &PeerIdentity) -> Result<(), Refusal> {
     let Some(uris) = uris else {
         return Ok(());

@@ -1,7 +1,8 @@
-//! What is taken from a member, and what it may still commit of it.
+//! Tracks partitions that a member has lost, and which offsets it may still commit for them.
 //!
-//! Invariant: progress that was not committed when its partition was taken away stays lost, and the
-//! caller hears of it, also when the partition comes back: another member may have had it in between.
+//! Invariant: if a partition is lost with uncommitted progress, the application receives an error.
+//! This holds even if the partition is assigned again, because another member may have owned it in
+//! between.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::consumer::partition::Partition;
 use crate::error::Cause;
 
 impl HeldPartitions {
-    /// Takes everything away, noting what was not committed of it.
+    /// Removes these partitions, and records those that have uncommitted progress.
     pub(in crate::consumer) fn lose(&mut self, keys: &[PartitionKey]) -> Vec<TopicPartition> {
         let mut names = Vec::new();
         for key in keys {
@@ -34,7 +35,7 @@ impl HeldPartitions {
         let partition = self.partitions.remove(&key)?;
         self.ahead_bytes -= partition.ahead_bytes;
         let name = partition.name();
-        // A topic made again may have taken the name over.
+        // A recreated topic may now use the same name.
         if self.names.get(&name) == Some(&key) {
             self.names.remove(&name);
         }
@@ -45,7 +46,8 @@ impl HeldPartitions {
         Some(partition)
     }
 
-    /// Takes away what was another member's in between, which is told by its new token.
+    /// Removes the partitions whose fencing token has changed, because another member owned them in
+    /// between.
     pub(in crate::consumer) fn lose_interrupted(
         &mut self,
         assigned: &BTreeMap<PartitionKey, AssignedPartition>,
@@ -59,7 +61,7 @@ impl HeldPartitions {
         self.lose(&keys)
     }
 
-    /// Fails if anything was taken away before it was committed. Each loss is told once.
+    /// Fails if a partition was lost with uncommitted progress. Each loss is reported only once.
     pub(in crate::consumer) fn tell_lost(&mut self) -> Result<(), Error> {
         match std::mem::take(&mut self.lost).pop_first() {
             Some(name) => Err(Error::from(Cause::Lost).in_partition(&name.topic, name.partition)),
@@ -67,7 +69,7 @@ impl HeldPartitions {
         }
     }
 
-    /// Forgets losses where the group has stored as much since.
+    /// Clears the losses whose progress the group has committed in the meantime.
     pub(in crate::consumer) fn forget_made_up(&mut self) {
         let (names, partitions) = (&self.names, &self.partitions);
         let returned_before = &self.returned_before;
@@ -78,11 +80,11 @@ impl HeldPartitions {
         });
     }
 
-    /// What `offset` says of a partition's progress.
+    /// Checks that `offset` may be committed for a partition, and returns its commit entry.
     ///
     /// # Errors
-    /// `NotAssigned`. `Lost`, also for an offset from when the partition was held before: whoever had
-    /// it in between may be further.
+    /// `NotAssigned` or `Lost` if the partition is not assigned. `Lost` also if the offset dates
+    /// from an earlier assignment, because another member may have committed a later offset since.
     pub(in crate::consumer) fn progress(
         &self,
         name: &TopicPartition,

@@ -1,4 +1,4 @@
-//! What the fetcher makes of answers.
+//! Handles the responses to the fetcher's fetch, metadata and offset requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::consumer::OutOfRange;
 use crate::error::Cause;
 use crate::{Error, ErrorKind};
 
-/// How long a topic may be missing before it counts as gone.
+/// How long a topic must be missing from metadata responses before it counts as deleted.
 const GONE_AFTER: Duration = Duration::from_secs(2);
 
 impl Fetcher {
@@ -76,8 +76,8 @@ impl Fetcher {
         }
     }
 
-    /// The caller may pause or move the partition at any moment: the answer counts only as long as it has
-    /// the version that it was asked for in.
+    /// Buffers the fetched batches of one partition. The response is discarded if the application
+    /// paused the partition or seeked in the meantime, which changes its `version`.
     fn take_reply(&mut self, reply: FetchPartReply, version: u64, now: Duration) {
         let key = reply.key;
         if let Err(failure) = &reply.outcome {
@@ -117,7 +117,8 @@ impl Fetcher {
             ErrorCode::FencedToken | ErrorCode::UnknownMember => {
                 self.shared.lose_one(key, &error);
             }
-            // The group has moved on; whether the partition has, the next heartbeat tells.
+            // The group has a new generation. The next heartbeat shows whether the partition is
+            // still assigned.
             ErrorCode::IllegalGeneration => {
                 self.shared.nudge();
                 self.failed(key, &error, now);
@@ -162,7 +163,7 @@ impl Fetcher {
         }
     }
 
-    /// An attempt failed that may succeed later or elsewhere.
+    /// Schedules a retry and a metadata refresh after a retriable fetch failure.
     fn failed(&mut self, key: PartitionKey, error: &Error, now: Duration) {
         let rng = &self.shared.client.core.env.rng;
         let mut holding = self.shared.holding.lock();
@@ -175,7 +176,7 @@ impl Fetcher {
         }
     }
 
-    /// There is a newer leader: no reason to wait.
+    /// Cancels the backoff of a partition that has a new leader.
     fn at_once(&mut self, key: PartitionKey, now: Duration) {
         let mut holding = self.shared.holding.lock();
         if let Some(partition) = holding.partitions.get_mut(&key) {
@@ -184,7 +185,7 @@ impl Fetcher {
         }
     }
 
-    /// The partition cannot be read on without a seek.
+    /// Reports `error` and stops fetching the partition until the application seeks.
     fn stop(&mut self, key: PartitionKey, version: u64, error: Error) {
         let mut holding = self.shared.holding.lock();
         if let Some(partition) = holding.unmoved(key, version) {
@@ -215,7 +216,8 @@ impl Fetcher {
         self.meet_new_leaders(now);
     }
 
-    /// Asks new leaders at once, and goes on looking for the others.
+    /// Retries partitions with a new leader immediately, and keeps refreshing metadata for the
+    /// others.
     fn meet_new_leaders(&mut self, now: Duration) {
         let layouts = &self.shared.client.core.layouts;
         let mut holding = self.shared.holding.lock();
@@ -239,9 +241,8 @@ impl Fetcher {
         }
     }
 
-    /// Stops a reader's partitions of deleted topics with this name. A group member keeps retrying instead: the
-    /// group revokes deleted partitions itself, so those still assigned exist, even if a lagging node does not
-    /// know them.
+    /// Stops reading the partitions of a deleted topic, for a consumer without a group. A group
+    /// member keeps retrying instead, because the group itself revokes deleted partitions.
     fn gone(&mut self, topic: &TopicName) {
         if self.shared.group.is_some() {
             return;

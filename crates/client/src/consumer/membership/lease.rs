@@ -1,25 +1,30 @@
-//! Until when a member is certain to be one.
+//! Computes how long a consumer can be sure that it is still a member of its group.
 //!
-//! The group expels a member that is silent for its session, or that owes partitions for its rebalance timeout.
-//! Invariant: both are counted from when a request was sent, so the lease ends before the group's patience.
+//! The group expels a member that sends no heartbeat within its session timeout, or that keeps
+//! revoked partitions for longer than its rebalance timeout.
+//!
+//! Invariant: the lease counts both timeouts from when a request was sent, so it expires before the
+//! coordinator can expel the member.
 
 use std::time::Duration;
 
-/// A shorter rebalance timeout does not shorten the lease, which would else end between two heartbeats.
+/// The minimum rebalance timeout used for the lease. A shorter lease could expire between two
+/// heartbeats.
 const REBALANCE_LEASE_MIN: Duration = Duration::from_secs(2);
 
-/// What the answered requests of one member prove.
+/// The period in which the member cannot have been expelled, derived from its successful requests.
 pub(super) struct Lease {
     session_timeout: Duration,
     rebalance_timeout: Duration,
-    /// When the newest answered request was sent.
+    /// The send time of the latest successful request.
     heard_at: Duration,
-    /// When the newest one was sent after which the member owed nothing. Any debt is younger.
+    /// The send time of the latest successful request after which the member held no revoked
+    /// partition.
     owed_nothing_at: Duration,
 }
 
 impl Lease {
-    /// The lease of a member whose join was sent at `asked_at`.
+    /// Creates the lease of a member whose join request was sent at `asked_at`.
     pub(super) fn new(
         asked_at: Duration,
         session_timeout: Duration,
@@ -33,7 +38,8 @@ impl Lease {
         }
     }
 
-    /// A heartbeat was answered. `owes` says that it held partitions that it is to give up.
+    /// Renews the lease after a heartbeat response. `owes` is true if the member still holds
+    /// revoked partitions.
     pub(super) fn renew(&mut self, sent_at: Duration, owes: bool) {
         self.heard_at = sent_at;
         if !owes {
@@ -41,12 +47,12 @@ impl Lease {
         }
     }
 
-    /// From then on the member takes itself for expelled.
+    /// The time at which the member considers its session expired.
     pub(super) fn session_end(&self) -> Duration {
         self.heard_at.saturating_add(self.session_timeout)
     }
 
-    /// From then on it may have been expelled, and returns no message until it hears from the group.
+    /// The time after which the member may have been expelled, and must stop returning messages.
     pub(super) fn reading_end(&self) -> Duration {
         let debt_due = self.owed_nothing_at.saturating_add(self.rebalance_timeout);
         self.session_end().min(debt_due)

@@ -1,4 +1,4 @@
-//! Which partitions have something to send, by the age of their oldest batch.
+//! Tracks which partitions have batches to send, ordered by the age of their oldest batch.
 
 use std::time::Duration;
 
@@ -15,8 +15,9 @@ pub(in crate::producer) struct Offered {
 }
 
 impl Buffers {
-    /// Partitions with something to send, oldest first. Ripe is what was opened by `opened_by` or
-    /// is full; the rest comes along only `with_unripe`.
+    /// Returns the partitions that have batches to send, oldest first. A partition is due if its
+    /// oldest batch is full or was opened at or before `opened_by`. The other partitions are
+    /// included only with `include_lingering`.
     pub(in crate::producer) fn offered(
         &self,
         opened_by: Duration,
@@ -39,7 +40,7 @@ impl Buffers {
         offered.collect()
     }
 
-    /// When the oldest batch younger than `opened_by` was opened.
+    /// Returns the creation time of the oldest batch that was opened after `opened_by`.
     pub(in crate::producer) fn oldest_after(&self, opened_by: Duration) -> Option<Duration> {
         let mut opened = self
             .by_age
@@ -48,7 +49,7 @@ impl Buffers {
         opened.find(|&opened_at| opened_at > opened_by)
     }
 
-    /// Offers a queue, unless it is held or empty.
+    /// Lists a partition as ready, unless it is held or has no batches.
     pub(super) fn list(&mut self, partition: u32) {
         let queue = &self.queues[place_of(partition)];
         if let (Some(oldest), false) = (queue.batches.front(), queue.is_held) {

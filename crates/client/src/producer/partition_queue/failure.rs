@@ -1,8 +1,10 @@
-//! What a lane makes of a failed attempt: the same again, another identity, or an end.
+//! Handles a failed produce attempt: retry it, switch to a new producer identity, or fail batches.
 //!
-//! A failure of several batches holds for the first that failed and all behind it: those before it
-//! are appended. Invariant: a batch is given up with a certain outcome only when no attempt may
-//! have appended it.
+//! When a request has several batches, an error applies to the first failed batch and all later
+//! ones. The earlier batches were appended.
+//!
+//! Invariant: a batch is reported as definitely not written only if no attempt can have appended
+//! it.
 
 use std::time::Duration;
 
@@ -14,20 +16,21 @@ use super::{Lane, RefreshNeeds, SealedBatch, SettledBatch};
 use crate::Error;
 use crate::error::Cause;
 
-/// Attempts after which a sequence that stays out of order is given up.
+/// How many attempts may fail with `OutOfOrderSequence` before the batch fails permanently.
 const DISORDER_ATTEMPTS_MAX: u32 = 4;
 
 enum Verdict {
-    /// The same again, later or elsewhere.
+    /// Resend the same batches, later or to another leader.
     Retry,
-    /// The partition does not know the producer any more.
+    /// The partition no longer knows this producer id.
     Forgotten,
-    /// Never.
+    /// The batch is rejected permanently.
     Refused { is_disorder: bool },
 }
 
 impl Lane {
-    /// The attempt failed. Returns what is given up, and what is needed to go on.
+    /// Handles a failed attempt. Returns the batches that failed permanently, and what must be
+    /// refreshed.
     pub(in crate::producer) fn failed(
         &mut self,
         error: Error,
@@ -51,7 +54,8 @@ impl Lane {
                 )
             }
             Verdict::Forgotten => {
-                // Nothing of a producer unknown to the partition is in it, so all may start anew.
+                // The partition does not know this producer, so it has none of these batches.
+                // Resend them under a new identity.
                 self.not_before = now;
                 self.retire();
                 (
@@ -76,9 +80,10 @@ impl Lane {
             };
         };
         match code {
-            // The layout decides whether the topic is gone or the node has not heard of it.
+            // A metadata refresh shows whether the topic was deleted or this node's metadata is
+            // stale.
             ErrorCode::UnknownTopicOrPartition | ErrorCode::Internal => Verdict::Retry,
-            // A leader of former days may not know of what was appended since.
+            // A deposed leader may not know about batches that its successor appended.
             ErrorCode::UnknownProducer if self.has_doubt() => Verdict::Retry,
             ErrorCode::UnknownProducer if self.identity.is_some() => Verdict::Forgotten,
             ErrorCode::OutOfOrderSequence => {
@@ -95,7 +100,8 @@ impl Lane {
         }
     }
 
-    /// How many of the batches sent, from the first on, may be appended all the same.
+    /// Returns how many of the sent batches, counted from the first, may have been appended despite
+    /// `error`.
     fn maybe_appended(&self, error: &Error) -> usize {
         if error.leaves_doubt() {
             return self.sent_count;
@@ -107,13 +113,13 @@ impl Lane {
         }
     }
 
-    /// The place of the refused batch among those sent, where the node says which it was.
+    /// Returns the index of the rejected batch within the request, if the error identifies it.
     fn place_refused(&self, error: &Error) -> Option<usize> {
         match error.detail()? {
             FailureDetail::Batch { batch, .. } | FailureDetail::Records { batch, .. } => {
                 usize::try_from(*batch).ok()
             }
-            // The first that exceeds the limit did not get past it.
+            // The first batch that exceeds the limit is the rejected one.
             FailureDetail::BatchSize { limit_bytes, .. } => {
                 let mut sent = self.unacked.iter().take(self.sent_count);
                 sent.position(|sealed| sealed.batch.len() as u64 > *limit_bytes)
@@ -122,10 +128,12 @@ impl Lane {
         }
     }
 
-    /// A batch was refused for good. When several were sent, each goes alone until it is found:
-    /// those before it get their offsets that way. The next ones take its place in the sequence,
-    /// but only if it is certain that it was never appended; else it is given up with all that may
-    /// have been, and the others need another identity.
+    /// Handles a permanent rejection.
+    ///
+    /// If the request had several batches, they are resent one at a time to find the rejected one.
+    /// If that batch was certainly never appended, the later batches are renumbered to close the
+    /// gap. Otherwise all batches with an unknown outcome fail, and the rest need a new producer
+    /// identity.
     fn refused(
         &mut self,
         error: Error,
@@ -168,7 +176,8 @@ impl Lane {
         (vec![settled], wants)
     }
 
-    /// Gives up what was called for at `oldest` or earlier, and with it all that may be appended.
+    /// Fails the batches enqueued at or before `oldest`, and with them all batches whose outcome is
+    /// unknown.
     pub(in crate::producer) fn expire(
         &mut self,
         oldest: Duration,
@@ -190,7 +199,7 @@ impl Lane {
         self.give_up(is_over, late)
     }
 
-    /// Gives up every batch, as there is nowhere to send it or nobody to do so.
+    /// Fails every batch, because the partition no longer exists or the producer is closed.
     pub(in crate::producer) fn end(&mut self, error: &Error) -> Vec<SettledBatch> {
         let unknown = Error::from(Cause::Entangled {
             refusal: error.clone(),
@@ -199,9 +208,9 @@ impl Lane {
         self.give_up(|_| true, why)
     }
 
-    /// Fails batches from the front of the lane while they may have been appended or `is_over` holds. `why`
-    /// makes the error, given whether the outcome is unknown. This breaks the sequence, so the remaining
-    /// batches, which were certainly not appended, continue under a new identity.
+    /// Fails batches from the front of the queue while their outcome is unknown or `is_over` holds.
+    /// `why` builds the error, given whether the outcome is unknown. This leaves a gap in the
+    /// sequence, so the remaining batches continue under a new producer identity.
     fn give_up(
         &mut self,
         is_over: impl Fn(&SealedBatch) -> bool,

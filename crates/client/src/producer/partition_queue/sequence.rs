@@ -1,4 +1,4 @@
-//! The identity under which a lane sends and the sequence of its batches.
+//! The producer identity (id and epoch) and the sequence numbers of one partition's batches.
 
 use floe_model::Sequence;
 use floe_record::BatchBuilder;
@@ -8,7 +8,8 @@ use super::Lane;
 use crate::producer::undelivered::decode;
 
 impl Lane {
-    /// Gives the lane an identity if it needs one and `current` will do. Whether it has one now.
+    /// Adopts `current` if the queue has no identity and has not retired this one. Returns whether
+    /// the queue now has an identity.
     pub(in crate::producer) fn identify(&mut self, current: Option<ProducerIdentity>) -> bool {
         if self.identity.is_none() && current != self.retired {
             self.identity = current;
@@ -18,14 +19,14 @@ impl Lane {
         self.identity.is_some()
     }
 
-    /// The sequence is lost: only another identity can go on.
+    /// Gives up the current identity, because its sequence has a gap.
     pub(super) fn retire(&mut self) {
         if let Some(identity) = self.identity.take() {
             self.retired = Some(identity);
         }
     }
 
-    /// Numbers the sealed batches anew from `next_sequence`; none of them was appended.
+    /// Renumbers the sealed batches from `next_sequence`. None of them may have been appended.
     pub(super) fn resequence(&mut self) {
         let Some(identity) = self.identity else {
             return;
@@ -52,7 +53,7 @@ impl Lane {
     }
 }
 
-/// The sequence that follows `count` records from `base` on; it wraps to 0.
+/// Returns the sequence number that follows `count` records starting at `base`. It wraps to 0.
 pub(super) fn after(base: Sequence, count: u32) -> Sequence {
     let sum = (i64::from(base.0) + i64::from(count)) & i64::from(i32::MAX);
     Sequence(i32::try_from(sum).unwrap_or(0))

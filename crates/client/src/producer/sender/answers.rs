@@ -1,4 +1,4 @@
-//! What the sender makes of an answer, or of none, to a request.
+//! Handles produce responses, and requests that failed without a response.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -88,7 +88,8 @@ impl Sender {
         self.arrived(partition);
     }
 
-    /// A lane has no request in flight any more: what it has goes again, or the buffer's next.
+    /// Called when a partition's request has completed. Schedules its remaining sealed batches, or
+    /// else releases its buffer.
     pub(super) fn arrived(&mut self, partition: PartitionIndex) {
         if self
             .lanes

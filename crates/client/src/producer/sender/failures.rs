@@ -1,4 +1,5 @@
-//! How batches end that cannot be delivered: too late, without a topic, or without a producer.
+//! Fails batches after the delivery timeout expires, the topic is deleted or the producer is
+//! closed.
 
 use std::time::Duration;
 
@@ -11,13 +12,13 @@ use crate::producer::buffers::OpenBatch;
 use crate::producer::partition_queue::{Lane, SealedBatch, SettledBatch};
 
 impl Sender {
-    /// When the oldest batch expires, or earlier.
+    /// Returns a lower bound on the time at which the oldest batch expires.
     pub(super) fn expiry_due(&self) -> Duration {
         let oldest = self.shared.buffers.lock().oldest_call;
         oldest.saturating_add(self.shared.delivery_timeout)
     }
 
-    /// Fails what was called for longer ago than the delivery timeout.
+    /// Fails the batches whose delivery timeout has expired.
     pub(super) fn expire(&mut self, now: Duration) {
         let timeout = self.shared.delivery_timeout;
         if let Some(oldest) = now.checked_sub(timeout) {
@@ -55,7 +56,7 @@ impl Sender {
         }
     }
 
-    /// Fails everything, and all that is still to come.
+    /// Fails all pending batches, and makes later `enqueue` calls fail with the same error.
     pub(super) fn give_up(&mut self, error: &Error) {
         self.shared.buffers.lock().refusal = Some(error.clone());
         self.shared.room.close();
@@ -64,7 +65,7 @@ impl Sender {
         self.fail_gathered(gathered, |_| error.clone());
     }
 
-    /// Lets every lane give up what it has to.
+    /// Applies `give_up` to every partition queue, and completes the batches that it returns.
     fn fail_sealed(&mut self, give_up: impl Fn(&mut Lane) -> Vec<SettledBatch>) {
         let mut failed = Vec::new();
         for (partition, lane) in &mut self.lanes {

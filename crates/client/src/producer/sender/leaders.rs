@@ -1,4 +1,4 @@
-//! How the sender follows a topic's leaders and partitions.
+//! Keeps the sender up to date with the topic's partition leaders and partition count.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use crate::Error;
 use crate::error::Cause;
 use crate::layout::Layout;
 
-/// A request unanswered for this long makes the sender look for a new leader.
+/// A request without a response after this time triggers a metadata refresh.
 const SLOW_AFTER: Duration = Duration::from_millis(300);
-/// How long one look may take.
+/// The timeout of one metadata refresh.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Sender {
-    /// A node told who leads a partition.
+    /// Applies a leader hint that a node returned for `partition`.
     pub(super) fn learned(&mut self, partition: PartitionIndex, now: Duration) {
         let known = self.shared.client.core.layouts.topic(&self.shared.topic);
         // If the topic was recreated under the same name, `take_layout` handles its layout.
@@ -34,7 +34,7 @@ impl Sender {
     pub(super) fn take_layout(&mut self, layout: Arc<Layout>, now: Duration) {
         self.wants_layout = false;
         if layout.topic_id != self.layout.topic_id {
-            // The topic was made again: what went to the former one went with it.
+            // The topic was recreated. Batches sent to the old topic were deleted with it.
             for (partition, lane) in &mut self.lanes {
                 lane.start_anew();
                 if !lane.is_empty() {
@@ -59,13 +59,15 @@ impl Sender {
                 }
                 lane.leader_moved(now);
             } else if lane.doubts_leader() {
-                // Still the leader that failed: look again while the lane waits.
+                // The metadata still names the leader that failed, so refresh again during the
+                // backoff.
                 self.wants_layout = true;
             }
         }
     }
 
-    /// Fails what waits for partitions that are gone: the topic was made again with fewer.
+    /// Fails the batches of partitions that no longer exist because the topic was recreated with
+    /// fewer.
     fn follow_partition_count(&mut self) {
         let partition_count = self.layout.partition_count();
         let gathered = self.shared.buffers.lock().resize(partition_count);
@@ -79,9 +81,9 @@ impl Sender {
         self.fail_gathered(gathered, |_| error.clone());
     }
 
-    /// Looks for a new leader where a request has no answer for long.
+    /// Schedules a metadata refresh if a request is overdue, because its leader may have failed.
     pub(super) fn watch_slow(&mut self, now: Duration) -> Duration {
-        // Requests are numbered by time, so the first is the oldest.
+        // The oldest request in flight is the first to become overdue.
         let oldest = self.requests.values().map(|request| request.sent_at).min();
         let Some(sent_at) = oldest else {
             return Duration::MAX;

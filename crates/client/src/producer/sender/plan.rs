@@ -1,4 +1,4 @@
-//! What the sender sends next, and when it has to look again.
+//! Decides which batches the sender sends next, and when it must run again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,10 +12,10 @@ use crate::producer::partition_queue::Lane;
 
 /// Requests in flight to one node.
 const REQUESTS_PER_NODE_MAX: usize = 5;
-/// About the most record bytes in one request; one batch is always allowed.
+/// The approximate limit on record bytes per request. One batch is always allowed.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// The request that takes shape for one node.
+/// The produce request being assembled for one node.
 pub(super) struct Draft {
     pub(super) id: u64,
     pub(super) addr: String,
@@ -23,18 +23,19 @@ pub(super) struct Draft {
     bytes: usize,
 }
 
-/// When batches of a partition may go.
+/// When the batches of a partition can be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Readiness {
     Now,
-    /// Not before, whatever else happens.
+    /// Not before this time.
     At(Duration),
-    /// After an event: an answer, a new layout or identity.
+    /// Only after an event: a response, new metadata or a new producer identity.
     Later,
 }
 
 impl Sender {
-    /// Sends every batch that may go. Returns when the next one may without an event.
+    /// Sends every batch that is ready. Returns when the next batch becomes ready if no event
+    /// arrives first.
     pub(super) fn send_ready(&mut self, now: Duration) -> Duration {
         let mut due = Duration::MAX;
         let mut drafts = BTreeMap::new();
@@ -52,7 +53,7 @@ impl Sender {
         due.min(self.send_gathered(now, drafts))
     }
 
-    /// The second half of `send_ready`: what is still in the buffers.
+    /// The second half of `send_ready`, which sends batches that are still in the buffers.
     fn send_gathered(&mut self, now: Duration, mut drafts: BTreeMap<NodeId, Draft>) -> Duration {
         let mut due = Duration::MAX;
         let linger = self.shared.linger;
@@ -96,7 +97,8 @@ impl Sender {
         self.leaders.iter().filter(is_idle).copied().collect()
     }
 
-    /// Whether a partition's batches may go now, with a draft for its leader if so.
+    /// Returns when a partition's batches can be sent. If that is now, `drafts` has an entry for
+    /// its leader.
     fn readiness(
         &mut self,
         partition: PartitionIndex,
@@ -129,7 +131,7 @@ impl Sender {
             return if draft.bytes < REQUEST_BYTES_MAX {
                 Readiness::Now
             } else {
-                // Another request, right after this one.
+                // This request is full. Send the batches in another request right after it.
                 Readiness::At(now)
             };
         }
@@ -152,7 +154,7 @@ impl Sender {
         Readiness::Now
     }
 
-    /// Moves batches of a partition from the buffer to its lane.
+    /// Moves batches of a partition from its buffer to its queue.
     fn seal_gathered(&mut self, partition: PartitionIndex, drafts: &BTreeMap<NodeId, Draft>) {
         let node = self.layout.leadership(partition).leader;
         let draft = node.and_then(|node| drafts.get(&node));
@@ -165,7 +167,7 @@ impl Sender {
         }
     }
 
-    /// Adds the lane's batches to the draft for its leader.
+    /// Adds the partition's sealed batches to the request for its leader.
     fn draft_part(&mut self, partition: PartitionIndex, drafts: &mut BTreeMap<NodeId, Draft>) {
         let leadership = self.layout.leadership(partition);
         let draft = leadership.leader.and_then(|node| drafts.get_mut(&node));
