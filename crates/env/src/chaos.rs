@@ -1,10 +1,12 @@
-//! Faults on purpose: seams that break on request and heal by themselves.
+//! Fault injection for running nodes.
 //!
-//! [`Faults::around`] puts a breakable network, file system and wall clock around those of an
-//! [`Env`]; the handle breaks them. Invariant: a fault has a deadline of at most
-//! [`Faults::LENGTH_MAX`] from the moment it is asked for, kept here and not by who asked, so
-//! that whoever injects faults may die and leaves none behind. A new fault of a kind replaces
-//! the former one. An `Env` that nothing was put around pays nothing.
+//! [`Faults::around`] wraps the network, file system and wall clock of an [`Env`], and the returned
+//! handle injects faults into them. An `Env` that is not wrapped has no overhead.
+//!
+//! Invariants:
+//! - Every fault expires within [`Faults::LENGTH_MAX`]. The node enforces the deadline itself, so
+//!   no fault remains if the tool that requested it crashes.
+//! - A new fault replaces the active fault of the same kind.
 
 mod clock;
 mod net;
@@ -23,40 +25,40 @@ use tokio::sync::watch;
 
 use crate::{Clock, Env};
 
-/// What may be wrong with a disk.
+/// A fault that can be injected into the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskFault {
-    /// Syncs fail with EIO, and so do writes that are durable when they return.
+    /// Syncs and synchronous writes fail with EIO.
     SyncFails,
-    /// Files cannot grow, ENOSPC; what is written in place succeeds.
+    /// Writes that grow a file fail with ENOSPC. Overwrites succeed.
     Full,
     /// Every write and sync takes this much longer.
     Slow(Duration),
 }
 
-/// How many calls a fault has changed, since the start of the process.
+/// The number of calls affected by each kind of fault since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FaultHits {
-    /// Reads, writes and connects that were held.
+    /// Reads, writes and connection attempts that were blocked.
     pub cut: u64,
     /// File operations that failed or were slowed down.
     pub disk: u64,
-    /// Readings of the wall clock that were off.
+    /// Wall clock readings that were shifted.
     pub clock: u64,
 }
 
-/// Breaks the seams of one node. Clones break the same ones.
+/// A handle that injects faults into one node. Clones control the same node.
 #[derive(Clone)]
 pub struct Faults {
     shared: Arc<ChaosCore>,
 }
 
 struct ChaosCore {
-    /// Deadlines go by monotonic time, which no fault touches.
+    /// The monotonic clock for fault deadlines, which faults never affect.
     clock: Arc<dyn Clock>,
-    /// Read and replaced in place, never held across a call.
+    /// The current faults. The lock is never held across an I/O call.
     active: Mutex<ActiveFaults>,
-    /// Wakes the calls that a cut blocks whenever the faults change.
+    /// Wakes the calls blocked by a network cut whenever the faults change.
     changed: watch::Sender<()>,
     cut_hits: AtomicU64,
     disk_hits: AtomicU64,
@@ -88,8 +90,8 @@ impl Faults {
     /// Longest time that a fault lasts.
     pub const LENGTH_MAX: Duration = Duration::from_secs(60);
 
-    /// `env` with seams that the returned handle breaks. With a supervisor the process itself
-    /// can be killed and paused too.
+    /// Wraps `env` for fault injection and returns it with the controlling handle. With a
+    /// supervisor, the process can also be killed and paused.
     #[must_use]
     pub fn around(env: &Env, supervisor: Option<Supervisor>) -> (Env, Self) {
         let faults = Self {
@@ -112,15 +114,15 @@ impl Faults {
         (breakable, faults)
     }
 
-    /// Who can kill and pause the process.
+    /// The supervisor that can kill and pause this process, if there is one.
     #[must_use]
     pub fn supervisor(&self) -> Option<&Supervisor> {
         self.shared.supervisor.as_ref()
     }
 
-    /// Holds everything on connections that this node made, or makes, to `addrs`: bytes wait
-    /// both ways, as if lost and sent again, until the cut is over. Connections that were
-    /// accepted are not touched, so a cut is one-way; cut both ends to separate two nodes.
+    /// Blocks traffic in both directions on this node's outgoing connections to `addrs` until the
+    /// cut ends. No data is lost. Incoming connections are not affected, so cut both ends to
+    /// separate two nodes completely.
     pub fn cut(&self, addrs: BTreeSet<String>, length: Duration) {
         let timed = self.timed(addrs, length);
         self.change(|active| active.cut = Some(timed));
@@ -173,7 +175,7 @@ impl Faults {
         self.shared.changed.send_replace(());
     }
 
-    /// How long `addr` stays cut off, if it is.
+    /// The remaining duration of the cut to `addr`, or `None` if the address is reachable.
     fn cut_left(&self, addr: &str) -> Option<Duration> {
         let now = self.shared.clock.now();
         let active = self.shared.active.lock();
@@ -196,7 +198,8 @@ impl Faults {
         }
     }
 
-    /// The fault of the disk, for an operation that `concerns` says it applies to.
+    /// Returns the active disk fault if the `concerns` predicate says that it applies to this
+    /// operation.
     fn disk_fault(&self, concerns: impl FnOnce(DiskFault) -> bool) -> Option<DiskFault> {
         let now = self.shared.clock.now();
         let fault = *TimedFault::at(self.shared.active.lock().disk.as_ref(), now)?;

@@ -1,14 +1,15 @@
-//! Time. Sleeping goes through `tokio::time`, which the simulator already owns.
+//! Monotonic and wall clocks. Sleeping uses `tokio::time` directly, because the simulator already
+//! controls it.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Reads the time. Monotonic readings never go back; wall time may jump either way.
 pub trait Clock: Send + Sync {
-    /// Time since a fixed moment of this process.
+    /// The monotonic time since an arbitrary origin that is fixed for this process.
     fn now(&self) -> Duration;
 
-    /// Milliseconds since the Unix epoch, as the machine believes.
+    /// The system time in milliseconds since the Unix epoch.
     fn wall_ms(&self) -> i64;
 }
 
@@ -45,7 +46,7 @@ impl Clock for RealClock {
     }
 }
 
-/// Tokio's clock, virtual when tokio's is, with a wall clock that can be skewed.
+/// A clock for simulation. It follows Tokio's virtual time, and its wall clock can be skewed.
 #[derive(Debug)]
 pub struct SimClock {
     origin: tokio::time::Instant,
@@ -54,7 +55,8 @@ pub struct SimClock {
 }
 
 impl SimClock {
-    /// A clock that reads `wall_origin_ms` now. Call it inside the host's runtime.
+    /// Creates a clock whose wall time starts at `wall_origin_ms`. Call it inside the simulated
+    /// host's runtime.
     #[must_use]
     pub fn new(wall_origin_ms: i64) -> Self {
         Self {
@@ -64,7 +66,7 @@ impl SimClock {
         }
     }
 
-    /// Sets how far wall time is off from now on.
+    /// Sets the offset that is added to all later wall clock readings.
     pub fn set_skew_ms(&self, skew_ms: i64) {
         self.skew_ms.store(skew_ms, Ordering::Relaxed);
     }

@@ -68,7 +68,8 @@ fn lock_file(path: &Path, create: bool) -> Result<File, TryLockError> {
         .open(path)
     {
         Ok(file) => file.try_lock().map(|()| file),
-        // NFS grants an exclusive lock only to a writer. A shared one also conflicts with a running node.
+        // NFS grants exclusive locks only on files opened for writing. Fall back to a shared lock,
+        // which also conflicts with a running node.
         Err(error) if !create => {
             let file = File::open(path).map_err(|_| TryLockError::Error(error))?;
             file.try_lock_shared().map(|()| file)

@@ -1,9 +1,10 @@
-//! State machines that do blocking file I/O, a bounded step at a time.
+//! An interface for blocking file I/O that is written as a state machine with bounded steps.
 //!
-//! A machine has no thread of its own. The real environment drives it on a dedicated thread, the
-//! simulator in a task that lets virtual time pass between steps, so that a crash can fall
-//! between any two of them. What a step wrote counts as durable only from the next step on: a
-//! machine that acknowledges data does so in the step after the write.
+//! In production, a dedicated thread drives each machine. In the simulator, a task drives it and
+//! lets virtual time pass between steps, so a crash can happen between any two steps.
+//!
+//! Invariant: a write counts as durable only from the next step on, so a machine acknowledges data
+//! in the step after the one that wrote it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,8 @@ pub trait IoMachine: Send + 'static {
     fn step(&mut self) -> Step;
 }
 
-/// Wakes an idle machine. Cheap when it is already awake; a wake before the wait is not lost.
+/// Wakes an idle machine. Waking is cheap if the machine is already awake, and a wake that precedes
+/// the wait is not lost.
 #[derive(Clone, Debug, Default)]
 pub struct IoWake {
     shared: Arc<WakeSignal>,
@@ -38,7 +40,7 @@ pub struct IoWake {
 
 #[derive(Debug, Default)]
 struct WakeSignal {
-    /// Guards the flag for the blocking waiter; never held across a step.
+    /// Whether a wake is pending. The lock is never held during a step.
     awake: Mutex<bool>,
     thread: Condvar,
     task: Notify,
@@ -69,7 +71,7 @@ impl IoWake {
         *awake = false;
     }
 
-    /// The same for a task.
+    /// The async version of `wait_blocking`.
     pub(crate) async fn wait(&self, limit: Option<Duration>) {
         if !std::mem::take(&mut *self.shared.awake.lock()) {
             let woken = self.shared.task.notified();

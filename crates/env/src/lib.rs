@@ -1,8 +1,11 @@
-//! The seams between Floe and the machine: network, files, clock, randomness and tasks.
+//! Floe's interfaces to the operating system: network, files, clocks, randomness and tasks.
 //!
-//! Invariant: no other crate reads a clock, draws a random number, opens a socket or a file, or
-//! starts a thread or task except through an [`Env`]. A node is an ordinary async function of its
-//! configuration and an `Env`, so several run in one process and the simulator can own them all.
+//! A node is an ordinary async function of its configuration and an [`Env`]. Several nodes can
+//! therefore run in one process, and the simulator can replace everything that is not
+//! deterministic.
+//!
+//! Invariant: other crates read clocks, generate random numbers, open sockets and files, and start
+//! threads and tasks only through an `Env`.
 
 #![allow(
     clippy::disallowed_methods,
@@ -43,7 +46,7 @@ pub use vfs::{DirEntry, DirLock, OpenMode, RealVfs, Vfs, VfsFile};
 
 use std::sync::Arc;
 
-/// Everything a node may ask of the machine. Cloning is cheap; clones share the machine.
+/// A node's access to the operating system. Cloning is cheap, and clones share the same resources.
 #[derive(Clone)]
 pub struct Env {
     /// Sockets.
@@ -59,10 +62,10 @@ pub struct Env {
 }
 
 impl Env {
-    /// The real machine.
+    /// Creates an environment backed by the real operating system.
     ///
     /// # Errors
-    /// The operating system has no random numbers to give.
+    /// Fails if the operating system's random number generator is unavailable.
     pub fn real() -> std::io::Result<Self> {
         Ok(Self {
             net: Arc::new(ResolvingNet::system(Arc::new(RealNet))),

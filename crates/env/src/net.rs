@@ -1,4 +1,7 @@
-//! Sockets. Streams are boxed: one virtual call per read or write disappears behind the syscall.
+//! The network interface and its TCP implementation.
+//!
+//! Streams are boxed trait objects. One virtual call per read or write is negligible next to the
+//! system call.
 
 use std::future::Future;
 use std::io;
@@ -33,8 +36,8 @@ pub struct Connection {
 
 /// Makes connections and listeners.
 pub trait Net: Send + Sync {
-    /// Looks up the host name of `host:port`, so that the next `connect` does not wait for DNS. The lookup has a
-    /// time limit of its own, which is far longer than that of a connect.
+    /// Resolves the host name in `host:port` in advance, so that the next `connect` does not wait
+    /// for DNS. The lookup has its own timeout, which is much longer than a connect timeout.
     fn resolve<'a>(&'a self, _addr: &'a str) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(std::future::ready(Ok(())))
     }
@@ -45,8 +48,8 @@ pub trait Net: Send + Sync {
     /// Listens on `host:port`; port 0 takes a free one.
     fn listen<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
 
-    /// Like `listen`, for clients. They may be many, so the listener keeps the process's last file descriptors
-    /// free for other uses.
+    /// Like `listen`, but for client ports. The listener closes new connections when the process is
+    /// nearly out of file descriptors.
     fn listen_for_clients<'a>(
         &'a self,
         addr: &'a str,
@@ -54,23 +57,25 @@ pub trait Net: Send + Sync {
         self.listen(addr)
     }
 
-    /// The TLS of a port, if configured. The caller must pass each connection that it accepts or makes through it.
+    /// The TLS configuration of a port, if it has one. The caller must apply it to every connection
+    /// that it accepts or opens.
     fn tls(&self, _port: Port) -> Option<Arc<dyn Tls>> {
         None
     }
 
-    /// The certificates that are shown at the ports, each once.
+    /// The distinct certificates that the node's ports present.
     fn certificates(&self) -> Vec<CertificateState> {
         Vec::new()
     }
 }
 
-/// Files that clients leave to other nodes, to health checks and to the store.
+/// The file descriptors that clients cannot use, reserved for peers, health checks and storage.
 const FILES_KEPT: u64 = 64;
 
 /// Accepts connections.
 pub trait Listener: Send {
-    /// The next connection. A failure concerns that connection only: callers go on accepting.
+    /// Accepts the next connection. An error affects only that connection, so the caller should
+    /// keep accepting.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Connection>>;
 
     /// The bound address.
@@ -81,7 +86,8 @@ pub trait Listener: Send {
 #[derive(Debug)]
 pub struct RealNet;
 
-/// Unacknowledged data for this long kills a connection: a silent partition must not hang a link.
+/// A connection is closed if sent data stays unacknowledged for this long, so that a network
+/// partition cannot hang it indefinitely.
 const USER_TIMEOUT: Duration = Duration::from_secs(10);
 const LISTEN_BACKLOG: u32 = 1024;
 
@@ -129,14 +135,16 @@ async fn listen(addr: &str, files_kept: u64) -> io::Result<RealListener> {
     })
 }
 
-/// A free port of loopback, for a listener that starts later or comes back after a crash.
+/// Reserves a free loopback port for a listener that starts later or restarts after a crash.
 ///
-/// As long as this lives, the system gives the port to nobody, neither as a free one nor to a connection.
-/// Who is told the address may listen there; until then, connections are refused.
+/// While this value exists, the kernel does not assign the port to another socket automatically. A
+/// process that is given the address can still listen on it. Until then, connections to the port
+/// are refused.
 #[derive(Debug)]
 pub struct ReservedPort {
     addr: SocketAddr,
-    /// Bound and silent. Linux lets another socket listen on the port since both reuse the address.
+    /// A socket that is bound but not listening. Linux lets another socket listen on the same port
+    /// because both set `SO_REUSEADDR`.
     _socket: Socket,
 }
 
@@ -162,7 +170,7 @@ impl ReservedPort {
 struct RealListener {
     listener: TcpListener,
     local_addr: SocketAddr,
-    /// Connections that would take one of the last so many files are closed.
+    /// New connections are closed if fewer than this many file descriptors would remain.
     files_kept: u64,
 }
 
@@ -186,8 +194,8 @@ impl Listener for RealListener {
     }
 }
 
-/// How many files the process may open beyond this newest one. The system gives each the lowest number
-/// that is free, so all below it are taken.
+/// Estimates how many more file descriptors the process can open. The kernel assigns the lowest
+/// free number, so all numbers below that of `newest` are in use.
 fn files_left(newest: &TcpStream) -> u64 {
     let number = u64::try_from(newest.as_raw_fd()).unwrap_or(0);
     open_files_limit().saturating_sub(number + 1)

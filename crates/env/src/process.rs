@@ -1,4 +1,4 @@
-//! This process and those around it.
+//! Process-level settings: the parent death signal, the open files limit and ignored signals.
 
 use std::io;
 
@@ -6,14 +6,14 @@ use rustix::process::{
     Resource, Rlimit, Signal, getppid, getrlimit, set_parent_process_death_signal, setrlimit,
 };
 
-/// From here on this process is killed when its parent `process_id` ends, or the thread of it that
-/// started this process.
+/// Arranges for this process to be killed when its parent `process_id` exits, or when the parent's
+/// thread that spawned it exits.
 ///
 /// # Errors
-/// The parent is another process, so it has ended already.
+/// Fails if `process_id` is not the current parent, which means that it has already exited.
 pub fn end_with_parent(process_id: u32) -> io::Result<()> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
-    // Asked after the signal is set: a parent that ended before is found here.
+    // Check the parent only after setting the signal, so that an earlier exit is not missed.
     let parent = getppid().map(|pid| pid.as_raw_nonzero().get());
     if parent.and_then(|pid| u32::try_from(pid).ok()) != Some(process_id) {
         return Err(io::ErrorKind::NotConnected.into());
@@ -21,11 +21,11 @@ pub fn end_with_parent(process_id: u32) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets this process open as many files and connections as the system allows it to. Shells start
-/// programs with 1,024, for the sake of old ones.
+/// Raises the soft limit on open files to the hard limit. The usual default of 1,024 is too low for
+/// a broker.
 ///
 /// # Errors
-/// The system refuses; the limit stays.
+/// Fails if the operating system refuses the change. The limit is then unchanged.
 pub fn lift_open_files_limit() -> io::Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let current = maximum;
@@ -38,14 +38,14 @@ pub fn open_files_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Whether this process was started to outlive its terminal, as `nohup` does.
+/// Whether this process ignores SIGHUP, as it does when started with `nohup`.
 #[must_use]
 pub fn is_hangup_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     ignored_signals(&status) & 1 << (Signal::HUP.as_raw() - 1) != 0
 }
 
-/// One bit a signal, the first for signal 1.
+/// Parses the mask of ignored signals. The lowest bit stands for signal 1.
 fn ignored_signals(status: &str) -> u64 {
     let line = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = line.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());

@@ -21,21 +21,23 @@ use tokio::time::{Instant, timeout_at};
 use crate::net::BoxFuture;
 use crate::{Connection, Listener, Net};
 
-/// Covers glibc's default of two attempts of five seconds at each of three servers.
+/// The lookup timeout. It covers glibc's default of two five-second attempts at each of three
+/// servers.
 const LOOKUP_LIMIT: Duration = Duration::from_secs(30);
-/// A healthy DNS server answers within this time, so a node that has moved is found at the first attempt.
+/// How long a caller waits for a fresh result before it uses the cached one. A healthy DNS server
+/// answers within this time, so an address change takes effect immediately.
 const REFRESH_WAIT: Duration = Duration::from_millis(200);
 /// A result is reused for this long, so that `resolve` and the `connect` after it need one lookup.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 /// A slower lookup is logged.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
-/// The least recently looked up address is forgotten beyond this number.
+/// The cache capacity. The least recently resolved address is evicted first.
 const ADDRESSES_MAX: usize = 1024;
 
 /// Resolves `host:port`, and blocks while it does.
 type Lookup = Arc<dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync>;
 
-/// A network that resolves host names itself and passes only IP addresses to the one below.
+/// A network wrapper that resolves host names and passes only IP addresses to the inner network.
 pub struct ResolvingNet {
     inner: Arc<dyn Net>,
     lookup: Lookup,
@@ -45,10 +47,10 @@ pub struct ResolvingNet {
 /// What is known about one `host:port`.
 struct Entry {
     started: Instant,
-    /// When the newest lookup ended; nothing while it runs.
+    /// The time at which the latest lookup finished, or `None` while it is running.
     ended: Option<Instant>,
     last_good: Option<Vec<SocketAddr>>,
-    /// Why the last lookup that ended failed.
+    /// The error of the last completed lookup, if it failed.
     failure: Option<String>,
     was_slow: bool,
 }
@@ -142,7 +144,7 @@ impl Entry {
         }
     }
 
-    /// Whether a caller at `now` starts another lookup.
+    /// Whether a new lookup should be started at `now`.
     fn is_due(&self, now: Instant) -> bool {
         match self.ended {
             None => now >= self.started + LOOKUP_LIMIT,
@@ -150,7 +152,7 @@ impl Entry {
         }
     }
 
-    /// Until when callers wait for the lookup, if one is running.
+    /// The deadline until which callers wait for the running lookup, if there is one.
     fn deadline(&self) -> Option<Instant> {
         let limit = match self.last_good {
             Some(_) => REFRESH_WAIT,

@@ -1,4 +1,5 @@
-//! Randomness: one seeded stream per component, so that equal seeds give equal runs.
+//! Seeded random number generation. Each component has its own stream, so the same seed reproduces
+//! the same run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +24,10 @@ impl Rng {
         }
     }
 
-    /// A stream that nobody can predict.
+    /// Creates an unpredictable stream, seeded by the operating system.
     ///
     /// # Errors
-    /// The operating system has no random numbers to give.
+    /// Fails if the operating system's random number generator is unavailable.
     pub fn from_os() -> std::io::Result<Self> {
         let stream = StdRng::try_from_rng(&mut SysRng).map_err(std::io::Error::other)?;
         Ok(Self {

@@ -25,7 +25,7 @@ enum Mode {
     },
 }
 
-/// A running [`IoMachine`]; join it after its machine was told to finish.
+/// A handle to a running [`IoMachine`]. Join it after telling the machine to stop.
 #[derive(Debug)]
 pub struct IoThread {
     finished: JoinHandle<()>,
@@ -34,7 +34,7 @@ pub struct IoThread {
 impl IoThread {
     /// Waits until the machine is done and dropped.
     pub async fn join(self) {
-        // The driver neither panics nor is aborted while its node runs, and a join error also means that it ended.
+        // A join error also means that the machine has stopped, so it can be ignored.
         drop(self.finished.await);
     }
 }
@@ -59,8 +59,8 @@ impl Spawn {
         }
     }
 
-    /// Lets the steps of I/O machines settle what earlier steps wrote to `disk`, as the contract
-    /// of [`IoMachine`] says. No effect on real threads.
+    /// Attaches the simulated disk, so that each I/O step first completes the writes of earlier
+    /// steps, as [`IoMachine`] requires. Has no effect on real threads.
     #[must_use]
     pub fn with_disk(mut self, written: SimVfs) -> Self {
         if let Mode::Sim { disk, .. } = &mut self.mode {
@@ -69,8 +69,8 @@ impl Spawn {
         self
     }
 
-    /// Lets everything that is started from now on run only while `gate` is open. No effect on
-    /// real threads.
+    /// Makes all work started from now on run only while the gate is open. Has no effect on real
+    /// threads.
     #[must_use]
     pub fn with_gate(mut self, held_by: Gate) -> Self {
         if let Mode::Sim { gate, .. } = &mut self.mode {
@@ -139,7 +139,7 @@ impl Spawn {
                     .spawn(move || {
                         drive_blocking(&wake, &mut machine);
                         drop(machine);
-                        // Nobody waiting is fine: the thread is over either way.
+                        // Ignore a dropped receiver, because the thread is exiting anyway.
                         let _unwatched: Result<(), ()> = done.send(());
                     })?;
                 tokio::spawn(async move { drop(finished.await) })

@@ -1,6 +1,7 @@
-//! Limits the connections of a port that have not identified themselves. At the limit, a new one evicts the one
-//! that has been silent longest. Refusing the new one instead would let idle connections lock out valid
-//! clients.
+//! Limits the number of unauthenticated connections on a port.
+//!
+//! At the limit, a new connection evicts the one that has been idle the longest. Refusing the new
+//! connection instead would let idle connections lock out valid clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,22 +9,23 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// The strangers of one port. Clones share them.
+/// The unauthenticated connections of one port. Clones share the same set.
 #[derive(Clone, Debug)]
 pub struct Strangers {
     max: usize,
-    /// Held for one look or change.
+    /// Locked only briefly, never across an await.
     line: Arc<Mutex<StrangerLine>>,
 }
 
 #[derive(Debug, Default)]
 struct StrangerLine {
     last_number: u64,
-    /// The token that closes each connection, the longest silent first.
+    /// The cancellation token of each connection, ordered from longest idle to most recently
+    /// active.
     ends: BTreeMap<u64, CancellationToken>,
 }
 
-/// The slot of one connection, held until it identifies itself or closes.
+/// The slot of one unauthenticated connection, held until it authenticates or closes.
 #[derive(Debug)]
 pub struct StrangerPlace {
     line: Arc<Mutex<StrangerLine>>,
@@ -39,14 +41,14 @@ impl StrangerLine {
 }
 
 impl Strangers {
-    /// Room for `max` at a time.
+    /// Creates a limiter that allows `max` unauthenticated connections at a time.
     #[must_use]
     pub fn new(max: usize) -> Self {
         let line = Arc::default();
         Self { max, line }
     }
 
-    /// Takes a connection in. `end` is cancelled when another one takes its place.
+    /// Registers a new connection. `end` is cancelled if the connection is evicted.
     #[must_use]
     pub fn enter(&self, end: CancellationToken) -> StrangerPlace {
         let mut line = self.line.lock();
@@ -63,7 +65,7 @@ impl Strangers {
 }
 
 impl StrangerPlace {
-    /// The connection said something.
+    /// Records activity on the connection, which makes it the last to be evicted.
     pub fn heard(&mut self) {
         let mut line = self.line.lock();
         if let Some(end) = line.ends.remove(&self.number) {
@@ -71,7 +73,7 @@ impl StrangerPlace {
         }
     }
 
-    /// Marks the connection as identified, so that it can no longer be evicted.
+    /// Marks the connection as authenticated, so that it can no longer be evicted.
     pub fn leave(&self) {
         self.line.lock().ends.remove(&self.number);
     }

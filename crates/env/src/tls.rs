@@ -1,7 +1,7 @@
-//! What may stand between a socket and the protocol that is spoken over it: TLS.
+//! The interface for TLS on a node's ports.
 //!
-//! Only the seam is here; `floe-tls` encrypts. A [`Net`](crate::Net) without it, as in the simulator, hands every
-//! byte on as it is.
+//! The implementation is in `floe-tls`. A [`Net`](crate::Net) without TLS, such as the simulator's,
+//! passes all bytes through unchanged.
 
 use std::fmt::Write as _;
 use std::io;
@@ -11,7 +11,7 @@ use floe_model::NodeId;
 use crate::Stream;
 use crate::net::BoxFuture;
 
-/// The listeners of a node. Each has TLS or not by itself.
+/// A node's listeners. TLS is configured separately for each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Port {
     /// Kafka clients.
@@ -24,13 +24,15 @@ pub enum Port {
     Http,
 }
 
-/// TLS on the connections of one port, at either end of them.
+/// TLS for the incoming and outgoing connections of one port.
 pub trait Tls: Send + Sync {
-    /// Takes over a stream that a listener accepted. Waits for the first byte as long as the caller does;
-    /// runs in the connection's own task, since strangers decide how long it takes.
+    /// Performs the server side of the handshake on an accepted stream. Call it with a timeout and
+    /// from the connection's own task, because an unauthenticated client controls how long it
+    /// takes.
     fn accept(&self, stream: Stream) -> BoxFuture<'_, Result<AcceptedConnection, TlsError>>;
 
-    /// Takes over a stream that was connected to `addr`, a `host:port`. The caller bounds the wait.
+    /// Performs the client side of the handshake on a stream connected to `addr` (`host:port`). The
+    /// caller must apply a timeout.
     fn connect<'a>(
         &'a self,
         addr: &'a str,
@@ -43,22 +45,23 @@ pub trait Tls: Send + Sync {
         stream
     }
 
-    /// Whether the port offers TLS now. A peer port where TLS is optional does not while its certificate is
-    /// expired or does not name the node; `accept` and `connect` then return unencrypted streams.
+    /// Whether the port currently offers TLS. A peer port with optional TLS stops offering it while
+    /// its certificate is expired or does not name the node. `accept` and `connect` then return
+    /// unencrypted streams.
     fn is_offered(&self) -> bool {
         true
     }
 
-    /// Whether there must be no connection without TLS.
+    /// Whether the port refuses connections without TLS.
     fn is_required(&self) -> bool;
 
-    /// Whether the port refuses connections without TLS once the cluster is closed.
+    /// Whether the port refuses connections without TLS once the cluster requires authentication.
     fn is_required_when_closed(&self) -> bool {
         self.is_required()
     }
 
-    /// What it means that a stream of this port failed. The refusal of a certificate may come as late as the
-    /// first answer.
+    /// Converts an I/O error on one of this port's streams to a TLS error. A peer's rejection of
+    /// the certificate may surface as late as the first read.
     fn explain(&self, error: io::Error) -> TlsError;
 }
 
@@ -66,7 +69,8 @@ pub trait Tls: Send + Sync {
 pub enum AcceptedConnection {
     /// It may be used.
     Ready(SecuredStream),
-    /// It began without TLS, which is required. Nothing but a refusal may be written to it.
+    /// The client did not use TLS although the port requires it. Only an error response may be
+    /// written to the stream.
     Plain(Stream),
 }
 
@@ -74,9 +78,9 @@ pub enum AcceptedConnection {
 pub struct SecuredStream {
     /// The bytes.
     pub stream: Stream,
-    /// URIs in the certificate of the other end, which was checked; absent without TLS.
+    /// The URIs in the peer's verified certificate, or `None` without TLS.
     pub uris: Option<Vec<String>>,
-    /// The user whom that certificate stands for, at ports for clients.
+    /// The user that the client certificate identifies. Set only on client ports.
     pub user: Option<String>,
 }
 
@@ -91,48 +95,48 @@ impl From<Stream> for SecuredStream {
     }
 }
 
-/// A certificate that a node shows: how long it lasts, and whether its successor is in order.
+/// The status of a certificate that the node presents: its expiry and any problem with its renewal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateState {
     /// Its file.
     pub file: String,
-    /// When it ends, ms since 1970.
+    /// The expiry time in milliseconds since the Unix epoch.
     pub ends_at_ms: i64,
-    /// Why the files that are there now are not used.
+    /// The reason why the certificate files currently on disk were not loaded, if they were not.
     pub fault: Option<String>,
 }
 
-/// Why there is no TLS on a connection.
+/// The reason why a TLS connection could not be established.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// The other side answered, but not in TLS.
+    /// The peer responded with something other than TLS.
     #[error("no TLS is spoken there")]
     NotTls,
-    /// Nothing, or not enough, came in time.
+    /// The handshake did not complete in time.
     #[error("no TLS handshake in time")]
     Timeout,
     /// The connection broke.
     #[error("connection lost before TLS was agreed on: {0}")]
     Io(io::Error),
-    /// The other side's certificate is refused here.
+    /// This side rejected the peer's certificate.
     #[error("its certificate {0}")]
     Certificate(CertificateFault),
-    /// The other side broke off.
+    /// The peer aborted the handshake.
     #[error("the other side broke off: {reason}")]
     Refused {
-        /// What it said, in words.
+        /// The reason that the peer gave.
         reason: String,
     },
-    /// The two do not understand each other.
+    /// The handshake failed with a protocol error.
     #[error("no TLS: {reason}")]
     Protocol {
-        /// What does not fit.
+        /// A description of the error.
         reason: String,
     },
 }
 
 impl TlsError {
-    /// Whether the other side may be one that knows no TLS: it said something else, or hung up.
+    /// Whether the peer may not support TLS, because it sent non-TLS data or closed the connection.
     #[must_use]
     pub fn may_be_plain(&self) -> bool {
         match self {
@@ -151,36 +155,37 @@ impl TlsError {
     }
 }
 
-/// What is wrong with a certificate. Each reads on from "its certificate".
+/// The reason why a certificate was rejected. Each message is phrased to follow the words "its
+/// certificate".
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateFault {
-    /// Its time is over.
+    /// The certificate has expired.
     #[error("ended on {on}")]
     Expired {
         /// The last day, as YYYY-MM-DD.
         on: String,
     },
-    /// Its time has not come, or a clock is wrong.
+    /// The certificate is not valid yet, or a clock is wrong.
     #[error("begins on {on} only")]
     NotYetValid {
         /// The first day, as YYYY-MM-DD.
         on: String,
     },
-    /// Nobody who is trusted here signed it.
+    /// The certificate was not issued by a trusted certificate authority.
     #[error("is not signed by an authority that is trusted here")]
     UnknownAuthority,
-    /// It is for somebody else.
+    /// The certificate does not have the expected name.
     #[error("is for {}, not for {wanted}", names_or_nobody(.names))]
     WrongName {
-        /// Whom it is for.
+        /// The names in the certificate.
         names: Vec<String>,
-        /// Who was to be met.
+        /// The expected name.
         wanted: String,
     },
     /// Something else.
     #[error("is refused: {reason}")]
     Other {
-        /// What, in words.
+        /// A description of the problem.
         reason: String,
     },
 }
@@ -192,7 +197,7 @@ fn names_or_nobody(names: &[String]) -> String {
     }
 }
 
-/// What stands among the alternative names of a certificate with which a node meets the others.
+/// The URI that identifies a node in the subject alternative names of its peer certificate.
 #[must_use]
 pub fn node_uri(cluster_name: &str, node: NodeId) -> String {
     let mut uri = "floe://".to_owned();

@@ -10,8 +10,8 @@ use rustix::fs::{IFlags, OFlags};
 
 use crate::dir_lock::RealLock;
 
-/// O_DSYNC: a write returns when its data is on disk. rustix's constant of that name is O_SYNC,
-/// which waits for the file's timestamps too, and so for a file system transaction.
+/// `O_DSYNC`, which makes a write return once its data is on disk. The rustix constant with that
+/// name is really `O_SYNC`, which also waits for a file system transaction to update timestamps.
 const DSYNC: OFlags = OFlags::from_bits_retain(0o10_000);
 
 /// How a file is opened.
@@ -65,13 +65,14 @@ pub struct DirEntry {
     pub len_bytes: u64,
 }
 
-/// Holds a directory for one process; dropping releases it.
+/// An exclusive lock on a directory, released when it is dropped.
 pub trait DirLock: Send + Sync {
-    /// Creates the directory's lock file if it is missing, and locks it. This excludes other machines that mount the
-    /// same directory. [`Vfs::lock`] only locks a file that exists, so that it changes no directory.
+    /// Creates the directory's lock file if it is missing, and locks it, which also excludes other
+    /// machines that mount the directory. [`Vfs::lock`] never creates the file, so that it leaves
+    /// the directory unchanged.
     ///
     /// # Errors
-    /// `WouldBlock` when another process holds the file.
+    /// Returns `WouldBlock` if another process holds the lock.
     fn create_lock_file(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -82,52 +83,53 @@ pub trait Vfs: Send + Sync {
     /// Opens a file.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn VfsFile>>;
     /// Makes a directory and its parents. Durable only after `sync_dir` of the parent.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// The entries of a directory, sorted by name.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
     /// Moves a file, replacing the target. Durable only after `sync_dir`.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes a directory and all in it.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Makes the names in a directory durable.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// Takes the directory for this process alone; `WouldBlock` when another holds it.
+    /// Locks the directory exclusively for this process.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns `WouldBlock` if another process holds the lock, or the operating system's error.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>>;
-    /// Bytes the file system of `path` can still take.
+    /// The free space available on the file system of `path`, in bytes.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn available_bytes(&self, path: &Path) -> io::Result<u64>;
-    /// What the file system of `path` holds and can still take, bytes: without what it keeps for others.
+    /// The used plus available space of the file system of `path`, in bytes. Reserved blocks are
+    /// not counted.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn size_bytes(&self, path: &Path) -> io::Result<u64>;
     /// Whether the file system of `path` is known to keep its files in memory only, as tmpfs does.
     fn is_in_memory(&self, _path: &Path) -> bool {
@@ -140,33 +142,33 @@ pub trait VfsFile: Send + Sync {
     /// Reads up to `buffer.len()` bytes at `offset`; fewer only at the end of the file.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes all of `bytes` at `offset`.
     ///
     /// # Errors
-    /// As the operating system says; part of the bytes may have been written.
+    /// Returns the operating system's error. Some of the bytes may have been written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Writes all slices in order from `offset`, without joining them first.
     ///
     /// # Errors
-    /// As the operating system says; part of the bytes may have been written.
+    /// Returns the operating system's error. Some of the bytes may have been written.
     fn write_vectored_at(&self, slices: &mut [IoSlice<'_>], offset: u64) -> io::Result<()>;
-    /// Makes content and length durable, not the name. After a failure the content is unknown
-    /// and must not be synced again.
+    /// Makes the file's contents and length durable, but not its directory entry. After a failure
+    /// the contents are unknown, and the sync must not be retried.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn sync_data(&self) -> io::Result<()>;
     /// Cuts or extends with zeros.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn set_len(&self, len_bytes: u64) -> io::Result<()>;
     /// Length in bytes.
     ///
     /// # Errors
-    /// As the operating system says.
+    /// Returns the operating system's error.
     fn len_bytes(&self) -> io::Result<u64>;
     /// Advises the operating system that the synced content need not stay in the page cache.
     fn evict_from_cache(&self) {}
@@ -194,7 +196,7 @@ impl Vfs for RealVfs {
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             let metadata = entry.metadata()?;
-            // A name that is not UTF-8 is not ours.
+            // Skip names that are not UTF-8, because Floe never creates such files.
             if let Ok(name) = entry.file_name().into_string() {
                 let is_dir = metadata.is_dir();
                 let len_bytes = if is_dir { 0 } else { metadata.len() };
@@ -250,8 +252,8 @@ impl Vfs for RealVfs {
     }
 }
 
-/// Asks Btrfs to overwrite the blocks of a new file, instead of writing changed ones elsewhere: a journal that
-/// was written ahead then takes votes on a full disk, too. Other file systems overwrite anyway, or refuse.
+/// Disables copy-on-write for a new file on Btrfs, so that a preallocated journal file can still
+/// record Raft votes on a full disk. File systems that do not support the flag are unaffected.
 fn write_in_place(file: &File) {
     let flags = rustix::fs::ioctl_getflags(file);
     let _refused = flags.and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
@@ -292,7 +294,7 @@ impl VfsFile for RealFile {
     }
 
     fn write_vectored_at(&self, mut slices: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
-        // IOV_MAX of Linux: more slices in one call are refused.
+        // Linux rejects more than `IOV_MAX` slices in one call.
         const SLICES_MAX: usize = 1024;
         IoSlice::advance_slices(&mut slices, 0);
         while !slices.is_empty() {

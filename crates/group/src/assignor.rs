@@ -1,21 +1,25 @@
-//! Who should own what: pure functions from members, topics and present owners.
+//! Server-side partition assignors: pure functions of the subscriptions, the topics and the current
+//! owners.
 //!
-//! Every partition of a subscribed topic gets exactly one of its subscribers. *Range* gives
-//! each member neighbouring partitions of each topic, per topic even within one; a static member has
-//! its place by its instance id, and so finds the same ones when it is back. *Sticky* is
-//! even over all topics as far as subscriptions allow, and moves no partition more than that
-//! needs.
+//! The *range* assignor gives each member a contiguous range of each topic's partitions. Static
+//! members are ordered by instance id, so they get the same range after a restart. The *sticky*
+//! assignor balances across all topics as far as the subscriptions allow.
+//!
+//! Invariants:
+//! - Every partition of a subscribed topic is assigned to exactly one of its subscribers.
+//! - With the range assignor, partition counts per topic differ by at most one between members.
+//! - The sticky assignor moves a partition only if that improves the balance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_model::{MemberId, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use serde::{Deserialize, Serialize};
 
-/// Every topic that exists, or at least all that the group's members may subscribe to. The map is
-/// persistent, so a coordinator can change one topic while its groups hold the previous version.
+/// The topics that a group's members can subscribe to. The map is persistent (copy-on-write), so a
+/// coordinator can update one topic while its groups still hold the previous version.
 pub type Topics = rpds::RedBlackTreeMapSync<TopicName, TopicShape>;
 
-/// What of a topic matters for assignment.
+/// The properties of a topic that an assignor needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicShape {
     /// Its identity.
@@ -24,29 +28,30 @@ pub struct TopicShape {
     pub partitions: u32,
 }
 
-/// How partitions are spread over members. Append-only: it is part of a stored subscription.
+/// The partition assignment strategy. Variants may only be appended, because the value is stored in
+/// subscriptions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Assignor {
-    /// Neighbouring partitions of each topic to one member.
+    /// Assigns each member a contiguous range of each topic's partitions.
     Range,
-    /// Even, with as few moves as possible.
+    /// Balances the assignment while moving as few partitions as possible.
     #[default]
     StickyCooperative,
 }
 
-/// What one member brings to an assignment.
+/// One member's input to an assignor.
 #[derive(Clone, Copy, Debug)]
 pub struct Subscriber<'a> {
     /// The topics that it reads.
     pub topics: &'a BTreeSet<TopicName>,
-    /// Its name that outlives restarts.
+    /// The instance id of a static member.
     pub instance_id: Option<&'a str>,
 }
 
 /// Owners by partition.
 type Owners = BTreeMap<TopicIdPartition, MemberId>;
 
-/// The wanted owners.
+/// Computes the target owner of each partition. `present` holds the current owners.
 #[must_use]
 pub fn assign(
     assignor: Assignor,
@@ -137,7 +142,7 @@ impl<'a> StickyAssignment<'a> {
             .map(|(&id, &members)| (id, members))
             .collect();
         for &(id, members) in &all {
-            // Members are in order, so that a subscriber is found without a scan.
+            // The members are sorted, so a binary search finds the current owner.
             let owner = self.present.get(&id);
             let place = owner.and_then(|owner| members.binary_search(&owner).ok());
             if let Some(place) = place {
@@ -173,8 +178,9 @@ impl<'a> StickyAssignment<'a> {
         self.owned.entry(member).or_default().insert(id);
     }
 
-    /// Moves one partition from a member to one with at least two fewer. Ends, since each move
-    /// lowers the sum of the squared loads.
+    /// Moves one partition from a member to another member that has at least two fewer, and returns
+    /// whether it did. Repeating this terminates, because each move lowers the sum of the squared
+    /// loads.
     fn even_out(&mut self) -> bool {
         let mut givers: Vec<_> = self
             .owned
@@ -193,8 +199,8 @@ impl<'a> StickyAssignment<'a> {
         found.is_some()
     }
 
-    /// The partition to move away from a member and who takes it: the least loaded taker, and
-    /// of what it may take rather a partition that the giver does not have at present.
+    /// Chooses a partition to move away from `giver`, and its new owner. Prefers the least loaded
+    /// eligible member, and then a partition that `giver` does not currently own.
     fn move_from(&self, giver: &MemberId, load: usize) -> Option<(TopicIdPartition, &'a MemberId)> {
         let owned = self.owned.get(giver)?;
         let taker_of = |id: &TopicIdPartition| {

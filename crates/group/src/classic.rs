@@ -1,16 +1,20 @@
-//! Membership of classic groups (Kafka's JoinGroup and SyncGroup) on their coordinator.
+//! The coordinator side of Kafka's classic group protocol (JoinGroup and SyncGroup).
 //!
 //! ```text
-//! Empty -> Preparing (members join) -> a generation in metadata and in the fence -> joins answered
-//!   -> Completing (the leader assigns) -> assignments in metadata -> syncs answered -> Stable
+//! Empty -> Preparing (members join) -> generation replicated -> JoinGroup responses
+//!   -> Completing (the leader assigns) -> assignment replicated -> SyncGroup responses -> Stable
 //! ```
 //!
-//! The broker spreads nothing: what members say to each other is carried as it is, so that
-//! cooperative rebalancing and Connect work as with Kafka.
+//! The group leader computes the assignment. The broker relays subscriptions and assignments as
+//! opaque bytes, so cooperative rebalancing and Kafka Connect work as they do with Kafka.
 //!
-//! Invariant: a member hears of a generation only when metadata and the fence have it, and of
-//! an assignment only when metadata has it. One step is on its way at a time; whatever would
-//! change the group waits behind it. Every question is answered exactly once.
+//! Invariants:
+//! - A member learns of a generation only after it is stored in the cluster metadata and fenced in
+//!   the offsets log.
+//! - A member learns of an assignment only after it is stored in the cluster metadata.
+//! - At most one change is being replicated at a time. Requests that would change the group wait
+//!   until it completes.
+//! - Every request is answered exactly once.
 
 mod consumer_protocol;
 mod group;

@@ -1,6 +1,6 @@
-//! What groups of every kind know of a member: who it is and how long it may be silent.
+//! The member identity, timeouts and size limits that all group protocols share.
 //!
-//! Invariant: an instance id belongs to one member of a group.
+//! Invariant: within a group, an instance id belongs to at most one member.
 
 use std::collections::BTreeMap;
 
@@ -9,27 +9,27 @@ use floe_model::{MemberId, MemberRecord};
 
 use crate::{Departure, Refusal};
 
-/// Most that the members of one group of Kafka's may say of themselves, bytes: the record of a group
-/// fits a message between two nodes.
+/// The limit on the combined size of a Kafka group's member records, in bytes. It ensures that the
+/// group's record fits in one message between nodes.
 pub(crate) const GROUP_BYTES_MAX: usize = 512 << 10;
 
-/// A member as it presents itself.
+/// A member's identity and timeouts, as the client reported them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
-    /// A name that outlives restarts.
+    /// The instance id of a static member, which is stable across restarts.
     pub instance_id: Option<String>,
-    /// What it calls itself.
+    /// The client id.
     pub client_id: String,
-    /// Where it connects from.
+    /// The host that the client connects from.
     pub client_host: String,
-    /// Silence after which it is out.
+    /// The member is removed if it sends no heartbeat for this long.
     pub session_timeout_ms: u32,
-    /// Time it has to join again, or to give partitions up.
+    /// How long the member may take to rejoin or to release partitions during a rebalance.
     pub rebalance_timeout_ms: u32,
 }
 
 impl Client {
-    /// The record of a member, with what its kind of group keeps beside.
+    /// Builds the member's metadata record. `subscription` holds the protocol-specific details.
     pub(crate) fn record(&self, subscription: Vec<u8>, member_epoch: i32) -> MemberRecord {
         MemberRecord {
             instance_id: self.instance_id.clone(),
@@ -40,7 +40,7 @@ impl Client {
         }
     }
 
-    /// A member of a former coordinator.
+    /// Restores the client details from a member record that a previous coordinator stored.
     pub(crate) fn restored(record: &MemberRecord, client_id: String, client_host: String) -> Self {
         Self {
             instance_id: record.instance_id.clone(),
@@ -51,25 +51,25 @@ impl Client {
         }
     }
 
-    /// Bytes that its instance id, client id and host take in the group's record.
+    /// The bytes that the instance id, client id and host occupy in the group's record.
     pub(crate) fn size_bytes(&self) -> usize {
         let instance = self.instance_id.as_ref().map_or(0, String::len);
         instance + self.client_id.len() + self.client_host.len()
     }
 }
 
-/// A member of whatever kind of group.
+/// The interface that the members of all group protocols share.
 pub(crate) trait Member {
-    /// Who it is.
+    /// The member's identity and timeouts.
     fn client(&self) -> &Client;
-    /// Approximate upper bound on its bytes in the group's record.
+    /// An approximate upper bound on the member's size in the group's record.
     fn size_bytes(&self) -> usize;
 }
 
 /// Members by id.
 pub(crate) type Members<M> = BTreeMap<MemberId, M>;
 
-/// The member that has an instance id.
+/// Finds the member with the given instance id.
 pub(crate) fn instance<'a, M: Member>(
     members: &'a Members<M>,
     instance_id: &str,
@@ -79,7 +79,7 @@ pub(crate) fn instance<'a, M: Member>(
     found.map(|(member_id, _)| member_id)
 }
 
-/// Refuses an instance id that is not a member's, or another member's.
+/// Returns an error if the instance id is unknown or belongs to a different member.
 pub(crate) fn check_instance<M: Member>(
     members: &Members<M>,
     member_id: Option<&MemberId>,
@@ -95,7 +95,7 @@ pub(crate) fn check_instance<M: Member>(
     }
 }
 
-/// Who it is that leaves; not necessarily a member.
+/// Resolves a departure to a member id. Does not check that the id is in the group.
 pub(crate) fn departing<M: Member>(
     members: &Members<M>,
     departure: &Departure,
@@ -107,8 +107,9 @@ pub(crate) fn departing<M: Member>(
     member_id.cloned().ok_or(Refusal::UnknownMember)
 }
 
-/// Refuses a change that would exceed the group's limit on members or on record bytes. After the change, the
-/// member `known` (or a new one) takes `size_bytes` and the group has `count` members.
+/// Returns `GroupFull` if a change would exceed the limit on members or on record size. After the
+/// change the group has `count` members, and the added or updated member (`known`, if it already
+/// exists) takes `size_bytes`.
 pub(crate) fn check_room<M: Member>(
     members: &Members<M>,
     known: Option<&MemberId>,

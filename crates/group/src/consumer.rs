@@ -1,18 +1,21 @@
-//! Groups whose partitions the broker assigns. Members only heartbeat.
+//! The coordinator side of groups with server-side assignment.
 //!
-//! There are two doors to one membership, and the members of a group all come through one of them.
-//! Kafka's members (KIP-848) are judged by their epoch, Floe's own ([`native`]) by a token for each
-//! partition.
+//! One state machine serves two protocols, and all members of a group use the same one. With
+//! Kafka's consumer protocol (KIP-848), commits are validated by member epoch. With Floe's native
+//! protocol (`native`), they are validated by a fencing token per partition.
 //!
 //! ```text
-//! heartbeats -> members and what they read -> targets (of all members at once)
-//!   -> a member gives up what others are to have, then it gets what nobody holds
-//!   -> CompleteRebalance in metadata -> Fence in the offsets log -> members hear of it
+//! heartbeats -> members and subscriptions -> target assignment
+//!   -> each member releases its revoked partitions, then receives its new ones
+//!   -> CompleteRebalance in metadata -> Fence in the offsets log -> responses to members
 //! ```
 //!
-//! Invariant: a partition is given to a member only when no other one has it, or has yet to say that
-//! it gave it up. A member hears of an epoch, a token or a partition only when metadata and the
-//! fence have it. Epochs are generations of the group: they never come again.
+//! Invariants:
+//! - A partition is assigned to a member only after its previous owner has released it or has left
+//!   the group.
+//! - A member learns of an epoch, a token or a partition only after the change is stored in the
+//!   cluster metadata and fenced in the offsets log.
+//! - Epochs are group generations and are never reused.
 
 mod admission;
 mod group;

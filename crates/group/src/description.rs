@@ -1,4 +1,4 @@
-//! A group of any kind as its coordinator knows it.
+//! Protocol-independent descriptions of a group and its members.
 
 use std::collections::BTreeSet;
 
@@ -6,50 +6,50 @@ use floe_model::{Generation, MemberId, MembershipKind, TopicIdPartition, TopicNa
 
 use crate::{Assignor, Client};
 
-/// Where a group stands.
+/// The state of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
     /// No members.
     Empty,
-    /// Members join, or native ones are between two assignments.
+    /// Classic members are rejoining, or a native group is between two assignments.
     PreparingRebalance,
     /// Classic: the leader assigns.
     CompletingRebalance,
-    /// Consumer: members give up and get partitions.
+    /// KIP-848: members are moving toward their target assignments.
     Reconciling,
     /// Every member has its partitions.
     Stable,
 }
 
-/// A group in full.
+/// A full description of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
-    /// How it coordinates.
+    /// The group protocol.
     pub kind: MembershipKind,
-    /// Where it stands.
+    /// The group's state.
     pub state: GroupState,
     /// The generation.
     pub generation: Generation,
-    /// Consumer: the epoch that its members are to reach.
+    /// KIP-848: the epoch of the target assignment.
     pub epoch: i32,
-    /// What it is for; empty where nobody said so.
+    /// The protocol type, or empty if it is unknown.
     pub protocol_type: String,
-    /// Name of the way to assign; empty while there is none.
+    /// The name of the assignment protocol, or empty if none is selected.
     pub protocol: String,
-    /// How the broker assigns; none where members do.
+    /// The server-side assignor, or `None` for a classic group.
     pub assignor: Option<Assignor>,
     /// The members.
     pub members: Vec<MemberDescription>,
 }
 
-/// A member in full. What its protocol does not know is empty.
+/// A full description of a member. Fields that do not apply to its protocol are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberDescription {
     /// Its id.
     pub member_id: String,
-    /// Who it is.
+    /// The client's identity and timeouts.
     pub client: Client,
-    /// Where it stands.
+    /// The client's rack.
     pub rack: Option<String>,
     /// Its epoch.
     pub epoch: i32,
@@ -57,18 +57,19 @@ pub struct MemberDescription {
     pub topics: BTreeSet<TopicName>,
     /// The pattern of topics it named.
     pub pattern: Option<String>,
-    /// The partitions it was told to hold, or owns.
+    /// The partitions currently assigned to the member.
     pub assigned: BTreeSet<TopicIdPartition>,
-    /// The partitions it is to hold in the end.
+    /// The member's target assignment.
     pub target: BTreeSet<TopicIdPartition>,
-    /// Classic: what it said under the chosen protocol, or the one it prefers.
+    /// Classic: the member's metadata for the selected protocol, or for its preferred protocol if
+    /// none is selected.
     pub metadata: Vec<u8>,
-    /// Classic: what it was assigned; empty between generations.
+    /// Classic: the member's assignment, which is empty during a rebalance.
     pub assignment: Vec<u8>,
 }
 
 impl MemberDescription {
-    /// One of which only is known who it is.
+    /// Creates a description that contains only the member's identity.
     pub(crate) fn new(member_id: &MemberId, client: &Client) -> Self {
         Self {
             member_id: member_id.as_str().to_owned(),

@@ -1,12 +1,15 @@
-//! Consumer groups: committed offsets with their fence, and membership with its rebalances.
+//! The state machines of consumer groups: membership, rebalancing and committed offsets.
 //!
-//! [`offsets`] is replicated in the log of an offsets Raft group and alone decides whether a commit
-//! passes. A [`Membership`] is soft state of the group's coordinator. Members of [`classic`] groups
-//! assign partitions among themselves; in all others ([`consumer`]) the broker does.
+//! [`offsets`] is replicated in an offsets partition and makes the final decision on every commit.
+//! It checks the commit against the group's *fence*, a log entry that lists the current generation
+//! and its members. A [`Membership`] is the coordinator's in-memory state for one group. In a
+//! [`classic`] group the members assign partitions; in a [`consumer`] group the broker does.
 //!
-//! Invariant: pure state machines. No clock, no randomness, no I/O; time and identities arrive in
-//! commands and events. What a membership decides is true only once metadata and then the offsets
-//! log have it, and only then do members hear of it.
+//! Invariants:
+//! - The state machines are pure. They use no clock, randomness or I/O; times and ids arrive in
+//!   commands and events.
+//! - A membership change is replicated first to the cluster metadata and then to the offsets log.
+//!   Members learn of it only after both steps.
 
 mod assignor;
 pub mod classic;

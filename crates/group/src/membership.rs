@@ -1,4 +1,6 @@
-//! The membership of one group on its coordinator, whatever its kind: events in, actions out.
+//! The interface between a coordinator and the state machine of one group, for all protocols.
+//!
+//! The coordinator passes in events and performs the actions that the state machine returns.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,23 +13,25 @@ use crate::{
     Ticket, Topics,
 };
 
-/// What happened.
+/// An input to a group's state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A member asks; it is answered exactly once, now or later.
+    /// A request from a member. It is answered exactly once, immediately or later.
     Question(Ticket, Question),
-    /// Topics came, went or grew.
+    /// Topics were created or deleted, or gained partitions.
     TopicsChanged(Arc<Topics>),
-    /// Somebody wants to commit from outside: see [`Membership::standalone_commits`].
+    /// A client that is not a member wants to commit offsets. See
+    /// [`Membership::standalone_commits`].
     PrepareStandalone,
     /// Time passed; due at [`Membership::next_deadline_ms`].
     Tick,
-    /// Metadata has the proposal: the generation now, and the token of each owned partition. Those
-    /// without one have no topic any more.
+    /// The cluster metadata committed the proposal. Carries the current generation and the token of
+    /// each owned partition. Partitions of deleted topics have no token.
     ProposalCommitted(Generation, BTreeMap<TopicIdPartition, FencingToken>),
-    /// Metadata did not confirm the proposal, or could not be read.
+    /// The cluster metadata did not confirm the proposal or could not be read.
     ProposalFailed(Failure),
-    /// The answer to `ReadRecord`: the record, or an empty one at the group's generation.
+    /// The result of `ReadRecord`. If the group has no record, this is an empty one with the
+    /// group's generation.
     RecordRead(Record),
     /// The offsets log applied the fence.
     FenceApplied(Generation),
@@ -35,39 +39,42 @@ pub enum Event {
     FenceFailed(Failure),
 }
 
-/// Why a proposal or a fence of a group was not confirmed.
+/// The reason why a proposal or a fence was not confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// Another node coordinates: metadata knows a newer coordinator epoch, the offsets log has
-    /// another leader or a newer fence. Final.
+    /// This node is no longer the coordinator: the metadata has a newer coordinator epoch, or the
+    /// offsets log has another leader or a newer fence. The step is not retried.
     NotCoordinator,
-    /// Not known to have happened: timed out, no controller, or a generation other than
-    /// expected (which an earlier attempt of the same may have caused). Read and try again.
+    /// The outcome is unknown because of a timeout, a missing controller, or an unexpected
+    /// generation (which an earlier attempt may have caused). The group reads its record and
+    /// retries.
     Unknown,
 }
 
-/// What the coordinator is to do, in this order.
+/// An action for the coordinator. Actions must be performed in the order in which they are
+/// returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// The answer to a question; exactly one for each, now or later.
+    /// Send the response to a request. Each request gets exactly one.
     Answer(Ticket, Result<Answer, Refusal>),
     /// Propose to metadata, then send `ProposalCommitted` or `ProposalFailed`.
     Propose(Proposal),
     /// Propose to the offsets log, then send `FenceApplied` or `FenceFailed`.
     Fence(Fence),
-    /// Read the group's record after a confirmed round to the controller, then send
-    /// `RecordRead`, or `ProposalFailed` if that is impossible.
+    /// Read the group's up-to-date record from the cluster metadata, confirmed by the controller.
+    /// Then send `RecordRead`, or `ProposalFailed` if the read fails.
     ReadRecord,
-    /// Another node coordinates: drop this membership.
+    /// Another node is now the coordinator, so drop this membership.
     Close,
 }
 
-/// Whether commits from outside are possible.
+/// Whether a client that is not a member can commit offsets for the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StandaloneCommits {
-    /// The offsets log has an empty fence: propose them.
+    /// The group is fenced as empty, so such commits can be proposed.
     Ready,
-    /// Not yet: send `PrepareStandalone` once, and look again after later events.
+    /// The group is not fenced as empty yet. Send `PrepareStandalone` once, and check again after
+    /// later events.
     Pending,
     /// The group has members: refuse them.
     HasMembers,
@@ -75,40 +82,42 @@ pub enum StandaloneCommits {
 
 /// One group on its coordinator.
 pub trait Membership: Send {
-    /// Takes over what the former coordinator left in metadata. Fences first; from then on every
-    /// member has one full session timeout.
+    /// Restores the group from the record that the previous coordinator stored in the cluster
+    /// metadata. The group is fenced first, and each member then gets a full session timeout.
     fn restore(&mut self, now_ms: u64, record: Record) -> Vec<Action>;
 
-    /// Takes one event in.
+    /// Handles one event and returns the resulting actions.
     fn on_event(&mut self, now_ms: u64, event: Event) -> Vec<Action>;
 
-    /// When to send `Tick` at the latest, if nothing else happens.
+    /// The latest time at which the coordinator must send `Tick`.
     fn next_deadline_ms(&self) -> Option<u64>;
 
-    /// How far its decisions are replicated.
+    /// The replication state of the group's membership changes.
     fn replication(&self) -> &Replication;
 
-    /// Whether nothing would be lost by dropping this: no members, and none on their way.
+    /// Whether this state can be dropped without loss, because the group has no members and no
+    /// pending joins.
     fn is_vacant(&self) -> bool;
 
     /// The number of members.
     fn member_count(&self) -> usize;
 
-    /// Where the group stands.
+    /// The group's state.
     fn state(&self) -> GroupState;
 
-    /// What the group is for; empty if unknown.
+    /// The protocol type, or empty if it is unknown.
     fn protocol_type(&self) -> &str {
         CONSUMER
     }
 
-    /// Whether a member reads the topic. One that cannot be understood may read any.
+    /// Whether any member subscribes to the topic. A subscription that cannot be parsed counts as
+    /// matching every topic.
     fn is_subscribed(&self, topic: &str) -> bool;
 
-    /// The group in full.
+    /// Describes the group and its members.
     fn describe(&self) -> Description;
 
-    /// Whether commits from outside are possible now.
+    /// Whether a client that is not a member can commit offsets now.
     fn standalone_commits(&self) -> StandaloneCommits {
         let replication = self.replication();
         match self.member_count() {

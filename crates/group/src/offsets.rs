@@ -1,9 +1,11 @@
-//! The state machine of an offsets partition: what groups committed, and who may commit.
+//! The replicated state machine of an offsets partition: committed offsets and commit fencing.
 //!
-//! A commit is judged where it is applied, against the last fence in the same log, so that it
-//! cannot race a rebalance: whatever is behind the fence in the log obeys it.
+//! After each rebalance, the coordinator appends a *fence* that lists who may commit. Fences and
+//! commits share one log, so a commit cannot race with a rebalance.
 //!
-//! Invariant: the generation of a group's fence only grows, also when its offsets are deleted.
+//! Invariants:
+//! - A commit is validated when it is applied, against the latest preceding fence of its group.
+//! - The generation of a group's fence never decreases, even if the group is deleted.
 
 mod command;
 mod fence;

@@ -1,11 +1,11 @@
-//! What members ask of their group and what they are answered, in the words of all protocols.
+//! The requests that members send to their group and the responses, for all protocols.
 
 use floe_model::{Generation, MemberId, TopicIdPartition};
 
 use crate::offsets::Committer;
 use crate::{Refusal, classic, consumer};
 
-/// Names a question until it is answered. Unique for the life of a group.
+/// Identifies a request until it is answered. A ticket is never reused within a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
@@ -14,65 +14,65 @@ pub struct Ticket(pub u64);
 pub struct Claim {
     /// The member.
     pub member_id: MemberId,
-    /// Its name that outlives restarts.
+    /// The instance id of a static member.
     pub instance_id: Option<String>,
-    /// The generation it was in last; of a member of a consumer group its epoch.
+    /// The member's last known generation, or its member epoch in a KIP-848 group.
     pub generation: Generation,
 }
 
-/// One that leaves a group of Kafka's.
+/// A member to remove from a classic or KIP-848 group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Departure {
-    /// The member; may be left out by a static one.
+    /// The member id, which a static member may omit.
     pub member_id: Option<MemberId>,
-    /// The name of a static member.
+    /// The instance id of a static member.
     pub instance_id: Option<String>,
 }
 
-/// What a member wants.
+/// A request from a group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// Classic: to be in the next generation.
+    /// Classic: join the next generation.
     Join(classic::Join),
-    /// Classic: its assignment, or to bring everybody's.
+    /// Classic: fetch the member's assignment. The leader also submits all assignments.
     Sync(classic::Sync),
-    /// Classic: to live on.
+    /// Classic: keep the session alive.
     Heartbeat(Claim),
-    /// Classic and consumer: to take members out.
+    /// Classic and KIP-848: remove members.
     Leave(Vec<Departure>),
-    /// Classic and consumer: to commit offsets of these partitions.
+    /// Classic and KIP-848: validate an offset commit for these partitions.
     Commit(Claim, Vec<TopicIdPartition>),
-    /// Consumer: to read committed offsets in its epoch.
+    /// KIP-848: validate the member epoch before committed offsets are read.
     ReadOffsets(Claim),
-    /// Consumer: to join, to live on or to leave.
+    /// KIP-848: join, keep the session alive, or leave.
     ConsumerHeartbeat(consumer::Heartbeat),
-    /// Native: to be a member.
+    /// Native: join the group.
     NativeJoin(consumer::NativeJoin),
-    /// Native: to live on.
+    /// Native: keep the session alive and fetch the assignment.
     NativeHeartbeat(consumer::NativeHeartbeat),
-    /// Native: to leave.
+    /// Native: leave the group.
     NativeLeave(MemberId),
 }
 
-/// What a member gets. The first ones are to the questions of the same names.
+/// A successful response to a [`MemberRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// A membership in a generation.
+    /// The member joined a generation.
     Join(classic::JoinReply),
-    /// Ask again under this id.
+    /// The client must join again with this member id.
     MemberIdRequired(MemberId),
     /// The member's assignment.
     Sync(classic::SyncReply),
-    /// Each by itself.
+    /// The result for each departing member.
     Leave(Vec<Result<(), Refusal>>),
-    /// Propose the commit so: the offsets log judges it again.
+    /// Propose the commit with this identity. The offsets log validates it again.
     Commit(Committer),
-    /// Where the member stands.
+    /// The member's epoch and assignment.
     ConsumerHeartbeat(consumer::HeartbeatReply),
-    /// A membership; partitions come with heartbeats.
+    /// The member joined. Partitions are assigned in later heartbeat responses.
     NativeJoin(consumer::NativeJoinReply),
-    /// What the member is to hold.
+    /// The member's assignment.
     NativeHeartbeat(consumer::NativeHeartbeatReply),
-    /// Yes, and there is no more to say.
+    /// The request succeeded and returns no data.
     Done,
 }

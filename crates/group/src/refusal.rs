@@ -1,11 +1,11 @@
-//! Why a member is refused.
+//! The errors with which a group refuses a member's request.
 
 use floe_model::ErrorCode;
 
-/// Why a group of any kind does not do as a member asks.
+/// The reason why a group refused a member's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The name is not one of a consumer group, or that of one with members of another kind.
+    /// The group does not exist, or its members use a different protocol.
     #[error("no such consumer group")]
     UnknownGroup,
     /// No such member.
@@ -17,43 +17,44 @@ pub enum Refusal {
     /// Another member has this instance id and has not left.
     #[error("another member has this instance id and has not left")]
     UnreleasedInstance,
-    /// Not the generation in force.
+    /// The request does not have the current generation.
     #[error("illegal generation")]
     IllegalGeneration,
-    /// Not the member's epoch: it is to give everything up and to join again.
+    /// The member epoch is fenced. The member must release all partitions and rejoin.
     #[error("member epoch is not the current one")]
     FencedMemberEpoch,
-    /// Not the member's epoch; it hears of the current one with its next heartbeat.
+    /// The member epoch is outdated. The next heartbeat response has the current epoch.
     #[error("member epoch is stale")]
     StaleMemberEpoch,
-    /// Join again.
+    /// A rebalance is in progress, and the member must rejoin.
     #[error("rebalance in progress")]
     RebalanceInProgress,
-    /// No protocol that all members support, or another type.
+    /// The member has a different protocol type, or no protocol in common with the other members.
     #[error("inconsistent group protocol")]
     InconsistentProtocol,
-    /// Not a regular expression, or a larger one than is served.
+    /// The pattern is not a valid regular expression or exceeds the size limits.
     #[error("invalid regular expression")]
     InvalidPattern,
-    /// The group can take no more members, or no more bytes of theirs.
+    /// The group has reached its limit on members or on the size of their metadata.
     #[error("group is full")]
     GroupFull,
-    /// Outside the limits.
+    /// The session timeout is outside the allowed range.
     #[error("invalid session timeout")]
     InvalidSessionTimeout,
-    /// The request makes no sense, or not to this kind of group.
+    /// The request is invalid or does not apply to this group's protocol.
     #[error("invalid request")]
     Invalid,
-    /// The coordinator has yet to come to terms with metadata, or too much waits for that.
+    /// The coordinator is still loading the group, or too many requests are waiting for
+    /// replication.
     #[error("coordinator is loading")]
     Loading,
-    /// Another node coordinates.
+    /// Another node is the group's coordinator.
     #[error("not the coordinator")]
     NotCoordinator,
 }
 
 impl Refusal {
-    /// What a native client is told.
+    /// The error code for native clients.
     #[must_use]
     pub fn code(self) -> ErrorCode {
         match self {

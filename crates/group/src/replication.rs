@@ -1,10 +1,14 @@
-//! Replicates a group's decision: first a proposal to metadata, then a fence with the result in the
-//! offsets log. Only then do members hear of it.
+//! Replicates a group's membership changes so that they survive a coordinator failover.
 //!
-//! A step whose outcome is unknown is tried again after a pause.
+//! A change is first proposed to the cluster metadata. The result is then written to the offsets
+//! log as a fence, and only after that do members learn of the change. A step with an unknown
+//! outcome is retried after a pause.
 //!
-//! Invariant: at most one proposal or fence is on its way, so that an unknown outcome can be found
-//! out by reading. The fence in force changes here only, after metadata and the offsets log have it.
+//! Invariants:
+//! - At most one proposal or fence is in flight, so reading the group's record is enough to resolve
+//!   an unknown outcome.
+//! - The coordinator's current fence changes only here, after both the metadata and the offsets log
+//!   have it.
 
 use std::collections::BTreeMap;
 
@@ -19,18 +23,18 @@ use crate::{Action, Event, Failure};
 /// Pause before an unconfirmed step is tried again.
 const RETRY_MS: u64 = 100;
 
-/// A group as metadata has it.
+/// A group's record in the cluster metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     /// The generation.
     pub generation: Generation,
-    /// Name of the way to assign; empty without members.
+    /// The name of the assignment protocol, or empty if the group has no members.
     pub protocol: String,
     /// Its members.
     pub members: BTreeMap<MemberId, MemberRecord>,
-    /// Classic: every member's assignment; empty until the leader has sent them.
+    /// Classic: each member's assignment. Empty until the leader has sent the assignments.
     pub assignments: BTreeMap<MemberId, Vec<u8>>,
-    /// Native: who owns what.
+    /// Native: the owner of each partition.
     pub owners: BTreeMap<TopicIdPartition, PartitionOwner>,
 }
 
@@ -41,38 +45,38 @@ pub enum Proposal {
     Rebalance {
         /// The generation it replaces.
         expected: Generation,
-        /// How the group coordinates.
+        /// The group protocol.
         kind: MembershipKind,
-        /// Name of the way to assign; empty without members.
+        /// The name of the assignment protocol, or empty if the group has no members.
         protocol: String,
         /// The members of the new generation.
         members: BTreeMap<MemberId, MemberRecord>,
-        /// Native: who is to own what.
+        /// Native: the new owner of each partition.
         owners: BTreeMap<TopicIdPartition, MemberId>,
     },
-    /// Classic: what the leader assigned; every member is named.
+    /// Classic: the leader's assignments, with an entry for every member.
     Assignments {
         /// The generation.
         generation: Generation,
         /// Opaque bytes.
         assignments: BTreeMap<MemberId, Vec<u8>>,
     },
-    /// Classic: a static member came back under another id.
+    /// Classic: a restarted static member replaces its old member id.
     Replacement {
         /// The generation.
         generation: Generation,
-        /// The id that is out.
+        /// The old member id.
         former: MemberId,
-        /// The id in its place.
+        /// The new member id.
         heir: MemberId,
-        /// The member as the next coordinator is to find it.
+        /// The member's record, from which a later coordinator can restore it.
         record: MemberRecord,
     },
 }
 
 impl Record {
-    /// Whether the proposal passed. Nobody else can have changed the record under this coordinator's
-    /// epoch, so what fits the proposal is the proposal.
+    /// Whether the record reflects `proposal`. Only this coordinator can change the record during
+    /// its epoch, so a match proves that the proposal was committed.
     fn has(&self, proposal: &Proposal) -> bool {
         match proposal {
             Proposal::Rebalance {
@@ -97,7 +101,8 @@ impl Record {
         }
     }
 
-    /// Whether the proposal may still pass. Repeating it is then safe: it cannot pass twice.
+    /// Whether `proposal` can still be applied to the record. Resending it is then safe, because it
+    /// cannot be applied twice.
     fn awaits(&self, proposal: &Proposal) -> bool {
         match proposal {
             Proposal::Rebalance { expected, .. } => self.generation == *expected,
@@ -116,51 +121,53 @@ impl Record {
     }
 }
 
-/// What is on its way.
+/// The replication step that is in flight.
 #[derive(Clone, Debug)]
 enum Step {
     /// Nothing.
     Idle,
     /// The first fence of a restored group.
     Loading,
-    /// To metadata, and then a fence where it changes who may commit.
+    /// A proposal was sent to the cluster metadata. `fence` follows if the proposal changes who may
+    /// commit.
     Proposed {
         proposal: Proposal,
         fence: Option<Fence>,
     },
-    /// In metadata, on its way to the offsets log.
+    /// The proposal is committed, and its fence was sent to the offsets log.
     Fencing { proposal: Proposal, fence: Fence },
-    /// Another node coordinates.
+    /// Another node is now the coordinator.
     Closed,
 }
 
-/// A stage that the replication of a decision has reached.
+/// A completed stage of replication that the group must act on.
 #[derive(Clone, Debug)]
 pub(crate) enum Milestone {
-    /// The fence of a restored group is in force.
+    /// The offsets log has applied the fence of a restored group.
     Loaded,
-    /// Metadata has the proposal. So does the offsets log, if it changes who may commit.
+    /// The proposal is committed, and its fence, if it needs one, has been applied.
     Done(Proposal),
-    /// Another node coordinates.
+    /// Another node is now the coordinator.
     Closed,
 }
 
-/// How far the decisions of a group are replicated.
+/// Tracks the replication of one group's membership changes.
 #[derive(Clone, Debug)]
 pub struct Replication {
-    /// In metadata and, but for a group that loads, in the offsets log.
+    /// The current fence. It matches the cluster metadata and, once loading has finished, the
+    /// offsets log.
     fence: Fence,
-    /// The offsets log has a fence from this coordinator.
+    /// Whether the offsets log has applied a fence from this coordinator.
     is_fenced: bool,
     wants_standalone: bool,
     step: Step,
-    /// When to find out what became of the step.
+    /// When to retry a step whose outcome is unknown.
     retry_at_ms: Option<u64>,
 }
 
 impl Replication {
-    /// Starts a group without members. `generation` is 0 for a group that never existed, or
-    /// the last one of a deleted group.
+    /// Starts with an empty group. `generation` is 0 for a new group, or the last generation of a
+    /// deleted group with the same name.
     pub(crate) fn new(group: GroupName, kind: MembershipKind, generation: Generation) -> Self {
         let fence = Fence {
             group,
@@ -178,7 +185,7 @@ impl Replication {
         }
     }
 
-    /// Fences what metadata has, before anything else.
+    /// Starts loading a restored group by fencing the generation in `record`.
     pub(crate) fn load(&mut self, record: &Record) -> Action {
         self.fence.generation = record.generation;
         self.fence.members = epochs(&record.members);
@@ -197,7 +204,7 @@ impl Replication {
                 generation: next(*expected),
                 kind: self.fence.kind,
                 members: epochs(members),
-                // Metadata gives them out.
+                // The cluster metadata issues the tokens when it commits the proposal.
                 tokens: BTreeMap::new(),
             }),
             Proposal::Assignments { .. } => None,
@@ -212,7 +219,7 @@ impl Replication {
         self.step = Step::Proposed { proposal, fence };
     }
 
-    /// Handles the outcome of the step in flight and returns the milestone that it reaches.
+    /// Handles the outcome of the step in flight. Returns the milestone that was reached, if any.
     pub(crate) fn on_event(
         &mut self,
         now_ms: u64,
@@ -252,15 +259,15 @@ impl Replication {
         None
     }
 
-    /// Whether the step happened is not known.
+    /// Schedules a retry because the outcome of the current step is unknown.
     fn doubt(&mut self, now_ms: u64) {
         if !self.is_idle() && !self.is_closed() {
             self.retry_at_ms = Some(now_ms.saturating_add(RETRY_MS));
         }
     }
 
-    /// After a proposal, reads metadata to see whether it passed. A fence is simply sent again, because
-    /// applying it twice changes nothing.
+    /// Retries the current step if the retry is due. For a proposal, reads the record to learn
+    /// whether it was committed. A fence is idempotent and is simply resent.
     fn retry(&mut self, now_ms: u64) -> Option<Action> {
         self.retry_at_ms.take_if(|at_ms| *at_ms <= now_ms)?;
         match &self.step {
@@ -319,24 +326,24 @@ impl Replication {
         (!matches!(former, Step::Closed)).then_some(Milestone::Closed)
     }
 
-    /// The generation that members hear of: metadata and the fence have it.
+    /// The latest generation that is fully replicated and may be reported to members.
     #[must_use]
     pub fn generation(&self) -> Generation {
         self.fence.generation
     }
 
-    /// How the group coordinates.
+    /// The group protocol.
     #[must_use]
     pub fn kind(&self) -> MembershipKind {
         self.fence.kind
     }
 
-    /// The epoch in which the offsets log takes commits of a member.
+    /// The member's epoch in the current fence, which its commits must carry.
     pub(crate) fn epoch_of(&self, member_id: &MemberId) -> Option<i32> {
         self.fence.members.get(member_id).copied()
     }
 
-    /// The proof that the owner of each partition has.
+    /// The fencing token of each owned partition.
     pub(crate) fn tokens(&self) -> &BTreeMap<TopicIdPartition, FencingToken> {
         &self.fence.tokens
     }
@@ -357,7 +364,7 @@ impl Replication {
         self.is_fenced
     }
 
-    /// Whether a group without members needs a fence that says so.
+    /// Whether an empty fence must be written so that non-members can commit.
     pub(crate) fn must_fence_empty(&self) -> bool {
         self.wants_standalone && !self.is_fenced
     }

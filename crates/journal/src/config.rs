@@ -1,7 +1,7 @@
-//! What the owner of a data directory decides, and who the directory says it is.
+//! The store's configuration and the identity of its data directory.
 //!
-//! Every size is in bytes, every duration in milliseconds. The defaults suit a node of a few
-//! hundred partitions on one disk; tests shrink them to provoke rolls, checkpoints and limits.
+//! Sizes are in bytes and durations in milliseconds. The defaults suit a node with a few hundred
+//! partitions on one disk. Tests use smaller values to trigger rolls, checkpoints and limits.
 
 use std::path::PathBuf;
 
@@ -12,30 +12,34 @@ const MIB: u64 = 1 << 20;
 /// Settings of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalConfig {
-    /// The data directory; made when missing.
+    /// The data directory. It is created if it does not exist.
     pub dir: PathBuf,
-    /// All journal segments together. At least four segments are used.
+    /// The total size of all journal segments. The journal uses at least four segments.
     pub journal_bytes: u64,
-    /// One journal segment, a multiple of 4096. A frame is at most three quarters of it: from
-    /// 16 MiB on any entry fits, also one of a leader whose segments are larger.
+    /// The size of one journal segment, a multiple of 4096. A frame may take up to three quarters
+    /// of a segment. With 16 MiB or more, any entry fits, even one from a leader with larger
+    /// segments.
     pub journal_segment_bytes: u64,
-    /// A partition segment rolls after the entry that reaches this.
+    /// A partition segment is rolled once it reaches this size.
     pub partition_segment_bytes: u64,
-    /// A partition segment rolls when its log time spans this.
+    /// A partition segment is rolled once the append times of its entries span this duration.
     pub partition_segment_ms: i64,
-    /// Entries in memory, all groups together. Those that are not yet in a partition segment are
-    /// always kept, and at this limit appends are refused; of the others a quarter of it stays.
+    /// The memory limit for the entries of all groups. Entries that are not yet in a partition
+    /// segment cannot be evicted, and appends are refused when they reach this limit. Written
+    /// entries stay cached while total usage is below a quarter of the limit.
     pub tail_bytes: u64,
-    /// Appended but not yet applied bytes of one group. Well below a quarter of `tail_bytes`, the
-    /// bound for all groups together, or one group without quorum would stop them all.
+    /// The limit on one group's appended but unapplied bytes. Keep it well below the node-wide
+    /// limit (a quarter of `tail_bytes`), or one group without a quorum could block all groups.
     pub uncommitted_group_bytes: u64,
-    /// Below this much free disk space produce is refused, so that what was accepted still fits.
+    /// Produce requests are refused when free disk space drops below this value, which leaves space
+    /// for data that was already accepted.
     pub disk_reserve_bytes: u64,
-    /// Writes zeros to journal segments ahead of their use. Off only in tests.
+    /// Whether to fill journal segments with zeros before they are used. Disabled only in tests.
     pub prewrite: bool,
-    /// Longest time that applied entries stay out of synced partition segments.
+    /// The longest time before applied entries are synced to partition segments.
     pub checkpoint_interval_ms: u64,
-    /// Partition segments that are kept open. With more busy partitions, each write opens its file again.
+    /// The number of partition segment files kept open. If more partitions are active, each write
+    /// has to reopen its file.
     pub segment_files_open: usize,
 }
 
@@ -68,31 +72,32 @@ impl Default for JournalConfig {
     }
 }
 
-/// Who this store is.
+/// The identity of a data directory and of the process that has it open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
     /// The cluster, once the node belongs to one.
     pub cluster_id: Option<ClusterId>,
-    /// The configured place.
+    /// The node id from the configuration.
     pub node_id: NodeId,
-    /// The disk, made once with the data directory.
+    /// A random id that is generated when the data directory is created.
     pub node_uuid: NodeUuid,
-    /// This opening; grows durably with each.
+    /// Identifies this run of the node. It increases durably each time the store is opened.
     pub incarnation: Incarnation,
 }
 
-/// What a group keeps.
+/// Whether a group's log or its state machine is the primary data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum LogKind {
-    /// The log is the data: kept until trimmed, with a small state file at each segment's start.
+    /// The log holds the data and is kept until it is trimmed. A small state file accompanies the
+    /// start of each segment.
     Data = 0,
-    /// The state is the data: saved in full, the log purged behind it.
+    /// The state machine holds the data. Its full state is saved, and older log entries are purged.
     State = 1,
 }
 
 impl LogKind {
-    /// The kind of `code` in a frame or image.
+    /// Decodes the kind byte of a frame or checkpoint image.
     #[must_use]
     pub fn from_code(code: u8) -> Option<Self> {
         match code {

@@ -1,21 +1,21 @@
-//! The proof that bytes are on disk.
+//! Durability receipts and completion callbacks.
 //!
-//! Invariant: a [`SyncReceipt`] exists only after the sync it stands for returned success. Its
-//! constructor is visible in this crate only and called in two places: by the journal writer in
-//! the step after a bundle was written, and after a state file was synced and renamed.
+//! Invariant: a [`SyncReceipt`] is created only after the corresponding sync succeeded. Its
+//! constructor is private to this crate and has two callers: the journal writer, after it writes a
+//! bundle, and `save_state`, after it syncs and renames a state file.
 
 use tokio::sync::oneshot;
 
 use crate::StoreError;
 
-/// What was asked is on this node's disk.
+/// Proof that a requested change is durable on this node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SyncReceipt {
     lsn: u64,
 }
 
 impl SyncReceipt {
-    /// Only for a caller that holds a finished sync in its hands.
+    /// Creates a receipt. The caller must have completed a successful sync.
     pub(crate) fn synced_to(lsn: u64) -> Self {
         Self { lsn }
     }
@@ -27,15 +27,16 @@ impl SyncReceipt {
     }
 }
 
-/// Called once, on the journal thread, in order per group. It must not block.
+/// A completion callback. The journal thread calls it once, in submission order within each group.
+/// It must not block.
 pub type OnDurable = Box<dyn FnOnce(Result<SyncReceipt, StoreError>) + Send>;
 
-/// A callback, and a receiver for the result that it is called with.
+/// Returns a completion callback and a receiver for the result that is passed to it.
 pub(crate) fn on_durable() -> (
     OnDurable,
     oneshot::Receiver<Result<SyncReceipt, StoreError>>,
 ) {
     let (sender, finished) = oneshot::channel();
-    // Whoever asked may have given up; the frame is durable all the same.
+    // The caller may have dropped the receiver. The frame is durable regardless.
     (Box::new(|result| drop(sender.send(result))), finished)
 }

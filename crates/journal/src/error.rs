@@ -1,4 +1,4 @@
-//! Everything that can go wrong, as facts: one enum per family of operations.
+//! The store's error types, one enum per family of operations.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::io_failure::IoFailure;
 use floe_model::{ClusterId, LogId, LogIndex, NodeId, Offset, RaftGroupId};
 
-/// Why a data directory cannot be opened. It is left as it was.
+/// The reason why a data directory cannot be opened. The directory is left unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process holds the directory.
@@ -46,14 +46,14 @@ pub enum OpenError {
         /// What was to be written.
         path: PathBuf,
     },
-    /// The disk has no room to begin a journal on.
+    /// The disk has too little free space to create a journal.
     #[error("{} has {available_bytes} bytes free, a node needs {needed_bytes}", dir.display())]
     DiskTooSmall {
         /// The directory.
         dir: PathBuf,
         /// Free on its disk.
         available_bytes: u64,
-        /// One journal segment, and for a node the reserve.
+        /// The size of one journal segment, plus the disk reserve when starting a node.
         needed_bytes: u64,
     },
     /// A structure that every group depends on is unreadable.
@@ -75,13 +75,13 @@ pub enum OpenError {
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system error.
         source: io::Error,
     },
 }
 
 impl OpenError {
-    /// The same for a failure that was sorted already.
+    /// Converts an already classified I/O failure on `path`.
     pub(crate) fn failure(path: impl Into<PathBuf>, failure: IoFailure) -> Self {
         match failure {
             IoFailure::Space => Self::DiskFull { path: path.into() },
@@ -91,7 +91,7 @@ impl OpenError {
         }
     }
 
-    /// Sorts an I/O error on `path` into the family.
+    /// Converts an I/O error on `path` to the matching variant.
     pub(crate) fn io(path: impl Into<PathBuf>, source: io::Error) -> Self {
         let path = path.into();
         match source.kind() {
@@ -104,10 +104,11 @@ impl OpenError {
     }
 }
 
-/// Data that was durable once and cannot be read back.
+/// A loss of data that was once durable and can no longer be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// A checksum or structure check failed with valid data behind it, or in a sealed file.
+    /// A checksum or structure check failed in a sealed file, or at a position followed by valid
+    /// data.
     #[error("bad checksum at byte {position}")]
     Checksum {
         /// Byte position in the file.
@@ -119,25 +120,26 @@ pub enum Damage {
         /// The first one missing.
         seg_seq: u64,
     },
-    /// Entries between two that exist are missing.
+    /// The log has a gap between existing entries.
     #[error("log entries from index {index} are missing")]
     LogGap {
         /// The first one missing.
         index: LogIndex,
     },
-    /// The state that the log start stands for is missing.
+    /// The state file for the log start is missing.
     #[error("state file for index {index} is missing")]
     StateMissing {
         /// The first index after the state.
         index: LogIndex,
     },
-    /// The file is not there, and what else is there depends on it.
+    /// A file that the rest of the directory depends on is missing.
     #[error("file is missing")]
     Missing,
-    /// An earlier start found the group damaged; what exactly is in its log.
+    /// The group was marked as damaged earlier. The node's log output from that time has the
+    /// details.
     #[error("found damaged before")]
     Recorded,
-    /// A bundle of the journal is unreadable, so any frame of the group may be lost.
+    /// A journal bundle is unreadable, so the group may have lost frames.
     #[error("journal damaged in segment {seg_seq} at byte {position}")]
     Journal {
         /// The journal segment.
@@ -153,14 +155,14 @@ pub enum Damage {
 pub struct PoisonCause {
     /// The file.
     pub path: PathBuf,
-    /// What the system said.
+    /// The operating system error.
     pub source: Arc<io::Error>,
 }
 
-/// Why an operation on the store as a whole failed.
+/// The reason why a store-level operation failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
-    /// A write or sync failed earlier; the store does nothing any more.
+    /// An earlier write or sync failed, and the store accepts no further changes.
     #[error("store stopped after a failed write: {0}")]
     Poisoned(PoisonCause),
     /// The store is shutting down.
@@ -169,11 +171,11 @@ pub enum StoreError {
     /// No disk space; nothing was changed.
     #[error("disk full")]
     Full,
-    /// The group was deleted; only a renewal uses its id again.
+    /// The group was deleted. Its id can be reused only through `renew_group`.
     #[error("group {0} was deleted")]
     Deleted(RaftGroupId),
-    /// The journal lost frames of this group, its creation perhaps among them: a new group under
-    /// this id could forget what the old one promised.
+    /// The journal lost frames of this group, possibly including its CREATE frame. Creating the
+    /// group again is unsafe, because it would forget its votes and acknowledged entries.
     #[error("group {group} was lost: {damage}")]
     Lost {
         /// The group.
@@ -184,10 +186,10 @@ pub enum StoreError {
     /// The group does not exist.
     #[error("group {0} does not exist")]
     UnknownGroup(RaftGroupId),
-    /// The next start would not know that the group is damaged; it may not even be.
+    /// No checkpoint image records the group as damaged, so it cannot be renewed.
     #[error("group {0} is not recorded as damaged")]
     NotDamaged(RaftGroupId),
-    /// The group exists with another kind or other meta data.
+    /// The group already exists with a different kind or different meta data.
     #[error("group {0} exists and differs")]
     GroupDiffers(RaftGroupId),
     /// The directory belongs to another cluster.
@@ -196,12 +198,12 @@ pub enum StoreError {
         /// The cluster written in the directory.
         found: ClusterId,
     },
-    /// The state would not advance the group: it is behind what is there.
+    /// The given state is not newer than the group's current state.
     #[error("state at {given:?} is behind {have:?}")]
     StateBehind {
         /// The state's position.
         given: LogId,
-        /// The position that stands.
+        /// The group's current position.
         have: LogId,
     },
     /// Too large for one frame.
@@ -217,12 +219,12 @@ pub enum StoreError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system error.
         source: Arc<io::Error>,
     },
 }
 
-/// Why a change of a group's log was refused. Nothing was changed.
+/// The reason why a change to a group's log was refused. The log is unchanged.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
     /// The entry does not continue the log.
@@ -233,7 +235,7 @@ pub enum AppendError {
         /// The index given.
         got: LogIndex,
     },
-    /// The entry was stamped with another offset than this log gives it.
+    /// The entry's base offset differs from the offset that this log would assign.
     #[error("entry {index} is stamped {got}, this log gives it {expected}")]
     OffsetMismatch {
         /// The entry.
@@ -243,7 +245,7 @@ pub enum AppendError {
         /// The offset it carries.
         got: Offset,
     },
-    /// The entry's term is lower than its predecessor's, or above what an epoch can hold.
+    /// The entry's term is lower than the previous entry's, or too large for a leader epoch.
     #[error("entry {index} has a term out of order")]
     Term {
         /// The entry.
@@ -257,10 +259,10 @@ pub enum AppendError {
         /// Bytes allowed.
         limit_bytes: u64,
     },
-    /// A bound is reached (see [`StoreStatus`] and the configuration); try again later.
+    /// A capacity limit was reached (see [`StoreStatus`] and the configuration). Retry later.
     #[error("store is full, try later")]
     Full,
-    /// Entries at or below the applied position are final.
+    /// Entries at or below the applied index cannot be truncated.
     #[error("index {index} is final: applied up to {applied}")]
     Applied {
         /// The index given.
@@ -268,7 +270,7 @@ pub enum AppendError {
         /// The applied position.
         applied: LogIndex,
     },
-    /// A purge above what the group's state covers would lose data.
+    /// The purge would remove entries that no saved state covers.
     #[error("purge up to {upto:?} refused: the state covers {covered:?}")]
     NotCovered {
         /// The position asked for.
@@ -276,7 +278,7 @@ pub enum AppendError {
         /// The position that a durable state covers.
         covered: Option<LogId>,
     },
-    /// The group lost data and takes no changes.
+    /// The group lost data and accepts no changes.
     #[error("group is damaged: {0}")]
     Damaged(Damage),
     /// The group was deleted.
@@ -285,12 +287,12 @@ pub enum AppendError {
     /// The store is shutting down.
     #[error("store is shutting down")]
     Closed,
-    /// A write or sync failed earlier; the store does nothing any more.
+    /// An earlier write or sync failed, and the store accepts no further changes.
     #[error("store stopped after a failed write: {0}")]
     Poisoned(PoisonCause),
 }
 
-/// Why a read gave nothing.
+/// The reason why a read failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
     /// The entries were purged.
@@ -307,7 +309,7 @@ pub enum ReadError {
         /// The next index of the log.
         next: LogIndex,
     },
-    /// The offset is outside of what is here.
+    /// The offset is outside the range that this replica stores.
     #[error("offset outside {first}..{next}")]
     OffsetOutOfRange {
         /// First offset here.
@@ -315,7 +317,7 @@ pub enum ReadError {
         /// Log end offset.
         next: Offset,
     },
-    /// A checksum failed; the group is damaged from now on.
+    /// A checksum failed, and the group is now marked as damaged.
     #[error("damaged: {0}")]
     Damaged(Damage),
     /// The operating system failed.
@@ -323,24 +325,25 @@ pub enum ReadError {
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system error.
         source: Arc<io::Error>,
     },
 }
 
-/// Whether the store takes data.
+/// Whether the store accepts new data.
 #[derive(Clone, Debug)]
 pub enum StoreStatus {
     /// Everything works.
     Healthy,
-    /// Back-pressure: produce is refused; reads and votes go on, and service resumes by itself.
+    /// The store is out of space and accepts no new records. Reads and votes continue, and the
+    /// store recovers automatically when space is available.
     Full {
-        /// The disk has less than its reserve.
+        /// Free disk space is below the reserve.
         disk: bool,
-        /// The journal has only its reserve left.
+        /// Only the journal's reserved segments are still free.
         journal: bool,
     },
-    /// A write or sync failed. Only a restart helps, and only when the disk does.
+    /// A write or sync failed. The node must be restarted once the disk works again.
     Poisoned {
         /// What failed first.
         cause: PoisonCause,

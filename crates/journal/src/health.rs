@@ -1,9 +1,12 @@
-//! Whether the store works, and the one place where it stops for ever.
+//! Tracks whether the store is healthy, full or poisoned (stopped by an I/O error).
 //!
-//! Invariant: after the first `poison` the cause never changes and the status never goes back.
-//! Disk and journal pressure are two independent flags; produce is refused while either is up.
-//! A write that finds no room raises the disk's. Only a look at the free space lowers it, some
-//! time after the last such write: free space alone does not tell of quotas or of large writes.
+//! Invariants:
+//! - Poisoning is permanent, and the first cause is kept.
+//! - "Disk full" and "journal full" are independent flags. New records are not admitted while
+//!   either is set.
+//! - A write that fails for lack of space sets the disk flag. Only a free space check clears it,
+//!   some time after the last such failure, because free space alone does not reveal quotas or
+//!   whether a large write fits.
 
 use std::io;
 use std::path::Path;
@@ -15,7 +18,7 @@ use tokio::sync::watch;
 
 use crate::{PoisonCause, StoreStatus};
 
-/// The state of the store, shared by everything in it.
+/// The health of the store, shared by all of its components.
 pub(crate) struct Health {
     poisoned: AtomicBool,
     full: AtomicBool,
@@ -29,7 +32,7 @@ struct Facts {
     cause: Option<PoisonCause>,
     disk: bool,
     journal: bool,
-    /// Writes that found no room.
+    /// The number of writes that failed for lack of space.
     refused_writes: u64,
 }
 
@@ -60,7 +63,7 @@ impl Health {
         cause
     }
 
-    /// Why the store is stopped, if it is.
+    /// Returns the cause if the store is poisoned.
     pub(crate) fn poisoned(&self) -> Option<PoisonCause> {
         if !self.poisoned.load(Ordering::Acquire) {
             return None;
@@ -68,12 +71,12 @@ impl Health {
         self.facts.lock().cause.clone()
     }
 
-    /// Whether produce is refused.
+    /// Whether the disk or the journal is full.
     pub(crate) fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// Whether the disk was found full and not seen with room since.
+    /// Whether the disk is currently considered full.
     pub(crate) fn is_disk_full(&self) -> bool {
         self.facts.lock().disk
     }
@@ -83,18 +86,18 @@ impl Health {
         self.facts.lock().journal
     }
 
-    /// Notes that a write found no room. It will be tried again.
+    /// Records that a write failed for lack of space and will be retried.
     pub(crate) fn refuse_write(&self) {
         self.facts.lock().refused_writes += 1;
         self.set_disk_full(true);
     }
 
-    /// How many writes found no room so far.
+    /// The total number of writes that failed for lack of space.
     pub(crate) fn refused_writes(&self) -> u64 {
         self.facts.lock().refused_writes
     }
 
-    /// Notes whether the disk has room.
+    /// Sets or clears the "disk full" flag.
     pub(crate) fn set_disk_full(&self, disk: bool) {
         let mut facts = self.facts.lock();
         if facts.disk != disk {
@@ -108,7 +111,7 @@ impl Health {
         }
     }
 
-    /// Notes that only the journal's reserve is left, or not.
+    /// Sets or clears the "journal full" flag, which means that only reserved segments are free.
     pub(crate) fn set_journal_full(&self, journal: bool) {
         let mut facts = self.facts.lock();
         if facts.journal != journal {

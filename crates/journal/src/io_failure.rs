@@ -1,30 +1,34 @@
-//! An I/O error outside the journal, sorted by what may follow it.
+//! Classifies I/O errors as retryable or fatal.
 //!
-//! Lack of space before a sync was tried is back-pressure: nothing was promised yet, and the same
-//! bytes are written again later. After a failed sync the content is unknown whatever the error
-//! says, so it is fatal like everything else. Lack of file descriptors is told only by calls that
-//! open something, never by a write or a sync, so nothing was tried yet either.
+//! Invariants:
+//! - Running out of space during a write is retryable. Nothing was acknowledged yet, and the same
+//!   bytes are written again later.
+//! - Running out of file descriptors is retryable. Only opening a file reports it, so no write or
+//!   sync was attempted.
+//! - Every other error is fatal. In particular, a failed sync leaves the file's contents unknown,
+//!   whatever the error code.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Too many open files in the system, and in the process: the same numbers on every Unix.
+/// The error codes for too many open files, system-wide and per process. Their values are the same
+/// on every Unix.
 const ENFILE: i32 = 23;
 const EMFILE: i32 = 24;
 
-/// A failure and the file it concerns.
+/// An I/O failure, classified by whether the operation can be retried.
 #[derive(Debug)]
 pub(crate) enum IoFailure {
     /// No space; try again later.
     Space,
-    /// No descriptor to open the file with; try again later.
+    /// No file descriptor is available. Retry later.
     Unopened { path: PathBuf, source: io::Error },
-    /// The store ends.
+    /// The error is fatal and poisons the store.
     Fatal { path: PathBuf, source: io::Error },
 }
 
 impl IoFailure {
-    /// Opening, writing or cutting failed.
+    /// Classifies an error from opening, writing or truncating a file.
     pub(crate) fn write(path: &Path, source: io::Error) -> Self {
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Space,
@@ -32,7 +36,7 @@ impl IoFailure {
         }
     }
 
-    /// A sync failed, or opening the directory for it.
+    /// Classifies an error from a sync, or from opening a directory in order to sync it.
     pub(crate) fn sync(path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         match source.raw_os_error() {

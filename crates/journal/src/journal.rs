@@ -1,4 +1,5 @@
-//! The store as a whole: whose it is, how it fares, and its end.
+//! [`Journal`], the handle to a node's store: identity, feature level, status, metrics and
+//! shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ pub struct Journal {
 
 struct Inner {
     node: Arc<Node>,
-    /// Taken by the one shutdown.
+    /// The I/O threads. The first call to `shutdown` takes them.
     machines: Mutex<Option<Machines>>,
     _lock: Box<dyn DirLock>,
 }
@@ -49,10 +50,10 @@ impl Journal {
         self.inner.node.meta.now().identity
     }
 
-    /// Binds the directory to a cluster and its name, once and durably.
+    /// Durably binds the data directory to a cluster id and name. The binding cannot be changed.
     ///
     /// # Errors
-    /// It belongs to another cluster, or could not be written.
+    /// Fails if the directory belongs to another cluster or cannot be written.
     pub async fn set_cluster(&self, cluster_id: ClusterId, name: &str) -> Result<(), StoreError> {
         match self.identity().cluster_id {
             Some(found) if found == cluster_id => Ok(()),
@@ -70,17 +71,17 @@ impl Journal {
         }
     }
 
-    /// The highest level of what may be in the directory.
+    /// The highest feature level whose data the directory may contain.
     #[must_use]
     pub fn level(&self) -> Level {
         self.inner.node.meta.now().level
     }
 
-    /// Marks the directory, durably, as one that may hold what is of this level. Builds that cannot read
-    /// it refuse the directory from then on. A lower level than now changes nothing.
+    /// Durably marks the directory as possibly containing data of this feature level. Builds that
+    /// do not support the level then refuse to open it. The stored level never decreases.
     ///
     /// # Errors
-    /// It could not be written.
+    /// Fails if `node.meta` cannot be written.
     pub async fn seal(&self, level: Level) -> Result<(), StoreError> {
         if self.level() >= level {
             return Ok(());
@@ -89,9 +90,9 @@ impl Journal {
             .await
     }
 
-    /// Records durably in `node.meta` that a journal exists, unless it says so already. Later segments are
-    /// recorded shortly after they begin; the first is recorded at once, because other nodes rely on its
-    /// groups.
+    /// Durably records in `node.meta` that a journal exists, if that is not recorded yet. Later
+    /// segments are recorded in the background, but the first is recorded immediately, because
+    /// other nodes rely on the groups created in it.
     pub(crate) async fn note_journal(&self) -> Result<(), StoreError> {
         if self.inner.node.meta.now().journal_seq > 0 {
             return Ok(());
@@ -101,8 +102,8 @@ impl Journal {
             .await
     }
 
-    /// Resets the newest segment in `node.meta` to the journal's current one, so that lost segments are not
-    /// missed again.
+    /// Resets the newest segment number in `node.meta` to the current one, so that the next startup
+    /// does not report segments that a repair has given up.
     pub(crate) async fn forget_lost_segments(&self) -> Result<(), StoreError> {
         let begun_seq = self.inner.node.space.begun_seq();
         self.change_meta(move |meta| {
@@ -128,14 +129,14 @@ impl Journal {
         &self.inner.node
     }
 
-    /// Follows whether the store takes data.
+    /// Subscribes to changes of the store's status.
     #[must_use]
     pub fn status(&self) -> watch::Receiver<StoreStatus> {
         self.inner.node.health.watch()
     }
 
-    /// How long changes have waited without any journal write being finished; zero when none wait. This
-    /// includes the time spent creating a journal file.
+    /// How long queued changes have waited without any journal write completing, or zero if the
+    /// queue is idle. This includes the time spent creating a journal file.
     #[must_use]
     pub fn writing_for(&self) -> Duration {
         self.inner.node.queue.busy_for()
@@ -157,11 +158,11 @@ impl Journal {
         }
     }
 
-    /// Writes and syncs everything, and ends the machines. New changes are refused from the
-    /// first moment on; clones of this handle and of groups stay readable.
+    /// Writes and syncs all data, then stops the I/O threads. New changes are refused immediately.
+    /// Other handles to the store and its groups remain readable.
     ///
     /// # Errors
-    /// The store was poisoned before or during this.
+    /// Fails if the store was poisoned before or during the shutdown.
     pub async fn shutdown(self) -> Result<(), StoreError> {
         let Some(machines) = self.inner.machines.lock().take() else {
             return Ok(());
@@ -173,7 +174,8 @@ impl Journal {
             prewriter.join().await;
         }
         machines.writer.join().await;
-        // Everything is durable now, so everything applied can be written.
+        // All entries are now durable in the journal, so every applied entry can be written to its
+        // segment.
         node.work.close();
         machines.segments.join().await;
         match node.health.poisoned() {

@@ -1,12 +1,23 @@
-//! The durable store of a node: one journal for all Raft groups, partition segments behind it.
+//! A node's durable storage: one write-ahead log (the *journal*) shared by all Raft groups, and
+//! partition segments for long-term storage.
 //!
-//! Invariant: an acknowledgement ([`SyncReceipt`]) can be made only by a finished sync, and nothing
-//! is retried over a failed one. This is the only crate that touches the data directory; it knows
-//! groups, log indexes, terms and offsets, and nothing of Raft roles, topics or Kafka.
+//! Sharing the journal lets one sync cover the appends of many partitions. An entry is first
+//! written to the journal and stays readable in the in-memory *tail*. Once it is committed and
+//! locally durable, it is copied to its group's partition segment. A periodic checkpoint syncs the
+//! partition segments so that journal segments can be reused.
 //!
-//! A Raft entry goes to the journal (synced, all groups in one file) and stays readable in the
-//! *tail* in memory; once committed and locally durable it is copied to the group's partition
-//! segment, and a paced checkpoint syncs those files so that journal segments can be recycled.
+//! Terms used in this crate:
+//! - A *group* is a Raft group, never a consumer group.
+//! - A *frame* records one change to one group, and a *bundle* is the set of frames written with
+//!   one sync.
+//! - The *growing* segment is the partition segment being appended to (Kafka's active segment).
+//! - A *poisoned* store has stopped accepting changes after a failed write or sync.
+//!
+//! Invariants:
+//! - Only a completed sync produces an acknowledgement ([`SyncReceipt`]).
+//! - A failed sync is never retried. It poisons the store.
+//! - This is the only crate that accesses the data directory. It deals with groups, log indexes,
+//!   terms and offsets, and knows nothing about Raft roles, topics or Kafka.
 
 mod background;
 mod config;

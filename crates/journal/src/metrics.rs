@@ -1,4 +1,4 @@
-//! Counters of the store, cheap to keep and to read.
+//! The store's metrics counters.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -84,7 +84,7 @@ impl Counters {
         self.sync_times.lock().record(took);
     }
 
-    /// All counters; the fields that others own are left at 0.
+    /// Reads all counters. Fields that come from other components keep their default values.
     pub(crate) fn read(&self) -> JournalMetrics {
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         JournalMetrics {

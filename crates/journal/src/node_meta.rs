@@ -1,11 +1,14 @@
-//! `node.meta`: whose data directory this is.
+//! The `node.meta` file, which identifies the node and cluster that own a data directory.
 //!
-//! Little-endian, 64 bytes: magic "FNOD" u32 | level u16 | has_cluster u8 | reserved u8 |
+//! Layout, little-endian, 64 bytes: magic "FNOD" u32 | level u16 | has_cluster u8 | reserved u8 |
 //! node_id u32 | journal_seq u32 | node_uuid 16 | cluster_id 16 | incarnation u64 | reserved u32 |
-//! crc32c u32 of bytes 0..60. Replaced whole: temporary file, sync, rename, directory sync.
+//! crc32c u32 of bytes 0..60.
 //!
-//! The level says what may be in the directory. It is raised before anything of that level is written,
-//! so that a build that would skip it refuses the directory and leaves it as it is.
+//! Invariants:
+//! - The file is replaced atomically: write a temporary file, sync it, rename it, sync the
+//!   directory.
+//! - The stored feature level is raised before any data of that level is written. An older build
+//!   therefore refuses the directory and leaves it unchanged, instead of skipping unknown data.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,7 +22,7 @@ use crate::io_failure::IoFailure;
 use crate::segment::state_file::read_whole;
 use crate::{Damage, NodeIdentity, OpenError};
 
-/// Version of the data directory as a whole: the newest level that this build reads.
+/// The data directory format version, which is the newest feature level that this build reads.
 pub const DIRECTORY_VERSION: u16 = Level::NEWEST.0 as u16;
 /// The file's name in the data directory.
 pub(crate) const NODE_META: &str = "node.meta";
@@ -33,10 +36,10 @@ const META_BYTES: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NodeMeta {
     pub(crate) identity: NodeIdentity,
-    /// The newest journal segment that is known to hold something; 0 before the first. One that is
-    /// neither there nor freed by a checkpoint is lost, and with it votes and promises.
+    /// The newest journal segment known to contain data, or 0 if there is none yet. Recovery uses
+    /// it to detect a lost segment, which may have held votes and acknowledged entries.
     pub(crate) journal_seq: u32,
-    /// The highest level of what may be in the directory.
+    /// The highest feature level whose data the directory may contain.
     pub(crate) level: Level,
 }
 
@@ -48,9 +51,9 @@ impl NodeMeta {
     }
 }
 
-/// The file of a store that runs.
+/// The `node.meta` file of a running store, with a cached copy of its contents.
 pub(crate) struct MetaFile {
-    /// Held for one look or change.
+    /// The cached contents. The lock is never held during I/O.
     now: Mutex<NodeMeta>,
     /// Held while the file is written.
     turn: Mutex<()>,
@@ -68,7 +71,7 @@ impl MetaFile {
         *self.now.lock()
     }
 
-    /// Changes the file durably, then what is known of it. Blocks.
+    /// Durably updates the file and then the cached copy. Blocks on I/O.
     pub(crate) fn change(
         &self,
         vfs: &dyn Vfs,
@@ -103,7 +106,8 @@ pub(crate) fn encode(meta: &NodeMeta) -> [u8; META_BYTES] {
     bytes
 }
 
-/// What the bytes say; `Err` with the version when it is a later one.
+/// Decodes the file. Returns `Ok(None)` if it is corrupt, or `Err` with its version if this build
+/// does not support that version.
 pub(crate) fn decode(bytes: &[u8]) -> Result<Option<NodeMeta>, u16> {
     if bytes.len() != META_BYTES {
         return Ok(None);
@@ -140,19 +144,20 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<Option<NodeMeta>, u16> {
     }))
 }
 
-/// Whose data directory this is, without opening it; `None` for one that is nobody's yet. Blocks.
+/// Reads the identity of a data directory without opening the store. Returns `None` if the
+/// directory is not initialized. Blocks on I/O.
 ///
 /// # Errors
-/// The directory cannot be read, is damaged or of a later version.
+/// Fails if `node.meta` is unreadable, damaged or has a newer format.
 pub fn stored_identity(vfs: &dyn Vfs, dir: &Path) -> Result<Option<NodeIdentity>, OpenError> {
     Ok(read(vfs, dir)?.map(|meta| meta.identity))
 }
 
-/// The name that the cluster of this data directory was founded with; `None` before it belongs to
-/// one. Blocks.
+/// Reads the name of the cluster that a data directory belongs to. Returns `None` if the node has
+/// not joined a cluster. Blocks on I/O.
 ///
 /// # Errors
-/// As the operating system says.
+/// Returns the I/O error if the file cannot be read.
 pub fn stored_cluster_name(vfs: &dyn Vfs, dir: &Path) -> io::Result<Option<String>> {
     match read_whole(vfs, &dir.join(CLUSTER_NAME)) {
         Ok(name) => Ok(Some(String::from_utf8_lossy(&name).into_owned())),
@@ -191,13 +196,13 @@ pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<NodeMeta>, OpenEr
     }
 }
 
-/// Replaces the file durably, and leaves a spare one behind whose block the next write takes: a
-/// node must be able to start on a full disk, or nothing would ever be removed from it.
+/// Durably replaces the file, and preallocates the temporary file for the next write. Startup
+/// rewrites `node.meta`, and a node must be able to start on a full disk in order to delete data.
 pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, meta: &NodeMeta) -> Result<(), IoFailure> {
     let bytes = encode(meta);
     replace_file(vfs, dir, NODE_META, &bytes)?;
     let spare = vfs.open(&temporary(dir, NODE_META), OpenMode::CREATE);
-    // Without one the next write finds out whether there is room.
+    // Preallocation is best effort. Without it, the next write simply needs free space.
     drop(spare.and_then(|spare| spare.write_at(&bytes, 0)));
     Ok(())
 }
@@ -206,7 +211,7 @@ fn temporary(dir: &Path, name: &str) -> PathBuf {
     dir.join(format!("{name}.new"))
 }
 
-/// Makes `name` in `dir` hold `bytes`, whole or not at all, and durable on return.
+/// Atomically and durably replaces the file `name` in `dir` with `bytes`.
 pub(crate) fn replace_file(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -216,7 +221,7 @@ pub(crate) fn replace_file(
     let temporary = temporary(dir, name);
     let write = |error| IoFailure::write(&temporary, error);
     let file = vfs.open(&temporary, OpenMode::CREATE).map_err(write)?;
-    // In this order a spare file keeps its blocks.
+    // Write before truncating, so that a preallocated file keeps its blocks.
     file.write_at(bytes, 0).map_err(write)?;
     file.set_len(bytes.len() as u64).map_err(write)?;
     file.sync_data()

@@ -1,4 +1,5 @@
-//! What the parts of one store share: configuration, seams, queues, bounds and counters.
+//! The state that all components of a store share: configuration, I/O interfaces, queues, limits
+//! and counters.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -40,11 +41,12 @@ pub(crate) struct Node {
     pub(crate) cold_reads: ColdReads,
     pub(crate) write_mode: WriteMode,
     pub(crate) groups: Mutex<RaftGroupTable>,
-    /// A renewal takes the write lock and a deletion the read lock, so a renewal overlaps with neither.
+    /// A renewal takes the write lock and a deletion takes the read lock, so a renewal never
+    /// overlaps with a deletion or another renewal.
     pub(crate) renewals: tokio::sync::RwLock<()>,
 }
 
-/// Wakes of the machines of a store.
+/// The handles that wake the store's I/O threads.
 #[derive(Clone, Default)]
 pub(crate) struct Wakes {
     pub(crate) writer: IoWake,
@@ -53,7 +55,8 @@ pub(crate) struct Wakes {
 }
 
 impl Node {
-    /// The largest frame, bytes. With the headers in front of it, it fits an empty segment.
+    /// The maximum frame size in bytes. Such a frame fits in an empty journal segment together with
+    /// the segment and bundle headers.
     pub(crate) fn frame_bytes_max(&self) -> u64 {
         self.config.journal_segment_bytes / 4 * 3
     }
@@ -63,7 +66,8 @@ impl Node {
         self.frame_bytes_max() - FRAME_HEADER_BYTES as u64
     }
 
-    /// Lets an I/O failure take effect. The segment machine looks for space from now on.
+    /// Records an I/O failure in the store's health. If the failure is retryable, wakes the
+    /// background worker so that it starts polling for free space.
     pub(crate) fn fail(&self, failure: IoFailure) -> StoreError {
         let error = self.note_failure(failure);
         if matches!(error, StoreError::Full) {
@@ -72,7 +76,8 @@ impl Node {
         error
     }
 
-    /// The same for the segment machine itself: a wake would end the pause before its next try.
+    /// Like `fail`, but does not wake the background worker. The worker itself uses this, because a
+    /// wake would cut short its retry pause.
     pub(crate) fn note_failure(&self, failure: IoFailure) -> StoreError {
         match failure {
             IoFailure::Space => {
@@ -90,7 +95,7 @@ impl Node {
         }
     }
 
-    /// Why nothing can be done any more.
+    /// The error to return after the store has stopped: `Poisoned` or `Closed`.
     pub(crate) fn stopped(&self) -> StoreError {
         let cause = self.health.poisoned();
         cause.map_or(StoreError::Closed, StoreError::Poisoned)

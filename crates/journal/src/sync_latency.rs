@@ -1,11 +1,11 @@
-//! How long synced journal writes take: quantiles for people, buckets for a metrics system.
+//! Records the latency of synced journal writes, both as quantiles and as histogram buckets.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// Upper bounds of the buckets of [`SyncLatency::bucket_counts`], seconds; a last bucket without
-/// a bound follows.
+/// The upper bounds, in seconds, of the buckets in [`SyncLatency::bucket_counts`]. A final,
+/// unbounded bucket follows them.
 pub const SYNC_BUCKETS_S: [f64; 14] = [
     0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
 ];
@@ -13,18 +13,18 @@ pub const SYNC_BUCKETS_S: [f64; 14] = [
 const BUCKETS: usize = SYNC_BUCKETS_S.len() + 1;
 const LATENCY_MAX_US: u64 = 60_000_000;
 
-/// All synced journal writes since the start of the process.
+/// Latency statistics for all synced journal writes since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct SyncLatency {
     /// Number of syncs.
     pub count: u64,
-    /// Time of all of them together, seconds.
+    /// The total duration of all syncs, in seconds.
     pub sum_s: f64,
-    /// How many fell into each bucket, not counting those in the buckets before.
+    /// The number of syncs in each bucket. The counts are not cumulative.
     pub bucket_counts: [u64; BUCKETS],
     /// Median, microseconds.
     pub p50_us: u64,
-    /// 99 of 100 are at most this, microseconds.
+    /// The 99th percentile, in microseconds.
     pub p99_us: u64,
     /// The slowest, microseconds.
     pub max_us: u64,

@@ -1,4 +1,4 @@
-//! Small values that describe the cluster to its users.
+//! Basic types that describe a cluster to its clients.
 
 use std::fmt;
 
@@ -6,13 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::{InvalidName, NodeId, PartitionIndex, TopicId, TopicName};
 
-/// When a produce is answered.
+/// The durability that a produce request must reach before it is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Acks {
-    /// Committed: on the disks of a majority. The only level under the no-loss promise.
+    /// The records are committed, meaning synced on a majority of replicas. Only this setting
+    /// guarantees that acknowledged records are not lost.
     #[default]
     Quorum,
-    /// On the leader's disk. Lost when the leader fails before a majority has it.
+    /// The records are on the leader's disk. They can be lost if the leader fails before a majority
+    /// has them.
     Leader,
     /// Not confirmed at all.
     None,
@@ -36,7 +38,8 @@ pub struct TopicPartition {
     pub partition: PartitionIndex,
 }
 
-/// One partition of one topic, by identity: never means a topic made again under the name.
+/// A partition identified by topic id, which distinguishes a deleted topic from a new one with the
+/// same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TopicIdPartition {
     /// The topic.
@@ -51,22 +54,22 @@ impl fmt::Display for TopicIdPartition {
     }
 }
 
-/// How a consumer group coordinates, and so what a commit must prove.
+/// The protocol of a consumer group, which determines how offset commits are validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MembershipKind {
     /// Kafka's JoinGroup and SyncGroup: a commit carries the generation.
     Classic,
     /// Kafka's KIP-848 heartbeats: a commit carries the member epoch.
     Consumer,
-    /// Floe's own: a commit carries the fencing token of each partition.
+    /// Floe's native protocol: a commit carries the fencing token of each partition.
     Native,
 }
 
 impl TopicPartition {
-    /// A partition by the name of its topic: `TopicPartition::new("orders", 0)?`.
+    /// Identifies a partition by topic name and index: `TopicPartition::new("orders", 0)?`.
     ///
     /// # Errors
-    /// `topic` cannot be the name of one.
+    /// Fails if `topic` is not a valid topic name.
     pub fn new(topic: impl Into<String>, partition: u32) -> Result<Self, InvalidName> {
         Ok(Self {
             topic: TopicName::new(topic)?,

@@ -1,4 +1,6 @@
-//! The stable error codes of the native protocol. Programs match all of them, so there are no new ones.
+//! The error codes of the native protocol.
+//!
+//! Invariant: the set of codes is frozen, because released clients match on it exhaustively.
 
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +24,7 @@ macro_rules! codes {
                 self as u16
             }
 
-            /// Whether the same request may succeed later without anybody changing anything.
+            /// Whether retrying the same request may succeed without any intervention.
             #[must_use]
             pub fn is_retriable(self) -> bool {
                 match self { $(Self::$name => $retriable,)* }
@@ -51,7 +53,7 @@ impl From<ErrorCode> for u16 {
 }
 
 codes! {
-    /// The node does not lead the partition; the answer may name who does.
+    /// The node is not the partition's leader. The response may name the current leader.
     NotLeader = 1, retriable: true, "not the leader of this partition";
     /// No such topic or partition.
     UnknownTopicOrPartition = 2, retriable: false, "unknown topic or partition";
@@ -63,11 +65,11 @@ codes! {
     BatchTooLarge = 5, retriable: false, "record batch too large";
     /// Not finished in time; the outcome is unknown.
     Timeout = 6, retriable: true, "timed out, outcome unknown";
-    /// Refused for lack of memory or journal space; nothing of what was refused is written.
+    /// The node is out of memory or journal space. The refused records were not written.
     Busy = 7, retriable: true, "busy";
-    /// The disk is full; nothing of what was refused is written.
+    /// The disk is full. The refused records were not written.
     DiskFull = 8, retriable: true, "disk full";
-    /// The node's store failed; it serves nothing until an operator acts.
+    /// The node's storage has failed, and it serves no requests until an operator intervenes.
     StorageFailed = 9, retriable: true, "storage failed on this node";
     /// The topic exists already.
     TopicExists = 10, retriable: false, "topic already exists";
@@ -75,19 +77,19 @@ codes! {
     InvalidName = 11, retriable: false, "invalid name";
     /// Too many or too few partitions.
     InvalidPartitions = 12, retriable: false, "invalid number of partitions";
-    /// More replicas than nodes, or none.
+    /// The replication factor is zero or exceeds the number of nodes.
     InvalidReplication = 13, retriable: false, "invalid replication factor";
     /// An unknown topic setting, or a value outside its range.
     InvalidConfig = 14, retriable: false, "invalid topic configuration";
     /// The request makes no sense.
     InvalidRequest = 15, retriable: false, "invalid request";
-    /// The controller is unknown or changed in the middle.
+    /// No controller is known, or the controller changed during the request.
     NotController = 16, retriable: true, "no controller at the moment";
     /// The sequence number leaves a gap.
     OutOfOrderSequence = 17, retriable: false, "out of order sequence number";
     /// A newer epoch of this producer exists.
     ProducerFenced = 18, retriable: false, "producer fenced by a newer epoch";
-    /// The partition knows nothing of this producer id, and the sequence is not 0.
+    /// The partition has no state for this producer id, and the sequence number is not 0.
     UnknownProducer = 19, retriable: false, "unknown producer id";
     /// The node is not the coordinator of this group.
     NotCoordinator = 20, retriable: true, "not the coordinator of this group";
@@ -99,13 +101,13 @@ codes! {
     IllegalGeneration = 23, retriable: false, "illegal generation";
     /// The group is rebalancing: join again.
     RebalanceInProgress = 24, retriable: true, "group is rebalancing";
-    /// The fencing token is older than the partition's owner.
+    /// The fencing token is outdated, because the partition has a new owner.
     FencedToken = 25, retriable: false, "fenced: another member owns the partition";
     /// No such group.
     UnknownGroup = 26, retriable: false, "unknown group";
     /// The group has members.
     GroupNotEmpty = 27, retriable: false, "group is not empty";
-    /// The high watermark is not known to be final; ask again.
+    /// The leader has not confirmed its high watermark yet. Retry the request.
     OffsetNotAvailable = 28, retriable: true, "offset not available yet";
     /// The request carries an epoch older than the leader's.
     FencedEpoch = 29, retriable: true, "fenced leader epoch";
@@ -117,9 +119,9 @@ codes! {
     UnsupportedVersion = 32, retriable: false, "unsupported protocol version";
     /// The node is stopping.
     ShuttingDown = 33, retriable: true, "node is shutting down";
-    /// A bug; the log of the node says more.
+    /// An internal error occurred. The node's log has the details.
     Internal = 34, retriable: false, "internal error";
-    /// A batch is whole and breaks a rule of the format or of its topic.
+    /// The batch is intact but violates the record format or a topic setting.
     InvalidRecord = 35, retriable: false, "invalid record";
     /// A timestamp outside what the topic allows.
     InvalidTimestamp = 36, retriable: false, "invalid timestamp";

@@ -1,4 +1,4 @@
-//! Identities. None is ever reused for another thing.
+//! Identifier types for nodes, replicas, Raft groups, topics, producers and requests.
 
 use std::fmt;
 
@@ -22,31 +22,35 @@ macro_rules! number {
 }
 
 number!(
-    /// The configured name of a place in the cluster: `1..=i32::MAX`, also the Kafka broker id.
+    /// A node's configured id, in `1..=i32::MAX`. It is also the Kafka broker id.
     NodeId(u32)
 );
 number!(
-    /// One start of one node process; a restart has a larger one on the same disk.
+    /// Identifies one run of a node process. It increases with each restart on the same data
+    /// directory.
     Incarnation(u64)
 );
 number!(
-    /// One Raft voter or learner. Allocated by metadata and mapped there to a node and disk.
+    /// Identifies one Raft voter or learner. The cluster metadata allocates it and maps it to a
+    /// node and data directory.
     ReplicaId(u64)
 );
 number!(
-    /// One Raft group. `RaftGroupId::METADATA` is fixed, the rest come from metadata.
+    /// Identifies one Raft group. The ids of the metadata and offsets groups are fixed, and the
+    /// cluster metadata allocates the others.
     RaftGroupId(u64)
 );
 number!(
-    /// A partition's place in its topic, counted from 0.
+    /// The zero-based index of a partition within its topic.
     PartitionIndex(u32)
 );
 number!(
-    /// An idempotent producer, from a block that metadata handed out. Negative means none.
+    /// The id of an idempotent producer, allocated in blocks by the cluster metadata. A negative
+    /// value means that the producer is not idempotent.
     ProducerId(i64)
 );
 number!(
-    /// Distinguishes lives of one producer id.
+    /// The epoch of a producer id. A newer epoch fences the older ones.
     ProducerEpoch(i16)
 );
 number!(
@@ -54,18 +58,19 @@ number!(
     Sequence(i32)
 );
 number!(
-    /// Generation of a consumer group. Only grows, also when the group empties or is made again.
+    /// The generation of a consumer group. It never decreases, even if the group becomes empty or
+    /// is deleted and recreated.
     Generation(i32)
 );
 number!(
-    /// Proof of ownership of one partition by one native group member. Only grows.
+    /// Proves that a native group member owns a partition. Each new owner gets a higher token.
     FencingToken(u64)
 );
 
 impl RaftGroupId {
     /// The metadata group.
     pub const METADATA: Self = Self(1);
-    /// The first of the offsets groups; the others follow it.
+    /// The Raft group of the first offsets partition. The others have consecutive ids.
     pub const OFFSETS_FIRST: Self = Self(16);
     /// The first id that metadata allocates for a partition.
     pub const PARTITIONS_FIRST: Self = Self(1000);
@@ -111,20 +116,20 @@ macro_rules! uuid {
 }
 
 uuid!(
-    /// The cluster, made once when it forms.
+    /// The cluster's id, generated when the cluster is formed.
     ClusterId
 );
 uuid!(
-    /// A disk: made once with the data directory, so that a wiped node is a new one.
+    /// A data directory's id, generated when the directory is created. A wiped node gets a new one.
     NodeUuid
 );
 uuid!(
-    /// A topic. A topic deleted and made again under the same name has another id.
+    /// A topic's id. A topic that is deleted and recreated with the same name gets a new id.
     TopicId
 );
 uuid!(
-    /// A request to change the cluster, chosen at random by whoever asks and the same in all its
-    /// attempts.
+    /// Identifies a request that changes the cluster. The sender chooses it at random and reuses it
+    /// for retries.
     RequestId
 );
 

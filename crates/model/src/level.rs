@@ -1,23 +1,24 @@
-//! What all nodes of a cluster can read.
+//! Feature levels, which let old and new builds run in one cluster.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// One number for commands in logs, messages between nodes and files. Nothing of a level is written
-/// before every node of the cluster can read it; every build reads all levels up to its newest.
+/// A feature level: one version number for replicated commands, messages between nodes, and files.
+/// Data of a level is written only after every node supports that level. Each build reads all
+/// levels up to its newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Level(pub u32);
 
 impl Level {
     /// That of the first release.
     pub const FIRST: Self = Self(1);
-    /// Metadata voters that follow the nodes, replicas of every group that move, nodes that are
-    /// drained and removed.
+    /// Adds automatic management of metadata voters, replica reassignment, and node
+    /// decommissioning.
     pub const OPERATIONS: Self = Self(2);
     /// The topic settings that came with Kafka 4.4.
     pub const THIRD: Self = Self(3);
-    /// Users, rules and quotas.
+    /// Adds users, ACLs and quotas.
     pub const ACCESS: Self = Self(4);
     /// Users can change their own passwords.
     pub const FIFTH: Self = Self(5);

@@ -1,7 +1,10 @@
-//! The words of Floe: identities, offsets, epochs, limits and error codes.
+//! The basic types that all Floe crates share: identifiers, offsets, epochs, limits and error
+//! codes.
 //!
-//! Invariant: no I/O, no clock, no randomness and no async runtime. Every number that
-//! could be confused with another has a newtype; ranges are half-open everywhere.
+//! Invariants:
+//! - The crate uses no I/O, clock, randomness or async runtime.
+//! - Every number that could be confused with another has its own newtype.
+//! - All ranges are half-open.
 
 mod cluster;
 mod error_code;

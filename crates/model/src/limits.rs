@@ -1,19 +1,21 @@
-//! Every limit that two crates must agree on. Bytes and counts, never configuration.
+//! Fixed size and count limits that several crates must agree on. None of them is configurable.
 
 /// Longest topic name, bytes (Kafka's rule).
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// Longest consumer group name, bytes.
 pub const GROUP_NAME_BYTES_MAX: usize = 249;
-/// Default `max.message.bytes`, one record batch as stored: Kafka's, 1 MiB and the 12 bytes in
-/// front of a batch's length.
+/// The default `max.message.bytes`. As in Kafka, it is 1 MiB plus the 12 bytes of a batch's offset
+/// and length fields.
 pub const BATCH_BYTES_DEFAULT: usize = (1 << 20) + 12;
 /// Largest record batch that any setting can allow, bytes.
 pub const BATCH_BYTES_MAX: usize = 8 << 20;
-/// Largest Raft entry, bytes: several batches share one, one batch always fits.
+/// The maximum size of a Raft entry in bytes. An entry can hold several batches, and the largest
+/// batch always fits.
 pub const ENTRY_BYTES_MAX: usize = BATCH_BYTES_MAX + (64 << 10);
 /// Most batches in one Raft entry.
 pub const ENTRY_BATCHES_MAX: usize = 256;
-/// Largest frame on the data and bulk connections and of a native client, bytes.
+/// The maximum frame size in bytes on native client connections and on the data and bulk
+/// connections between nodes.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
 /// Largest frame on a control connection, bytes.
 pub const CONTROL_FRAME_BYTES_MAX: usize = 1 << 20;
@@ -21,13 +23,14 @@ pub const CONTROL_FRAME_BYTES_MAX: usize = 1 << 20;
 pub const TOPIC_PARTITIONS_MAX: u32 = 10_000;
 /// Replicas one partition may have.
 pub const REPLICATION_MAX: u32 = 7;
-/// Raft groups that hold committed offsets. Fixed at formation.
+/// The number of Raft groups that store committed offsets. It is fixed when the cluster is formed.
 pub const OFFSETS_PARTITIONS: u32 = 8;
-/// Batches a partition remembers per producer to answer duplicates (Kafka's rule).
+/// The number of recent batches per producer that a partition remembers to detect duplicates, as in
+/// Kafka.
 pub const PRODUCER_BATCHES_KEPT: usize = 5;
 /// Members one consumer group may have.
 pub const GROUP_MEMBERS_MAX: usize = 10_000;
 /// Longest member id of a consumer group, bytes.
 pub const MEMBER_ID_BYTES_MAX: usize = 512;
-/// Longest text that a member stores beside a committed offset, bytes (Kafka's rule).
+/// The maximum size in bytes of the metadata string of a committed offset, as in Kafka.
 pub const OFFSET_METADATA_BYTES_MAX: usize = 4096;

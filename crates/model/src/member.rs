@@ -1,4 +1,4 @@
-//! What metadata keeps of the members of consumer groups, and hands to their coordinators.
+//! The records of consumer group members that the cluster metadata stores for coordinator failover.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,11 +9,11 @@ use crate::{FencingToken, MemberId};
 pub struct MemberRecord {
     /// Static membership, Kafka's `group.instance.id`.
     pub instance_id: Option<String>,
-    /// Silence after which the member is out.
+    /// The member is removed if it sends no heartbeat for this long.
     pub session_timeout_ms: u32,
-    /// Time the member has to rejoin, or to give partitions up.
+    /// How long the member may take to rejoin or to release partitions during a rebalance.
     pub rebalance_timeout_ms: u32,
-    /// Only its kind of group can read it: topics and preferences as the member sent them.
+    /// The member's subscription, in an encoding that depends on the group protocol.
     pub subscription: Vec<u8>,
     /// KIP-848 epoch; 0 in groups of other kinds.
     pub member_epoch: i32,
@@ -24,6 +24,7 @@ pub struct MemberRecord {
 pub struct PartitionOwner {
     /// The member.
     pub member_id: MemberId,
-    /// Its proof. Kept while the member keeps the partition from generation to generation.
+    /// The owner's fencing token. It stays the same across generations while the member keeps the
+    /// partition.
     pub token: FencingToken,
 }

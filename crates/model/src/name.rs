@@ -1,6 +1,7 @@
-//! Names: topics and consumer groups, with Kafka's rules, and the members of groups.
+//! Validated names of topics, consumer groups and group members.
 //!
-//! Clones share their text, because every change of the metadata clones maps of names.
+//! Clones share the underlying string, because every metadata change clones maps that are keyed by
+//! name.
 
 use std::fmt;
 use std::sync::Arc;
@@ -40,10 +41,10 @@ pub enum InvalidName {
 pub struct TopicName(Arc<str>);
 
 impl TopicName {
-    /// Checks `name` against the rules.
+    /// Validates a topic name.
     ///
     /// # Errors
-    /// The first rule that `name` breaks.
+    /// Returns the first naming rule that `name` violates.
     pub fn new(name: impl Into<String>) -> Result<Self, InvalidName> {
         let name = name.into();
         check_length(&name, TOPIC_NAME_BYTES_MAX)?;
@@ -64,18 +65,19 @@ impl TopicName {
     }
 }
 
-/// A consumer group's name: up to 249 bytes without control characters. The empty name is that of
-/// Kafka clients that read without a group (their default before Kafka 2.2): offsets are stored under
-/// it, and nobody joins it.
+/// A consumer group's name: up to 249 bytes without control characters.
+///
+/// The empty name is allowed because it was the default group id of Kafka clients before version
+/// 2.2. Offsets can be committed under it, but it cannot be joined.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct GroupName(Arc<str>);
 
 impl GroupName {
-    /// Checks `name` against the rules.
+    /// Validates a group name.
     ///
     /// # Errors
-    /// The first rule that `name` breaks.
+    /// Returns the first naming rule that `name` violates.
     pub fn new(name: impl Into<String>) -> Result<Self, InvalidName> {
         let name = name.into();
         if !name.is_empty() {
@@ -100,10 +102,10 @@ impl GroupName {
 pub struct MemberId(Arc<str>);
 
 impl MemberId {
-    /// Checks `id` against the rules.
+    /// Validates a member id.
     ///
     /// # Errors
-    /// The first rule that `id` breaks.
+    /// Returns the first naming rule that `id` violates.
     pub fn new(id: impl Into<String>) -> Result<Self, InvalidName> {
         let id = id.into();
         check_length(&id, MEMBER_ID_BYTES_MAX)?;

@@ -5,7 +5,8 @@ use std::ops::{Add, Sub};
 
 use serde::{Deserialize, Serialize};
 
-/// A record's place in its partition, dense from 0. Ranges of offsets are half-open.
+/// A record's position in its partition. Offsets are consecutive from 0, and offset ranges are
+/// half-open.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -74,7 +75,8 @@ impl fmt::Display for Term {
     }
 }
 
-/// Names one entry of one group for ever: two logs with the same `LogId` agree up to it.
+/// Uniquely identifies a Raft entry. Two logs that contain the same `LogId` are identical up to
+/// that entry.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -85,7 +87,7 @@ pub struct LogId {
     pub index: LogIndex,
 }
 
-/// The Kafka-facing generation of a partition's leader: the Raft term as `i32`.
+/// Kafka's leader epoch of a partition, which is the Raft term as an `i32`.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -93,7 +95,8 @@ pub struct LogId {
 pub struct LeaderEpoch(pub i32);
 
 impl LeaderEpoch {
-    /// The epoch of `term`; `None` above `i32::MAX`, where a node must refuse to lead.
+    /// Converts a Raft term to an epoch. Returns `None` above `i32::MAX`; a node must not lead in
+    /// such a term.
     #[must_use]
     pub fn from_term(term: Term) -> Option<Self> {
         i32::try_from(term.0).ok().map(Self)

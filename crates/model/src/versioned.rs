@@ -1,8 +1,9 @@
-//! A version byte in front of bincode: the form of every command, outcome, snapshot and
-//! subscription of the replicated state machines.
+//! The encoding of replicated commands, outcomes, snapshots and subscriptions: a version byte
+//! followed by bincode.
 //!
-//! Enums are append-only, so one version reads all that older builds of it wrote. Decoding
-//! never panics, refuses trailing bytes, and allocates no more than the stated limit.
+//! Invariants:
+//! - Enum variants are only appended, so a build can read everything that older builds wrote.
+//! - Decoding never panics, rejects trailing bytes, and allocates no more than the given limit.
 
 use bincode::config;
 use serde::Serialize;
@@ -11,7 +12,7 @@ use serde::de::DeserializeOwned;
 /// The only version so far.
 const VERSION: u8 = 1;
 
-/// Why bytes are not what they should be.
+/// The reason why a value could not be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// Nothing at all, not even a version.
@@ -23,7 +24,7 @@ pub enum DecodeError {
         /// The version byte.
         found: u8,
     },
-    /// More bytes than this kind of value may have.
+    /// The input exceeds the size limit for this type of value.
     #[error("{length} bytes exceed the limit of {limit}")]
     TooLong {
         /// Bytes given.
@@ -31,13 +32,13 @@ pub enum DecodeError {
         /// Bytes allowed.
         limit: usize,
     },
-    /// The value ends before the bytes do.
+    /// The input has extra bytes after the value.
     #[error("{excess} bytes follow the value")]
     Trailing {
         /// Bytes left over.
         excess: usize,
     },
-    /// A part that only newer builds know.
+    /// The input has a section that only newer builds understand.
     #[error("section {found} is of a newer build")]
     Section {
         /// Its number.
@@ -56,10 +57,10 @@ pub fn encode(value: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
-/// Reads what [`encode`] wrote, `LIMIT` bytes at most.
+/// Decodes a value that [`encode`] wrote, accepting at most `LIMIT` bytes.
 ///
 /// # Errors
-/// Bytes of another version, too many, or malformed.
+/// Fails if the bytes have an unknown version, are too large or are malformed.
 pub fn decode<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, DecodeError> {
     if bytes.len() > LIMIT {
         return Err(DecodeError::TooLong {

@@ -1,12 +1,14 @@
-//! A record batch as the broker carries it: a small prefix by value and a shared body.
+//! The broker's in-memory form of a record batch: a small owned prefix and a shared body.
 //!
-//! The leader writes base offset and leader epoch into the 21-byte prefix, which lies before the
-//! checksummed bytes; the body, shared with the socket buffer it came in, is never touched.
-//! Invariant: a `StampedBatch` has magic 2, the length it states, and counts that agree with
-//! each other. Its CRC and its records are unchecked until `validate`.
+//! The leader writes the base offset and leader epoch into the 21-byte prefix, which the batch's
+//! CRC does not cover. The body can therefore stay a slice of the socket buffer and is never
+//! modified.
 //!
-//! A shared body keeps the whole buffer it lies in alive. Who slices a body out of a larger
-//! buffer says so (`held_in`), so that bounds on memory can count what is really held.
+//! A slice keeps its whole buffer alive. Code that slices a body out of a larger buffer calls
+//! `held_in`, so that memory limits count the real usage.
+//!
+//! Invariant: a `StampedBatch` has magic 2, a correct length field and consistent counts. Its CRC
+//! and records are not checked until `validate` is called.
 
 use bytes::Bytes;
 use floe_model::{LeaderEpoch, Offset};
@@ -17,18 +19,18 @@ use crate::{BatchError, BatchHeader};
 /// Bytes before the checksummed part: base offset, length, leader epoch, magic, crc.
 pub const BATCH_PREFIX_BYTES: usize = 21;
 
-/// Bytes of the base offset and length fields, which the length does not count.
+/// The size of the base offset and length fields, which the batch length excludes.
 const LENGTH_END: usize = 12;
 const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
 const MAGIC: i8 = 2;
-/// In the body.
+/// The position of the max timestamp field within the body.
 const MAX_TIMESTAMP_AT: usize = 14;
 
-/// A body shorter than its buffer divided by this is copied out of it.
+/// A body that is smaller than `1 / SHARE_MIN` of its buffer is copied instead of shared.
 const SHARE_MIN: usize = 4;
 
-/// A body, and what is dropped with it.
+/// A batch body together with a value that is dropped at the same time.
 struct SharedBody<T> {
     body: Bytes,
     _companion: T,
@@ -45,12 +47,12 @@ impl<T> AsRef<[u8]> for SharedBody<T> {
 pub struct StampedBatch {
     prefix: [u8; BATCH_PREFIX_BYTES],
     body: Bytes,
-    /// Bytes of the allocation that the body keeps alive, as far as it is known.
+    /// The size of the buffer that the body keeps alive, if known, or else the body's own size.
     held_bytes: usize,
 }
 
 impl PartialEq for StampedBatch {
-    /// The same bytes, wherever they lie.
+    /// Compares the bytes of the batches and ignores how they are allocated.
     fn eq(&self, other: &Self) -> bool {
         self.prefix == other.prefix && self.body == other.body
     }
@@ -59,10 +61,10 @@ impl PartialEq for StampedBatch {
 impl Eq for StampedBatch {}
 
 impl StampedBatch {
-    /// Takes one whole batch apart, without copying its body.
+    /// Splits an encoded batch into prefix and body without copying the body.
     ///
     /// # Errors
-    /// What `from_parts` refuses, and bytes shorter than a header.
+    /// Fails if the input is shorter than a batch header or `from_parts` rejects it.
     pub fn split(mut batch: Bytes) -> Result<Self, BatchError> {
         let prefix = *batch.first_chunk().ok_or(BatchError::Truncated {
             actual_bytes: batch.len(),
@@ -71,12 +73,12 @@ impl StampedBatch {
         Self::from_parts(prefix, batch.split_off(BATCH_PREFIX_BYTES))
     }
 
-    /// Joins a prefix and a body. The CRC is not checked.
+    /// Builds a batch from a prefix and a body, without checking the CRC.
     ///
     /// # Errors
-    /// A body shorter than its share of the header, a length field that disagrees with it,
-    /// another magic than 2, or counts that no batch can have. Fewer records than offsets are
-    /// legal: compaction leaves such batches.
+    /// Fails if the header is truncated, the length field is wrong, the magic is not 2, or the
+    /// counts are inconsistent. A batch may have fewer records than offsets, because compaction
+    /// removes records.
     pub fn from_parts(prefix: [u8; BATCH_PREFIX_BYTES], body: Bytes) -> Result<Self, BatchError> {
         let size_bytes = BATCH_PREFIX_BYTES + body.len();
         let held_bytes = body.len();
@@ -117,8 +119,9 @@ impl StampedBatch {
         Ok(batch)
     }
 
-    /// Declares that the body is a slice of a buffer of `buffer_bytes`. A small body is copied out, so that a
-    /// few long-lived bytes do not pin megabytes; a larger one is charged for the whole buffer.
+    /// Declares that the body is a slice of a buffer of `buffer_bytes`. A small body is copied so
+    /// that it does not keep the large buffer alive. A larger body is accounted at the buffer's
+    /// full size.
     #[must_use]
     pub fn held_in(mut self, buffer_bytes: usize) -> Self {
         if self.body.len() < buffer_bytes / SHARE_MIN {
@@ -130,7 +133,8 @@ impl StampedBatch {
         self
     }
 
-    /// Keeps `companion` until nobody has a share of the body any more.
+    /// Keeps `companion`, such as a memory permit, alive until the last reference to the body is
+    /// dropped.
     #[must_use]
     pub fn with_companion(mut self, companion: impl Send + 'static) -> Self {
         let body = std::mem::take(&mut self.body);
@@ -153,15 +157,14 @@ impl StampedBatch {
         self.prefix[LENGTH_END..MAGIC_AT].copy_from_slice(&epoch.0.to_be_bytes());
     }
 
-    /// The same batch with the broker's time for all its records, and a checksum that says so.
+    /// Returns a copy with the timestamp type set to log append time `at_ms`, and a recomputed CRC.
     /// Copies the body.
     #[must_use]
     pub fn with_append_time(&self, at_ms: i64) -> Self {
         self.restamped(LOG_APPEND_TIME, at_ms)
     }
 
-    /// The same batch with another largest timestamp of its records, and a checksum that says so.
-    /// Copies the body.
+    /// Returns a copy with the max timestamp set to `at_ms`, and a recomputed CRC. Copies the body.
     #[must_use]
     pub fn with_max_timestamp(&self, at_ms: i64) -> Self {
         self.restamped(0, at_ms)
@@ -199,7 +202,8 @@ impl StampedBatch {
         )
     }
 
-    /// Offsets the batch takes, at least 1, whatever number of records is left in it.
+    /// The number of offsets that the batch covers. It is at least 1 and can exceed the number of
+    /// records.
     #[must_use]
     pub fn offset_count(&self) -> u32 {
         let last_offset_delta = i32::from_be_bytes(field(&self.body, 2));
@@ -242,7 +246,8 @@ impl StampedBatch {
         self.body.slice(BATCH_HEADER_BYTES - BATCH_PREFIX_BYTES..)
     }
 
-    /// The whole batch in one piece. Copies the body; hot paths write the parts instead.
+    /// Returns the batch as one contiguous buffer. This copies the body, so hot paths write the
+    /// prefix and body separately.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         let mut bytes = Vec::with_capacity(self.size_bytes());
@@ -251,7 +256,7 @@ impl StampedBatch {
         bytes.into()
     }
 
-    /// Whether the body is the one the producer checksummed.
+    /// Whether the body matches the batch's CRC.
     #[must_use]
     pub fn crc_is_valid(&self) -> bool {
         self.stated_crc() == self.computed_crc()
@@ -273,7 +278,7 @@ impl StampedBatch {
         i32::from_be_bytes(field(&self.prefix, 8))
     }
 
-    /// Bytes of the batch whose prefix this is, as it states them.
+    /// The total size of a batch according to the length field in its `prefix`.
     pub(crate) fn stated_size(prefix: &[u8; BATCH_PREFIX_BYTES]) -> Option<usize> {
         let length = i32::from_be_bytes(field(prefix, 8));
         usize::try_from(length)
@@ -295,7 +300,7 @@ impl std::fmt::Debug for StampedBatch {
     }
 }
 
-/// The `N` bytes of `bytes` at `at`, which the caller knows to be there.
+/// Reads `N` bytes at position `at`. The caller must have checked the bounds.
 fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     let mut value = [0; N];
     value.copy_from_slice(&bytes[at..at + N]);

@@ -1,7 +1,8 @@
-//! Builds v2 batches from records.
+//! Builds v2 record batches.
 //!
-//! Records are encoded as they come; compression and checksum are left to `build`, so that a
-//! producer may set its sequence last. The result passes `validate` if there is a record in it.
+//! Records are encoded when they are added. Compression and the checksum are deferred to `build`,
+//! so a producer can set the sequence number last. Every non-empty batch that it builds passes
+//! `validate`.
 
 use bytes::{BufMut, Bytes};
 use floe_model::{ProducerEpoch, ProducerId, Sequence};
@@ -10,7 +11,7 @@ use crate::batch::BATCH_PREFIX_BYTES;
 use crate::header::BATCH_HEADER_BYTES;
 use crate::{Compression, Record, varint};
 
-/// Collects records and makes one batch of them. Keep it below `limits::BATCH_BYTES_MAX`.
+/// Collects records into one batch. The caller must keep the size below `limits::BATCH_BYTES_MAX`.
 #[derive(Debug)]
 pub struct BatchBuilder {
     compression: Compression,
@@ -39,7 +40,7 @@ impl BatchBuilder {
         }
     }
 
-    /// Makes it a batch of an idempotent producer.
+    /// Sets the id, epoch and base sequence of an idempotent producer.
     pub fn producer(
         &mut self,
         id: ProducerId,
@@ -61,7 +62,8 @@ impl BatchBuilder {
             self.base_timestamp_ms = record.timestamp_ms;
         }
         self.max_timestamp_ms = self.max_timestamp_ms.max(record.timestamp_ms);
-        // Wrapping, as the reader adds: any two timestamps have a delta.
+        // Use wrapping arithmetic, as the decoder does, so that any two timestamps have a valid
+        // delta.
         let timestamp_delta_ms = record.timestamp_ms.wrapping_sub(self.base_timestamp_ms);
         let offset_delta = i64::from(self.record_count);
 
@@ -90,7 +92,7 @@ impl BatchBuilder {
         self.record_count += 1;
     }
 
-    /// Bytes of the batch as it would be without compression.
+    /// The size of the batch in bytes before compression.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         BATCH_HEADER_BYTES + self.records.len()
@@ -102,8 +104,8 @@ impl BatchBuilder {
         self.record_count
     }
 
-    /// The whole batch, with base offset 0 and leader epoch -1. One without records is not a
-    /// batch that `StampedBatch` accepts.
+    /// Encodes the batch with base offset 0 and leader epoch -1. `StampedBatch` rejects the result
+    /// if it has no records.
     ///
     /// # Panics
     /// If the batch is larger than `i32::MAX`.

@@ -1,10 +1,11 @@
-//! Compression of the records of a batch, and decompression under a hard cap.
+//! Compresses the records of a batch, and decompresses them with a hard size limit.
 //!
-//! Sizes claimed by compressed bytes are never believed: output grows as it is produced and
-//! stops at the caller's limit, beyond which nothing is reserved but the codec's own state (at
-//! most 13 MiB, the buffers of an LZ4 frame of linked 4 MiB blocks) and the slack of a doubling `Vec`.
-//! Readers are strict where a lenient one would let a batch pass that other clients cannot read:
-//! truncated streams and bytes behind the end are refused.
+//! Invariants:
+//! - Sizes declared in compressed data are not trusted, and output stops at the caller's limit. The
+//!   only additional memory is the spare capacity of the output `Vec` and the codec's state (at
+//!   most 13 MiB, for an LZ4 frame with linked 4 MiB blocks).
+//! - Truncated streams and trailing bytes are rejected, because other clients could not read such a
+//!   batch.
 
 use std::fmt;
 use std::io::{Read, Write};
@@ -20,7 +21,7 @@ mod lz4;
 mod snappy;
 mod zstd;
 
-/// How the records of a batch are compressed. The number is the code in the attributes.
+/// The compression codec of a batch. The discriminant is the code in the batch attributes.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize,
 )]
@@ -30,18 +31,18 @@ pub enum Compression {
     /// As they are.
     #[default]
     None = 0,
-    /// RFC 1952; several members are read as one.
+    /// Gzip (RFC 1952). Concatenated gzip members are decoded as one stream.
     Gzip = 1,
-    /// Snappy blocks in the framing of xerial, as Kafka's Java client writes them; a bare block,
-    /// as some other clients write it, is read too.
+    /// Snappy with the xerial framing that Kafka's Java client writes. The unframed blocks that
+    /// some other clients write are also accepted.
     Snappy = 2,
-    /// The LZ4 frame format; several frames are read as one.
+    /// The LZ4 frame format. Concatenated frames are decoded as one stream.
     Lz4 = 3,
-    /// RFC 8878; several frames are read as one.
+    /// Zstandard (RFC 8878). Concatenated frames are decoded as one stream.
     Zstd = 4,
 }
 
-/// A name that is none of Kafka's compression types.
+/// The name is not one of Kafka's compression types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown compression; known are none, gzip, snappy, lz4 and zstd")]
 pub struct UnknownCompression;
@@ -75,7 +76,7 @@ impl Compression {
         }
     }
 
-    /// The compressed form of `plain`, in the dialect that every Kafka client reads.
+    /// Compresses `plain` in the variant of the format that every Kafka client can read.
     pub(crate) fn compress(self, plain: Vec<u8>) -> Vec<u8> {
         match self {
             Self::None => plain,
@@ -86,7 +87,7 @@ impl Compression {
         }
     }
 
-    /// Refuses what some clients of Kafka cannot read, though it is valid in its format.
+    /// Rejects compressed data that is valid in its format but that some Kafka clients cannot read.
     pub(crate) fn check_dialect(self, packed: &[u8]) -> Result<(), BatchError> {
         match self {
             Self::Lz4 if !lz4::is_for_everybody(packed) => Err(BatchError::Lz4Dialect),
@@ -94,7 +95,8 @@ impl Compression {
         }
     }
 
-    /// The plain form of `packed`: itself if nothing is compressed, else at most `limit_bytes`.
+    /// Decompresses `packed`, failing if the output exceeds `limit_bytes`. Uncompressed input is
+    /// returned without a copy.
     pub(crate) fn decompress(self, packed: Bytes, limit_bytes: usize) -> Result<Bytes, BatchError> {
         let plain = match self {
             Self::None if packed.len() > limit_bytes => Err(Fault::TooLarge),
@@ -143,7 +145,7 @@ fn decompress_gzip(packed: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> 
     Ok(plain)
 }
 
-/// Appends all of `decoder` to `plain`, which may reach `limit_bytes`.
+/// Appends the decoder's output to `plain`, failing if `plain` would exceed `limit_bytes`.
 fn read_up_to(decoder: impl Read, plain: &mut Vec<u8>, limit_bytes: usize) -> Result<(), Fault> {
     // Read one byte past the limit, to tell output that is too large from output that fits exactly.
     let budget = (limit_bytes - plain.len()) as u64 + 1;

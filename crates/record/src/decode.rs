@@ -1,9 +1,11 @@
-//! One record from the uncompressed payload of a batch.
+//! Decodes one record from the uncompressed payload of a batch.
 //!
-//! length varint, attributes i8, timestamp delta varlong, offset delta varint, key and value as
-//! {length varint or -1, bytes}, header count varint, headers as {key length varint, key, value
-//! as above}. The fields must fill the length exactly. Nothing is allocated here: whatever a
-//! count claims, each header takes bytes that are there or ends the read.
+//! Layout: length varint, attributes i8, timestamp delta varlong, offset delta varint, key and
+//! value as {length varint or -1, bytes}, header count varint, headers as {key length varint, key,
+//! value as above}. The fields must fill the length exactly.
+//!
+//! Invariant: decoding allocates nothing. A forged header count is harmless, because decoding fails
+//! as soon as the input runs out.
 
 use crate::{RecordFault, varint};
 
@@ -18,8 +20,7 @@ pub(crate) struct RecordSlices<'a> {
 /// Bytes of the shortest record: six one-byte fields and a length.
 pub(crate) const RECORD_BYTES_MIN: usize = 7;
 
-/// Reads the record at the start of `payload` and advances it. `on_header` gets the
-/// headers in order.
+/// Reads one record and advances `payload` past it. Calls `on_header` for each header in order.
 pub(crate) fn read_record<'a>(
     payload: &mut &'a [u8],
     mut on_header: impl FnMut(&'a [u8], Option<&'a [u8]>),

@@ -1,6 +1,7 @@
-//! A Raft entry and its bytes: the same in the journal, in partition segments and on the wire.
+//! The encoding of a Raft entry, which is the same in the journal, in partition segments and on the
+//! wire.
 //!
-//! The layout is final; another one gets another version byte. Integers are little-endian.
+//! The layout is frozen, and any change needs a new version byte. Integers are little-endian.
 //!
 //! | byte | field | |
 //! |---|---|---|
@@ -17,11 +18,13 @@
 //! | 52 | header_crc u32 | CRC-32C of bytes 0..52, then of the 21-byte prefix of every batch |
 //! | 56 | body | Data: `batch_count` whole Kafka batches, one after the other; Blank: nothing |
 //!
-//! So every byte is covered: sizes, counts and prefixes (a batch's length, stamps and CRC among
-//! them) by `header_crc`, which is checked before an entry is believed; the rest of a batch by
-//! its own CRC, the other bodies by `body_crc`. A batch states its own length, which must lead
-//! exactly to `size_bytes`, so a flipped length reads as damage and not as a torn end. The
-//! batches are contiguous as Kafka has them: a file range of them can be sent as it is.
+//! Invariants:
+//! - Every byte is covered by a checksum. `header_crc` covers the header and each batch's prefix
+//!   (offset, length, epoch and CRC), each batch's own CRC covers the rest of it, and `body_crc`
+//!   covers the other kinds of body.
+//! - The batch lengths must add up to `size_bytes`, so a corrupt length is reported as damage and
+//!   not as a torn write.
+//! - An entry's batches are contiguous and in Kafka's format, so they can be sent unchanged.
 
 use bytes::Bytes;
 use floe_model::{LeaderEpoch, LogId, LogIndex, Offset, Term, limits};
@@ -67,9 +70,10 @@ pub struct Entry {
     pub term: Term,
     /// Place in the log.
     pub index: LogIndex,
-    /// Offset of its first record, or of the next record if it has none.
+    /// The offset of the entry's first record. If it has no records, the offset of the next record
+    /// in the log.
     pub base_offset: Offset,
-    /// Log time, milliseconds since the epoch; never below the entry before.
+    /// The append time in milliseconds since the epoch. It never decreases along the log.
     pub appended_at_ms: i64,
     /// What it carries.
     pub body: EntryBody,
@@ -96,7 +100,7 @@ impl Entry {
         }
     }
 
-    /// The batches of a Data entry, none of other kinds.
+    /// The batches of a `Data` entry. The slice is empty for other kinds.
     #[must_use]
     pub fn batches(&self) -> &[StampedBatch] {
         match &self.body {
@@ -124,9 +128,9 @@ impl Entry {
         )
     }
 
-    /// Gives the entry the offset `base` and each batch its share of what follows, with the
-    /// entry's term as leader epoch. A term without an epoch leaves -1, which `verify_offsets`
-    /// refuses: such a leader must not propose.
+    /// Assigns consecutive offsets starting at `base` to the batches, and sets their leader epoch
+    /// to the entry's term. A term that does not fit in an epoch is stored as -1, which
+    /// `verify_offsets` rejects.
     pub fn stamp_offsets(&mut self, base: Offset) {
         let epoch = LeaderEpoch::from_term(self.term).unwrap_or(LeaderEpoch(-1));
         self.base_offset = base;
@@ -139,10 +143,11 @@ impl Entry {
         }
     }
 
-    /// Checks that every stamp is what `stamp_offsets(base)` would write.
+    /// Checks that the offsets and leader epochs are the ones that `stamp_offsets(base)` would
+    /// assign.
     ///
     /// # Errors
-    /// The first stamp that differs.
+    /// Returns the first offset or epoch that differs.
     pub fn verify_offsets(&self, base: Offset) -> Result<(), EntryError> {
         check_base(base, self.base_offset)?;
         let epoch = LeaderEpoch::from_term(self.term);
@@ -160,7 +165,8 @@ impl Entry {
         Ok(())
     }
 
-    /// Checks what `decode` will demand of sizes and counts. To be asked before proposing.
+    /// Checks the size and batch count limits that `decode` enforces. Call this before proposing
+    /// the entry.
     ///
     /// # Errors
     /// `BatchCount` or `Size`.
@@ -181,8 +187,8 @@ impl Entry {
             }
     }
 
-    /// Appends the entry's bytes to `out`. An entry that breaks `check_limits` encodes to bytes
-    /// that `decode` refuses.
+    /// Appends the encoded entry to `out`. If the entry fails `check_limits`, `decode` will reject
+    /// the result.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         out.reserve(self.encoded_len());
         out.extend_from_slice(&self.header_bytes());
@@ -190,7 +196,7 @@ impl Entry {
             .for_each(|part| out.extend_from_slice(part));
     }
 
-    /// The bytes that follow [`Self::header_bytes`] in the encoded entry, as they lie in memory.
+    /// The parts of the encoded entry that follow [`Self::header_bytes`], borrowed without copying.
     pub fn body_parts(&self) -> impl Iterator<Item = &[u8]> {
         let whole = match &self.body {
             EntryBody::Membership(body) | EntryBody::Control(body) => Some(&body[..]),
@@ -201,12 +207,12 @@ impl Entry {
         whole.into_iter().chain(batches)
     }
 
-    /// Reads the entry at the start of `bytes` and how many bytes it takes. Bodies are slices of
-    /// `bytes`. Checks everything but the CRCs of batches, see `verify_bodies`.
+    /// Decodes the entry at the start of `bytes` and returns it with its encoded size. Bodies are
+    /// slices of `bytes`. Checks everything except the batch CRCs, which `verify_bodies` checks.
     ///
     /// # Errors
-    /// `Incomplete` if the bytes are a proper prefix of what may be an entry; otherwise what is
-    /// wrong with it. Damage to the size field alone can look like either.
+    /// Returns `Incomplete` if more bytes are needed, or another variant if the entry is invalid. A
+    /// corrupt size field can cause either.
     pub fn decode(bytes: &Bytes) -> Result<(Self, usize), EntryError> {
         let header = EntryHeader::read(bytes)?;
         let size_bytes = header.size_bytes;
@@ -223,24 +229,26 @@ impl Entry {
         Ok((header.into_entry(body)?, size_bytes))
     }
 
-    /// Whether every batch has the body its producer checksummed. True for other kinds, whose
-    /// bodies `decode` and `from_wire` have checked.
+    /// Whether every batch matches its CRC. Always true for entries without batches, whose bodies
+    /// are already checked during decoding.
     #[must_use]
     pub fn verify_bodies(&self) -> bool {
         self.batches().iter().all(StampedBatch::crc_is_valid)
     }
 
-    /// The fixed header, checksum included: with the body parts it is the wire form.
+    /// Encodes the fixed header, including its checksum. The header followed by `body_parts` is the
+    /// complete encoding.
     #[must_use]
     pub fn header_bytes(&self) -> [u8; ENTRY_HEADER_BYTES] {
         EntryHeader::of(self).write(self.batches())
     }
 
-    /// Joins a header and its parts: (prefix, body) for every batch of a Data entry, one
-    /// (none, body) for Membership and Control, nothing for Blank. Checks what `decode` does.
+    /// Builds an entry from a header and separate body parts, with the same checks as `decode`. A
+    /// `Data` entry has one `(prefix, body)` part per batch, `Membership` and `Control` entries
+    /// have one part without a prefix, and a `Blank` entry has no parts.
     ///
     /// # Errors
-    /// What `decode` refuses, and parts that do not fit the kind.
+    /// Fails if `decode` would reject the entry, or if the parts do not match its kind.
     pub fn from_wire(
         header: &[u8],
         parts: Vec<(Option<[u8; BATCH_PREFIX_BYTES]>, Bytes)>,
@@ -265,8 +273,8 @@ fn check_base(expected: Offset, found: Offset) -> Result<(), EntryError> {
     }
 }
 
-/// Takes `count` batches from `body` by the lengths they state. Reserves at most what `count`
-/// batches need, which `EntryHeader::read` has bounded.
+/// Splits `body` into `count` batches using their length fields. `EntryHeader::read` has already
+/// bounded `count`, so it is safe to preallocate.
 fn split_batches(body: &Bytes, count: usize) -> Result<Vec<StampedBatch>, EntryError> {
     let mut batches = Vec::with_capacity(count);
     let mut rest = body.clone();

@@ -1,4 +1,5 @@
-//! Why bytes are refused. Every variant is a fact about the bytes; edges map it to their codes.
+//! The errors for invalid batches, records and entries. Each protocol layer maps them to its own
+//! error codes.
 
 use floe_model::{LeaderEpoch, Offset};
 
@@ -29,7 +30,7 @@ pub enum BatchError {
         /// The magic byte.
         magic: i8,
     },
-    /// A count is negative, zero where records are needed, or disagrees with the other.
+    /// The record count or last offset delta is out of range, or the two are inconsistent.
     #[error("batch counts {record_count} records up to offset delta {last_offset_delta}")]
     Counts {
         /// Records the header claims.
@@ -75,7 +76,7 @@ pub enum BatchError {
         /// The format the attributes name.
         compression: Compression,
     },
-    /// LZ4 that Kafka's Java clients do not read.
+    /// The records use an LZ4 variant that Kafka's Java client cannot read.
     #[error(
         "lz4 records have linked blocks, a dictionary or several frames, which Java consumers \
          cannot read: compress them as one frame of independent blocks"
@@ -107,7 +108,7 @@ pub enum BatchError {
 /// What is wrong with one record inside a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFault {
-    /// A field reaches beyond its record, or the record beyond the batch.
+    /// A field extends past the end of its record, or the record past the end of the batch.
     #[error("field reaches beyond the bytes that hold it")]
     Truncated,
     /// A variable-length number has too many bytes or bits.
@@ -119,7 +120,7 @@ pub enum RecordFault {
         /// The value read.
         length: i32,
     },
-    /// The record's own length covers more than its fields.
+    /// The record's declared length is larger than its fields.
     #[error("{count} bytes follow the fields of the record")]
     TrailingBytes {
         /// How many.
@@ -133,16 +134,16 @@ pub enum RecordFault {
     },
 }
 
-/// Why the bytes of a Raft entry are refused.
+/// The reason why an encoded Raft entry is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// The bytes end before the entry does.
     #[error("entry needs {needed} bytes")]
     Incomplete {
-        /// Bytes from the start of the entry that must be there before another try.
+        /// The number of bytes, counted from the start of the entry, needed to continue decoding.
         needed: usize,
     },
-    /// A layout this version does not know; 0 is a stretch of zeroes.
+    /// The entry has an unknown layout version. Version 0 indicates zero-filled space.
     #[error("unknown entry version {version}")]
     Version {
         /// The first byte.
@@ -160,13 +161,14 @@ pub enum EntryError {
         /// The size stated or reached.
         size_bytes: usize,
     },
-    /// No batches, more than `limits::ENTRY_BATCHES_MAX`, or batches where none belong.
+    /// A `Data` entry has no batches or more than `limits::ENTRY_BATCHES_MAX`, or another kind of
+    /// entry has batches.
     #[error("batch count {count} is not possible for this kind")]
     BatchCount {
         /// The count stated or found.
         count: usize,
     },
-    /// The checksum over header and batch prefixes disagrees.
+    /// The checksum of the header and batch prefixes does not match.
     #[error("entry header crc is {stated:08x}, its bytes give {computed:08x}")]
     HeaderCrc {
         /// The field's value.
@@ -174,7 +176,7 @@ pub enum EntryError {
         /// What the bytes give.
         computed: u32,
     },
-    /// The checksum over the body of a Membership or Control entry disagrees.
+    /// The checksum of a `Membership` or `Control` body does not match.
     #[error("entry body crc is {stated:08x}, its bytes give {computed:08x}")]
     BodyCrc {
         /// The field's value.
@@ -190,7 +192,7 @@ pub enum EntryError {
         /// The sum.
         found: u64,
     },
-    /// A base offset is not the one the log prefix gives.
+    /// A base offset does not continue from the preceding entry or batch.
     #[error("base offset {found} where the log gives {expected}")]
     BaseOffset {
         /// What the log gives.
@@ -198,10 +200,10 @@ pub enum EntryError {
         /// What the entry or batch says.
         found: Offset,
     },
-    /// A batch carries another leader epoch than its entry's term.
+    /// A batch's leader epoch differs from its entry's term.
     #[error("batch has leader epoch {found}, its entry {expected:?}")]
     Epoch {
-        /// The epoch of the entry's term; none if the term exceeds what an epoch can hold.
+        /// The epoch for the entry's term, or `None` if the term is too large for an epoch.
         expected: Option<LeaderEpoch>,
         /// What the batch says.
         found: LeaderEpoch,

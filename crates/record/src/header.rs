@@ -1,7 +1,7 @@
-//! The fixed header of a v2 record batch, read from borrowed bytes.
+//! The fixed header of a Kafka v2 record batch.
 //!
-//! All fields are big-endian, as Kafka writes them. Reading checks only that a header is there:
-//! whether the fields agree with the bytes behind them is for `StampedBatch` and `validate`.
+//! All fields are big-endian. Reading checks only that the header is complete. `StampedBatch` and
+//! `validate` check the fields against the rest of the batch.
 //!
 //! | byte | field | byte | field | byte | field |
 //! |---|---|---|---|---|---|
@@ -39,7 +39,7 @@ pub struct BatchHeader {
     pub base_offset: Offset,
     /// Bytes behind this field.
     pub batch_length: i32,
-    /// Epoch of the leader that appended the batch; -1 before that.
+    /// The epoch of the leader that appended the batch, or -1 if it has not been appended yet.
     pub leader_epoch: LeaderEpoch,
     /// Format: 2.
     pub magic: i8,
@@ -49,13 +49,13 @@ pub struct BatchHeader {
     pub attributes: i16,
     /// Offset of the last record minus the base offset. Kept when compaction removes records.
     pub last_offset_delta: i32,
-    /// What the records' timestamp deltas count from, milliseconds since the epoch.
+    /// The base for the records' timestamp deltas, in milliseconds since the epoch.
     pub base_timestamp_ms: i64,
     /// Largest timestamp in the batch.
     pub max_timestamp_ms: i64,
     /// The idempotent producer, or -1.
     pub producer_id: ProducerId,
-    /// The life of that producer, or -1.
+    /// The producer epoch, or -1.
     pub producer_epoch: ProducerEpoch,
     /// Sequence of the first record, or -1.
     pub base_sequence: Sequence,
@@ -80,7 +80,8 @@ impl BatchHeader {
         }
     }
 
-    /// Reads a header in two parts; `body` must hold at least the 40 bytes of its share.
+    /// Reads a header that is split into prefix and body. `body` must contain at least the
+    /// remaining 40 header bytes.
     pub(crate) fn from_parts(prefix: &[u8; 21], mut body: &[u8]) -> Self {
         let mut prefix = prefix.as_slice();
         Self {
@@ -137,7 +138,7 @@ impl BatchHeader {
         self.producer_id.0 >= 0
     }
 
-    /// Sequence of the last record: counts on from `base_sequence`, wrapping from `i32::MAX` to 0.
+    /// The sequence number of the last record. Sequence numbers wrap from `i32::MAX` to 0.
     #[must_use]
     pub fn last_sequence(&self) -> Sequence {
         let sum = i64::from(self.base_sequence.0) + i64::from(self.last_offset_delta);

@@ -1,12 +1,14 @@
-//! Kafka record batches (v2) and the Raft entries that carry them. Sans-I/O.
+//! Encoding and validation of Kafka v2 record batches and the Raft entries that carry them. The
+//! crate does no I/O.
 //!
-//! Invariant: no bytes whatsoever make this crate panic, loop or allocate beyond the limits its
-//! callers pass in; lengths and counts read from bytes are checked against the bytes that are
-//! there before anything is reserved. Record payloads are slices of their input, never copied.
+//! `StampedBatch` keeps a batch's prefix separate from its shared body, so a leader can assign
+//! offsets without copying the body. `Entry` is the single form of a Raft entry in the journal, in
+//! partition segments and on the wire; [`entry`] documents its layout.
 //!
-//! `StampedBatch` is a batch whose broker-written prefix is held by value, so that leaders stamp
-//! offsets without touching the shared body. `Entry` is the one form of a Raft entry in the
-//! journal, in partition segments and on the wire; its byte layout is in [`entry`].
+//! Invariants:
+//! - No input can make this crate panic, loop forever or allocate beyond the caller's limits.
+//!   Lengths and counts are checked against the available bytes before anything is allocated.
+//! - Decoded keys and values are slices of the input or of its decompressed form, never copies.
 
 mod batch;
 mod builder;

@@ -9,7 +9,7 @@ pub struct Record {
     pub timestamp_ms: i64,
     /// The key; none and empty are different.
     pub key: Option<Bytes>,
-    /// The value; none is a tombstone on a compacted topic.
+    /// The value. `None` is a tombstone on a compacted topic.
     pub value: Option<Bytes>,
     /// Headers in the producer's order, duplicates included.
     pub headers: Vec<Header>,
@@ -18,16 +18,16 @@ pub struct Record {
 /// A header of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// UTF-8 by convention; checked by the edge that shows it, not here.
+    /// The header key. It is UTF-8 by convention, but this crate does not check that.
     pub key: Bytes,
     /// The value; none and empty are different.
     pub value: Option<Bytes>,
 }
 
-/// Bytes of the longest encoding of a record's length, timestamp and offset deltas, attributes,
-/// key and value lengths and header count together.
+/// The maximum combined size of a record's length, attributes, timestamp and offset deltas, key and
+/// value lengths, and header count.
 const FIXED_BYTES_MAX: usize = 5 + 1 + 10 + 5 + 5 + 5 + 5;
-/// Bytes of the longest encoding of the two lengths of a header.
+/// The maximum combined size of a header's key length and value length fields.
 const HEADER_FIXED_BYTES_MAX: usize = 5 + 5;
 
 impl Record {

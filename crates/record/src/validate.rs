@@ -1,8 +1,8 @@
-//! Full checks of a batch a producer sent, and the records of a batch a consumer got.
+//! Validates the batches that producers send, and decodes the records of fetched batches.
 //!
-//! `validate` is what stands between a producer and every later consumer of the partition: a
-//! batch that it passes can be read to its last record by any Kafka client. It allocates at most
-//! the decompressed payload.
+//! Invariants:
+//! - Any Kafka client can read every record of a batch that passes `validate`.
+//! - Validation allocates no more than the decompressed payload.
 
 use bytes::Bytes;
 use floe_model::Offset;
@@ -19,16 +19,16 @@ pub struct Limits {
     pub decompressed_bytes_max: usize,
 }
 
-/// Checks all that a consumer will rely on: size, CRC, counts, producer fields, that the records
-/// decompress within the limit and with any client, parse, fill the payload exactly and have offset
-/// deltas 0, 1, 2...
+/// Validates a produced batch: its size, CRC, counts and producer fields. The records must
+/// decompress within the limit in a format that every client supports, parse correctly, fill the
+/// payload exactly, and have consecutive offset deltas starting at 0.
 ///
-/// The header that it returns has the largest timestamp of the records, whatever the batch itself
-/// says: some clients never say it. Whether the batch may be a control batch, carry log append
-/// time, or use this compression is for the caller, who knows where it comes from.
+/// The returned header has the actual largest record timestamp, because some clients do not set
+/// that field. The caller decides whether to allow control batches, log append time and the batch's
+/// compression type.
 ///
 /// # Errors
-/// The first rule the batch breaks.
+/// Returns the first check that fails.
 pub fn validate(batch: &StampedBatch, limits: &Limits) -> Result<BatchHeader, BatchError> {
     let mut header = batch.header();
     let (record_count, last_offset_delta) = (header.record_count, header.last_offset_delta);
@@ -72,15 +72,15 @@ pub fn validate(batch: &StampedBatch, limits: &Limits) -> Result<BatchHeader, Ba
     Ok(header)
 }
 
-/// The records of a batch with their offsets. Keys, values and headers are slices of the batch,
-/// or of its decompressed payload. Checks size and CRC; accepts what compaction leaves, where
-/// offset deltas have gaps. A control batch yields its control record.
+/// Decodes the records of a batch with their offsets, after checking its size and CRC. Keys, values
+/// and headers are slices of the batch or of its decompressed payload. Offset gaps from compaction
+/// are accepted, and a control batch yields its control record.
 ///
-/// Allocates at most 96 bytes for each byte of payload, which a record of empty headers reaches
-/// while its list of headers grows; ordinary records take little more than their payload.
+/// Allocation is at most 96 bytes per payload byte. Only a record made of empty headers reaches
+/// that bound; ordinary records need little more than their payload.
 ///
 /// # Errors
-/// The first rule the batch breaks.
+/// Returns the first check that fails.
 pub fn records(batch: &StampedBatch, limits: &Limits) -> Result<Vec<(Offset, Record)>, BatchError> {
     let header = batch.header();
     let payload = open(batch, &header, limits)?;
@@ -131,7 +131,7 @@ pub fn records(batch: &StampedBatch, limits: &Limits) -> Result<Vec<(Offset, Rec
     Ok(records)
 }
 
-/// The uncompressed records of a batch whose size and CRC hold.
+/// Checks a batch's size and CRC, and returns its decompressed records.
 fn open(batch: &StampedBatch, header: &BatchHeader, limits: &Limits) -> Result<Bytes, BatchError> {
     let (size_bytes, limit_bytes) = (batch.size_bytes(), limits.batch_bytes_max);
     if size_bytes > limit_bytes {

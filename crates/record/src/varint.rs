@@ -1,7 +1,8 @@
-//! Zigzag variable-length integers: 7 bits a byte, least significant first, bit 7 means more.
+//! Zigzag-encoded variable-length integers: 7 bits per byte, least significant first, with the high
+//! bit marking continuation.
 //!
-//! Reading is strict: a number that has more bytes or bits than its type is refused, where some
-//! decoders drop the excess. Advances the slice past what it read.
+//! Decoding is strict: a value with more bytes or bits than its type allows is rejected, not
+//! truncated. The read functions advance the input slice.
 
 use crate::RecordFault;
 

@@ -1,6 +1,7 @@
 //! Proptest strategies for records, batches and entries.
 //!
-//! Every value they make is legal: batches pass `validate`, entries decode to themselves.
+//! Invariant: every generated value is valid. Batches pass `validate`, and entries survive an
+//! encoding round trip.
 
 use bytes::Bytes;
 use floe_model::{LogIndex, Offset, ProducerEpoch, ProducerId, Sequence, Term};
@@ -20,7 +21,8 @@ pub fn any_header() -> impl Strategy<Value = Header> {
     (key, option::of(short_bytes(20))).prop_map(|(key, value)| Header { key, value })
 }
 
-/// A record: none, empty and filled keys and values, any timestamp, few headers.
+/// Generates a record with any timestamp, a few headers, and a null, empty or non-empty key and
+/// value.
 pub fn any_record() -> impl Strategy<Value = Record> {
     let timestamp_ms =
         prop_oneof![4 => 1_600_000_000_000..1_800_000_000_000_i64, 1 => any::<i64>()];
@@ -41,7 +43,7 @@ pub fn any_records() -> impl Strategy<Value = Vec<Record>> {
     vec(any_record(), 1..20)
 }
 
-/// A batch as a producer sends it, idempotent or not, and the records in it.
+/// Generates a producer's batch, which may be idempotent, together with its records.
 pub fn any_batch() -> impl Strategy<Value = (StampedBatch, Vec<Record>)> {
     let producer = option::of((0..i64::MAX, 0..=i16::MAX, 0..=i32::MAX));
     (any_compression(), producer, any_records()).prop_map(|(compression, producer, records)| {

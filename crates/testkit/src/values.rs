@@ -1,16 +1,17 @@
-//! Values that are a pure function of a number, so that a test can tell what it should read.
+//! Deterministic test data derived from a number, so that a test can compute what it expects to
+//! read.
 
 use bytes::Bytes;
 use floe_model::{LogIndex, Offset, Term};
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
 
-/// Milliseconds since the epoch of record 0; record `n` is `n` later.
+/// The timestamp of record 0. Record `n` is `n` milliseconds later.
 const FIRST_TIMESTAMP_MS: i64 = 1_700_000_000_000;
 
-/// `size_bytes` bytes that depend on `number` at every place and hardly compress.
+/// Returns `size_bytes` incompressible pseudo-random bytes that are determined by `number`.
 #[must_use]
 pub fn value(number: u64, size_bytes: usize) -> Bytes {
-    // SplitMix64: each step is a bijection, so that different numbers differ in the first word.
+    // Each `SplitMix64` step is a bijection, so different numbers give different first words.
     let mut state = number;
     let mut bytes = Vec::with_capacity(size_bytes + 8);
     while bytes.len() < size_bytes {
@@ -44,10 +45,10 @@ pub fn batch(first: u64, count: u32, value_bytes: usize) -> StampedBatch {
     batch_of(Compression::None, &records)
 }
 
-/// A batch of these records, not stamped.
+/// Builds a batch of these records without assigning offsets.
 ///
 /// # Panics
-/// If there are none.
+/// If `records` is empty.
 #[must_use]
 pub fn batch_of(compression: Compression, records: &[Record]) -> StampedBatch {
     let mut builder = BatchBuilder::new(compression);
@@ -55,7 +56,8 @@ pub fn batch_of(compression: Compression, records: &[Record]) -> StampedBatch {
     StampedBatch::split(builder.build()).expect("a batch has records")
 }
 
-/// A Data entry of these batches, stamped from `base_offset` on. Its log time is its index.
+/// Builds a `Data` entry from these batches, with offsets starting at `base_offset`. Its append
+/// time equals its index.
 #[must_use]
 pub fn data_entry(
     term: Term,

@@ -1,4 +1,5 @@
-//! A wall clock that can be put wrong. Monotonic time stays right: no machine's jumps.
+//! A wall clock that can be shifted by fault injection. Monotonic time is never affected, as on a
+//! real machine.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! Connections that can be cut at the end that made them.
+//! A network whose outgoing connections can be cut by fault injection.
 //!
-//! A cut holds: reads and writes wait, a new connection is not made, and nothing is lost when
-//! the cut ends, as TCP sends again what was dropped. Whoever waits must have a timeout, as for
-//! a real network. Reading and writing wait apart, since two tasks may do them.
+//! During a cut, reads, writes and new connections block. No data is lost when the cut ends, which
+//! matches TCP retransmission. Callers need timeouts, as on a real network. Reads and writes wait
+//! separately because they may run in different tasks.
 
 use std::future::Future;
 use std::io::{self, IoSlice};
@@ -81,13 +81,13 @@ struct CuttableStream {
     inner: Stream,
     to: Arc<str>,
     faults: Faults,
-    /// The end of the cut that a read waits for.
+    /// The future that a blocked read waits on until the cut ends.
     reading: Option<Hold>,
-    /// The end of the cut that a write waits for.
+    /// The future that a blocked write waits on until the cut ends.
     writing: Option<Hold>,
 }
 
-/// Ready while `to` can be reached; otherwise wakes the task when it can.
+/// Returns `Ready` if `to` is reachable. Otherwise, wakes the task when the cut ends.
 fn poll_reachable(
     hold: &mut Option<Hold>,
     faults: &Faults,

@@ -1,8 +1,10 @@
-//! What a node asks of the process that watches over it, and how that process acts.
+//! The protocol between a node and the parent process that supervises it during fault injection.
 //!
-//! A node cannot kill itself and come back, nor stop and wake itself: its parent can. Requests
-//! are lines on the node's stdout, which the parent reads. Invariant: a node ends with its
-//! parent, however that ends, so that nobody is left who holds its files and ports.
+//! A node cannot restart itself after a kill or resume itself after a pause, so it asks its parent.
+//! Each request is one line on the node's stdout.
+//!
+//! Invariant: a supervised node is killed when its parent exits, so no orphan keeps holding its
+//! files and ports.
 
 use std::fmt;
 use std::io::{self, Write as _};
@@ -12,25 +14,25 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::process::end_with_parent;
 
-/// A request of a node to its supervisor.
+/// A request from a node to its supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SupervisorRequest {
-    /// Kill me (SIGKILL) and start me again after this time.
+    /// Kill the node with SIGKILL and restart it after a delay.
     Kill {
         /// Time without a process.
         down: Duration,
     },
-    /// Stop me (SIGSTOP) and let me go on after this time.
+    /// Pause the node with SIGSTOP and resume it after a delay.
     Pause {
         /// Time stopped.
         length: Duration,
     },
-    /// My disk is being broken: if I stop by myself, start me again.
+    /// A disk fault is being injected. Restart the node if it exits.
     MayFail,
 }
 
 impl SupervisorRequest {
-    /// Reads a line of a node; none when it is no request.
+    /// Parses a line of a node's output. Returns `None` if the line is not a request.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
         let mut words = line.split_whitespace();
@@ -63,19 +65,20 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// Ties this process to its parent `process_id`: it is killed when that one ends.
+    /// Attaches to the parent process `process_id`, so that this process is killed when the parent
+    /// exits.
     ///
     /// # Errors
-    /// The parent is another process, so it has ended already.
+    /// Fails if `process_id` is not the current parent, which means that it has already exited.
     pub fn attach(process_id: u32) -> io::Result<Self> {
         end_with_parent(process_id)?;
         Ok(Self { _attached: () })
     }
 
-    /// Passes a request on.
+    /// Sends a request to the supervisor.
     ///
     /// # Errors
-    /// The supervisor does not read.
+    /// Fails if the supervisor has closed the pipe.
     pub fn ask(&self, request: SupervisorRequest) -> io::Result<()> {
         let mut line = io::stdout().lock();
         writeln!(line, "{request}")?;
@@ -94,10 +97,10 @@ pub enum ProcessSignal {
     Terminate,
 }
 
-/// Sends a signal.
+/// Sends a signal to a process.
 ///
 /// # Errors
-/// There is no such process, or it is not ours.
+/// Fails if the process does not exist or this process may not signal it.
 pub fn signal_process(process_id: u32, signal: ProcessSignal) -> io::Result<()> {
     let raw = i32::try_from(process_id).ok();
     let pid = raw.and_then(Pid::from_raw).ok_or(io::ErrorKind::NotFound)?;

@@ -1,6 +1,6 @@
-//! A file system that can fail syncs, be full or be slow.
+//! A file system wrapper that injects failed syncs, a full disk or slow I/O.
 //!
-//! An operation that fails changes nothing: what it was given is not on the disk.
+//! Invariant: an operation that fails because of an injected fault writes nothing.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -25,14 +25,14 @@ impl BreakableVfs {
     }
 }
 
-/// What a fault does to a call that it concerns.
+/// Applies a fault to the current call by failing or delaying it.
 fn suffer(fault: Option<DiskFault>) -> io::Result<()> {
     match fault {
         None => Ok(()),
         Some(DiskFault::SyncFails) => Err(Errno::IO.into()),
         Some(DiskFault::Full) => Err(Errno::NOSPC.into()),
         Some(DiskFault::Slow(delay)) => {
-            // Callers of files run where blocking is allowed.
+            // Sleeping is fine, because file operations run on threads that may block.
             std::thread::sleep(delay);
             Ok(())
         }
@@ -103,7 +103,7 @@ impl Vfs for BreakableVfs {
 
 struct BreakableFile {
     inner: Arc<dyn VfsFile>,
-    /// Its writes are durable when they return.
+    /// Whether the file was opened for synchronous writes.
     is_synchronous: bool,
     faults: Faults,
 }

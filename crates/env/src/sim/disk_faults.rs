@@ -1,7 +1,7 @@
-//! What can go wrong with a simulated disk while its machine runs.
+//! Fault injection for the simulated disk.
 //!
-//! Each fault belongs to one disk and may begin and end at any time; a crash ends those that a
-//! restarted machine would not meet again.
+//! Each fault applies to one disk and can be set or cleared at any time. A simulated crash clears
+//! the transient faults: the operation budget, failing syncs and stalls.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,13 +13,13 @@ use super::file_state::{FileState, SECTOR_BYTES};
 use super::vfs::Node;
 
 impl SimVfs {
-    /// Lets `operations` more changes happen, then fails every one with EIO, as if the machine
-    /// had stopped at exactly that boundary. `None` lifts the limit.
+    /// Allows `operations` more modifying operations and then fails all further ones with EIO,
+    /// which simulates a crash at exactly that point. `None` removes the limit.
     pub fn set_budget(&self, operations: Option<u64>) {
         self.disk.lock().budget = operations;
     }
 
-    /// Sets how much the disk holds; less than what is there refuses all growth.
+    /// Sets the disk's capacity. If it is below the current usage, no file can grow.
     pub fn set_capacity(&self, capacity_bytes: u64) {
         self.disk.lock().capacity_bytes = capacity_bytes;
     }
@@ -30,57 +30,59 @@ impl SimVfs {
         self.disk.lock().fail_syncs = fail;
     }
 
-    /// Makes syncs succeed and do nothing: a broken disk that no software can notice. Shows that a
-    /// test which cuts the power would find data that was acknowledged too early.
+    /// Makes syncs report success without persisting anything. Tests use this to prove that they
+    /// would detect data that was acknowledged before it was durable.
     pub fn set_lies(&self, lies: bool) {
         self.disk.lock().lies = lies;
     }
 
-    /// Chooses what is read after a failed sync: with `true` what was written, as on ext4 and XFS,
-    /// though no later sync writes it; otherwise what is on the disk, as on Btrfs.
+    /// Selects what reads return after a failed sync. With `true` they return the unsynced data, as
+    /// on ext4 and XFS, although no later sync persists it. With `false` they return the data on
+    /// disk, as on Btrfs.
     pub fn set_shows_lost(&self, shows: bool) {
         self.disk.lock().shows_lost = shows;
     }
 
-    /// Chooses whether data lost in a failed sync can be read only once, as if memory pressure then evicted it.
+    /// If set, data lost in a failed sync can be read only once, as if it were then evicted from
+    /// the page cache.
     pub fn set_evicts(&self, evicts: bool) {
         self.disk.lock().evicts = evicts;
     }
 
-    /// Makes the disk one that writes changed blocks elsewhere, as Btrfs and ZFS do: on a full one nothing
-    /// can be overwritten.
+    /// Simulates a copy-on-write file system such as Btrfs or ZFS, where overwrites also fail when
+    /// the disk is full.
     pub fn set_copies_on_write(&self, copies: bool) {
         self.disk.lock().copies_on_write = copies;
     }
 
-    /// Makes the disk one whose files cannot be opened with `direct_sync`, as some filesystems are.
+    /// Simulates a file system that does not support direct I/O.
     pub fn set_refuses_direct(&self, refuses: bool) {
         self.disk.lock().refuses_direct = refuses;
     }
 
-    /// Makes the next `count` syncs fail with EIO and those behind them succeed, as a kernel does
-    /// that reports a failed write-back once.
+    /// Makes the next `count` syncs fail with EIO and later ones succeed, like a kernel that
+    /// reports a writeback error only once.
     pub fn fail_next_syncs(&self, count: u32) {
         self.disk.lock().failing_syncs = count;
     }
 
-    /// Lets every step of I/O take up to twice `stall` more, on average `stall`.
+    /// Adds a random delay to every I/O step, averaging `stall` and at most twice that.
     pub fn set_stall(&self, stall: Duration) {
         self.disk.lock().stall = stall;
     }
 
-    /// What a step of I/O takes besides, on average.
+    /// The average extra delay of an I/O step.
     #[must_use]
     pub fn stall(&self) -> Duration {
         self.disk.lock().stall
     }
 
-    /// Flips one bit in each of `count` randomly chosen places, durably: in files below `dir`
-    /// whose names end with `suffix`, where something is written. Returns how many it found.
+    /// Simulates bit rot by flipping up to `count` random bits in the written parts of files under
+    /// `dir` whose names end with `suffix`. Returns the number of bits flipped.
     ///
-    /// Spares the newest `direct_sync` write. Rot there looks like a torn write, so that a log forgets
-    /// its last acknowledged entries; together with the loss of the one leader that knows better that is
-    /// more than the design bears.
+    /// The latest `direct_sync` write is spared. Corruption there is indistinguishable from a torn
+    /// write, so the log would silently lose acknowledged entries. Combined with the loss of the
+    /// leader, that is outside Floe's fault model.
     pub fn rot(&self, dir: &Path, suffix: &str, count: u32) -> u32 {
         let mut disk = self.disk.lock();
         let rng = disk.rng.clone();
@@ -114,7 +116,7 @@ impl SimVfs {
         hurt
     }
 
-    /// Replaces the disk by an empty one, while the machine is off.
+    /// Replaces the disk with an empty one. Call it only while the host is stopped.
     pub fn wipe(&self) {
         let mut disk = self.disk.lock();
         let root = BTreeMap::from([(PathBuf::from("/"), Node::Dir)]);
@@ -125,7 +127,7 @@ impl SimVfs {
         disk.files.fill_with(FileState::default);
     }
 
-    /// Whether a write of several sectors is on its way, which a power cut may tear.
+    /// Whether a multi-sector write is in flight, which a power failure could tear.
     #[must_use]
     pub fn is_writing(&self) -> bool {
         let disk = self.disk.lock();

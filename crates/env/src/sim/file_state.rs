@@ -1,7 +1,7 @@
-//! The content of one simulated file: what is seen, and what a power cut leaves of it.
+//! The contents of one simulated file: `live` is what reads return, and `durable` is what survives
+//! a power failure.
 //!
-//! Invariant: `live` and `durable` differ at most inside `dirty`, in length, and where a sync
-//! failed.
+//! Invariant: the two differ only within `dirty`, in their length, and where a sync failed.
 
 use std::ops::Range;
 
@@ -15,15 +15,15 @@ pub(super) const SECTOR_BYTES: usize = 512;
 pub(super) struct FileState {
     pub(super) live: Vec<u8>,
     pub(super) durable: Vec<u8>,
-    /// The bytes that may differ from `durable`: one range around all that was written, cut or
-    /// grown since the last sync.
+    /// A single range that covers all bytes written, truncated or appended since the last sync.
     pub(super) dirty: Range<usize>,
-    /// The last `direct_sync` write: where, and what was there before. A crash may still tear it.
+    /// The position and previous contents of the last `direct_sync` write, which a crash can still
+    /// tear.
     pub(super) in_flight: Option<(usize, Vec<u8>)>,
 }
 
 impl FileState {
-    /// These bytes may differ from what is durable.
+    /// Marks a byte range as dirty.
     pub(super) fn touch(&mut self, bytes: Range<usize>) {
         if self.dirty.is_empty() {
             self.dirty = bytes;
@@ -40,7 +40,8 @@ impl FileState {
         }
     }
 
-    /// Flips bits of one byte, on the disk itself. `false` when there is no such byte.
+    /// Flips the `mask` bits of one byte, both in the cache and on disk. Returns `false` if the
+    /// byte does not exist.
     pub(super) fn flip(&mut self, at: usize, mask: u8) -> bool {
         let Some(live) = self.live.get_mut(at) else {
             return false;
@@ -63,7 +64,7 @@ impl FileState {
     pub(super) fn lose_unsynced(&mut self, plan: CrashPlan, rng: &Rng) {
         let mut kept = std::mem::take(&mut self.durable);
         if let Some((offset, before)) = self.in_flight.take() {
-            // The write was issued and not yet seen to finish: any of its sectors may be old.
+            // The write had not completed, so any of its sectors may still have the old contents.
             for (place, sector) in before.chunks(SECTOR_BYTES).enumerate() {
                 if plan == CrashPlan::LoseUnsynced || rng.chance(0.5) {
                     let at = offset + place * SECTOR_BYTES;

@@ -1,8 +1,8 @@
-//! Holds a simulated process still, as SIGSTOP does a real one.
+//! Pauses a simulated process, as SIGSTOP pauses a real one. All of a host's tasks, I/O threads and
+//! sockets pass through its gate.
 //!
-//! Invariant: while the gate is shut nothing that passes through it goes on, and time does: what
-//! waits for a moment finds it gone by when the gate opens. Tasks, I/O threads and sockets of a
-//! host pass through the gate of its process.
+//! Invariant: while the gate is shut, none of them makes progress, but time keeps advancing. Timers
+//! that expire during the pause fire when the gate opens.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use parking_lot::Mutex;
 
-/// The gate of one process. Clones are the same gate, which is open at first.
+/// The gate of one simulated process. It starts open, and clones share its state.
 #[derive(Clone, Debug, Default)]
 pub struct Gate {
     state: Arc<Mutex<State>>,
@@ -24,12 +24,12 @@ struct State {
 }
 
 impl Gate {
-    /// Holds everything from now on.
+    /// Pauses the process.
     pub fn shut(&self) {
         self.state.lock().is_shut = true;
     }
 
-    /// Lets everything go on.
+    /// Resumes the process.
     pub fn open(&self) {
         let waiting = {
             let mut state = self.state.lock();
@@ -39,7 +39,7 @@ impl Gate {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// Whether everything is held.
+    /// Whether the process is paused.
     #[must_use]
     pub fn is_shut(&self) -> bool {
         self.state.lock().is_shut
@@ -63,7 +63,7 @@ impl Gate {
         poll_fn(|context| self.poll_pass(context)).await;
     }
 
-    /// The same future, which is polled only while the gate is open.
+    /// Runs `held`, polling it only while the gate is open.
     pub async fn hold<F: Future>(self, held: F) -> F::Output {
         let mut held = pin!(held);
         poll_fn(move |context| {

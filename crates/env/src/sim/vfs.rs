@@ -1,9 +1,9 @@
-//! A file system in memory that forgets what was not synced.
+//! An in-memory file system that loses unsynced data in a simulated crash.
 //!
-//! Sits under the same trait as the real one. A crash keeps, of every file, what was synced and
-//! a random part of the rest, cut at 512-byte sectors and written in any order; of every
-//! directory the names that were synced. Files opened with `direct_sync` are durable per write,
-//! except that the last write to each may be torn until [`SimVfs::settle`] says that it is over.
+//! After a power failure, each file keeps its synced data and, depending on the [`CrashPlan`], a
+//! random subset of its unsynced 512-byte sectors. Each directory keeps only its synced entries.
+//! Writes to a `direct_sync` file are durable immediately, except that the latest one can be torn
+//! until [`SimVfs::settle`] is called.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -20,11 +20,11 @@ use crate::{DirEntry, DirLock, OpenMode, Rng, Vfs, VfsFile};
 /// What a crash does to data that was not synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashPlan {
-    /// The process dies, the machine lives on: everything written stays.
+    /// Only the process crashes, so all written data is kept.
     Process,
-    /// Power fails: all that was not synced is lost.
+    /// The power fails, and all unsynced data is lost.
     LoseUnsynced,
-    /// Power fails: of what was not synced a random set of sectors survives.
+    /// The power fails, and a random subset of the unsynced sectors survives.
     KeepRandomSectors,
 }
 
@@ -36,33 +36,35 @@ pub struct SimVfs {
 }
 
 pub(super) struct Disk {
-    /// Directories with the names that survive a power cut and those visible now.
+    /// The directory entries that are visible now. `durable` holds those that survive a power
+    /// failure.
     pub(super) live: BTreeMap<PathBuf, Node>,
     pub(super) durable: BTreeMap<PathBuf, Node>,
     pub(super) files: Vec<FileState>,
     pub(super) rng: Rng,
     pub(super) capacity_bytes: u64,
-    /// Operations that change the disk, counted from the last `set_budget`.
+    /// The number of modifying operations that may still succeed. See `set_budget`.
     pub(super) budget: Option<u64>,
     pub(super) fail_syncs: bool,
-    /// Syncs to come that fail although those behind them succeed.
+    /// The number of upcoming syncs that will fail.
     pub(super) failing_syncs: u32,
-    /// What every step of I/O takes besides.
+    /// The average extra delay of an I/O step.
     pub(super) stall: Duration,
     pub(super) lies: bool,
     /// After a failed sync the data stays visible.
     pub(super) shows_lost: bool,
-    /// But only until it is read.
+    /// Whether data lost in a failed sync disappears after it is first read.
     pub(super) evicts: bool,
-    /// What is overwritten needs as much room as what is new.
+    /// Whether overwriting data needs free space, as on a copy-on-write file system.
     pub(super) copies_on_write: bool,
-    /// No file opens past the page cache.
+    /// Whether opening a file for direct I/O fails.
     pub(super) refuses_direct: bool,
     /// Bytes handed out by reads.
     bytes_read: u64,
     /// Files with a write in flight.
     pub(super) in_flight: Vec<usize>,
-    /// The newest `direct_sync` write, by file, and while that is in flight the one before.
+    /// The file and range of the latest `direct_sync` write and, while it is in flight, of the
+    /// previous one.
     pub(super) newest: Vec<(usize, Range<usize>)>,
     locked: BTreeMap<PathBuf, u64>,
     generation: u64,
@@ -104,8 +106,8 @@ impl SimVfs {
         }
     }
 
-    /// Ends the writes in flight: whoever issued them has seen that they are done. The driver of
-    /// [`IoMachine`](crate::IoMachine)s calls it before a step.
+    /// Marks all in-flight writes as complete, so that a crash can no longer tear them. The driver
+    /// of each [`IoMachine`](crate::IoMachine) calls this before every step.
     pub fn settle(&self) {
         let mut disk = self.disk.lock();
         let settled = disk.newest.len().saturating_sub(1);
@@ -121,7 +123,7 @@ impl SimVfs {
         self.disk.lock().bytes_read
     }
 
-    /// Stops the host. Files opened before are dead; locks are released.
+    /// Simulates a crash of the host. Open file handles become invalid, and locks are released.
     pub fn crash(&self, plan: CrashPlan) {
         self.disk.lock().crash(plan);
     }
@@ -369,7 +371,7 @@ struct SimFile {
 }
 
 impl SimFile {
-    /// A handle of before the crash belongs to a process that no longer exists.
+    /// Fails if the handle was opened before the last simulated crash.
     fn alive(&self, disk: &Disk) -> io::Result<()> {
         if disk.generation == self.generation {
             Ok(())
@@ -456,7 +458,8 @@ impl VfsFile for SimFile {
         let file = &mut disk.files[self.id];
         file.in_flight = None;
         if fail {
-            // The kernel forgets that the pages are dirty: a second sync would lie.
+            // Like Linux, mark the pages clean after a failed sync, so that a second sync succeeds
+            // without writing them.
             file.dirty = 0..0;
             if !shows_lost {
                 file.live.clone_from(&file.durable);

@@ -1,12 +1,12 @@
-//! What members of protocol type `consumer` say to each other, as far as the broker looks.
+//! Parses the subscriptions and assignments of Kafka's `consumer` protocol type.
 //!
-//! A subscription begins with a version (i16) and the topics as an array of strings, an
-//! assignment with a version and an array of topics with their partitions. Nothing else in
-//! this crate looks into bytes of members.
+//! A subscription starts with a version (i16) and an array of topic names. An assignment starts
+//! with a version and an array of topics with their partitions. Later fields are ignored. The rest
+//! of this crate treats these bytes as opaque.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The topics of a subscription; `None` if the bytes are none.
+/// Returns the topics in an encoded subscription, or `None` if it is malformed.
 #[must_use]
 pub fn subscribed_topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
     let (version, mut rest) = metadata.split_first_chunk::<2>()?;
@@ -21,7 +21,7 @@ pub fn subscribed_topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
     Some(topics)
 }
 
-/// The partitions of an assignment by topic; `None` if the bytes are none.
+/// Returns the partitions in an encoded assignment by topic, or `None` if it is malformed.
 #[must_use]
 pub fn assigned_partitions(assignment: &[u8]) -> Option<BTreeMap<String, Vec<u32>>> {
     let (version, mut rest) = assignment.split_first_chunk::<2>()?;

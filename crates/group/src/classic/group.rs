@@ -1,10 +1,11 @@
-//! The membership of one classic group: events in, actions out.
+//! The state machine of one classic group, which turns events into actions for the coordinator.
 //!
-//! Joins are in `join`, what members do within a generation in `sync`, the phases in
-//! `rebalance`, and what follows when a decision is replicated in `milestones`.
+//! `join` handles JoinGroup. `sync` handles SyncGroup, Heartbeat, LeaveGroup and commit validation.
+//! `rebalance` moves the group between phases, and `milestones` applies a change once it has been
+//! replicated.
 //!
-//! Invariant: while a step is on its way the members are as it described them. What would
-//! change them waits in `deferred`, in order.
+//! Invariant: the member list does not change while a proposal is being replicated. Requests that
+//! would change it wait in `deferred`, in arrival order.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,13 +18,14 @@ use crate::{
     Record, Refusal, Replication, Ticket,
 };
 
-/// Questions that wait behind one step; more are answered `Loading`.
+/// The maximum number of requests that wait for replication. Further requests are refused with
+/// `Loading`.
 const DEFERRED_MAX: usize = 10_000;
 
-/// What a node allows.
+/// The node's settings for classic groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// How long an empty group waits for more members after the first joined.
+    /// How long an empty group waits for more members after the first one joins.
     pub initial_rebalance_delay_ms: u32,
     /// The shortest session timeout.
     pub session_timeout_ms_min: u32,
@@ -42,7 +44,7 @@ impl Default for Limits {
     }
 }
 
-/// How far the generation is.
+/// The rebalance phase of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// No members.
@@ -51,18 +53,18 @@ pub(super) enum Phase {
     Preparing,
     /// The leader computes the assignment.
     Completing,
-    /// Everybody has an assignment.
+    /// Every member has an assignment.
     Stable,
 }
 
-/// Until when an empty group gathers members.
+/// The initial rebalance delay, during which a previously empty group waits for more members.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct GatheringWindow {
-    /// The window ends.
+    /// The end of the current window.
     pub(super) until_ms: u64,
-    /// No window ends later.
+    /// The latest time to which the window can be extended.
     pub(super) end_ms: u64,
-    /// Somebody joined in the window.
+    /// Whether a member joined during the current window.
     pub(super) is_grown: bool,
 }
 
@@ -71,27 +73,30 @@ pub(super) struct GatheringWindow {
 pub struct ClassicGroup {
     pub(super) limits: Limits,
     pub(super) replication: Replication,
-    /// Of its members, or of the last ones; empty if there never were any.
+    /// The protocol type of the current or most recent members. Empty if the group never had any.
     pub(super) protocol_type: String,
-    /// Of this generation.
+    /// The protocol selected for the current generation.
     pub(super) protocol: String,
-    /// Of this generation, as long as it is a member.
+    /// The leader of the current generation, or `None` if it has left.
     pub(super) leader: Option<MemberId>,
     pub(super) members: Members<Member>,
-    /// Ids given to new members that are to come back with them, and until when.
+    /// Member ids that were issued to new members that have yet to rejoin with them, with their
+    /// expiry times.
     pub(super) promised: BTreeMap<MemberId, u64>,
     pub(super) phase: Phase,
-    /// Preparing: when those who did not join are out. Completing: those who did not sync.
+    /// The time at which members are removed if they have not joined (in `Preparing`) or synced (in
+    /// `Completing`).
     pub(super) deadline_ms: u64,
     pub(super) gathering: Option<GatheringWindow>,
     pub(super) deferred: VecDeque<(Ticket, Question)>,
-    /// The pending join of a static member that is replacing its former id, and whether it may skip the assignment.
+    /// The pending join of a static member that is replacing its old member id, and whether the
+    /// client supports skipping the assignment.
     pub(super) returning: Option<(Ticket, bool)>,
 }
 
 impl ClassicGroup {
-    /// A group without members. `generation` is where its counter stands: 0 if it never was, or the
-    /// last one of a deleted group.
+    /// Creates an empty group. `generation` is 0 for a new group, or the last generation of a
+    /// deleted group with the same name.
     #[must_use]
     pub fn new(group: GroupName, generation: Generation, limits: Limits) -> Self {
         Self {
@@ -110,8 +115,9 @@ impl ClassicGroup {
         }
     }
 
-    /// Defers joins, syncs and leaves while a step is being replicated. While the first fence is loading it
-    /// defers every request, except that a commit is refused so that the client retries.
+    /// Handles or defers a request. Joins, syncs and leaves are deferred while a change is being
+    /// replicated. While the group is loading, all requests are deferred except commits, which are
+    /// refused so that the client retries.
     fn arrive(
         &mut self,
         now_ms: u64,
@@ -149,7 +155,8 @@ impl ClassicGroup {
             | Question::NativeHeartbeat(_)
             | Question::NativeLeave(_) => Err(Refusal::Invalid),
         };
-        // Whoever has no answer yet waits for the generation or for its assignment.
+        // A request without an answer is answered later, when the generation or assignment is
+        // ready.
         let answer = answer.transpose();
         actions.extend(answer.map(|answer| Action::Answer(ticket, answer)));
     }
@@ -157,7 +164,8 @@ impl ClassicGroup {
 
 impl Membership for ClassicGroup {
     fn restore(&mut self, now_ms: u64, record: Record) -> Vec<Action> {
-        // The record keeps the protocol type only in its members, so an empty group defaults to `consumer`.
+        // The protocol type is stored only with each member, so an empty group defaults to
+        // `consumer`.
         CONSUMER.clone_into(&mut self.protocol_type);
         for (member_id, recorded) in &record.members {
             let Some((mut member, protocol_type, is_leader)) = Member::restored(recorded, now_ms)
@@ -175,7 +183,8 @@ impl Membership for ClassicGroup {
         }
         self.phase = match () {
             () if self.members.is_empty() => Phase::Empty,
-            // The leader names every member, so that a stored assignment is recognised.
+            // A stored assignment has an entry for every member, so equal counts mean that the
+            // leader has synced.
             () if record.assignments.len() == record.members.len() => Phase::Stable,
             () => Phase::Completing,
         };
@@ -239,7 +248,7 @@ impl Membership for ClassicGroup {
 
     fn state(&self) -> GroupState {
         match self.phase {
-            // The generation without members may be on its way.
+            // Report `Empty` even if the empty generation is still being replicated.
             _ if self.members.is_empty() => GroupState::Empty,
             Phase::Empty => GroupState::Empty,
             Phase::Preparing => GroupState::PreparingRebalance,

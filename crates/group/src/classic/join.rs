@@ -1,7 +1,7 @@
-//! JoinGroup: who becomes a member of the next generation.
+//! Handles JoinGroup, which admits members to the next generation of a classic group.
 //!
-//! Invariant: who brings an instance id under another id replaces the member that had it, which is
-//! out from then on.
+//! Invariant: a static member that joins with a known instance id and no member id replaces the
+//! previous holder of that instance id, which is fenced from then on.
 
 use floe_model::MemberId;
 
@@ -12,11 +12,12 @@ use super::{Join, JoinReply, Protocol, vote};
 use crate::client::{self, Member as _};
 use crate::{Action, Answer, CONSUMER, Proposal, Refusal, Ticket};
 
-/// Protocols that one member may support.
+/// The maximum number of protocols that one member may list.
 const PROTOCOLS_MAX: usize = 64;
 
 impl ClassicGroup {
-    /// The answer, unless it comes with the generation.
+    /// Handles a JoinGroup request. Returns `None` if the response must wait for the next
+    /// generation.
     pub(super) fn join(
         &mut self,
         now_ms: u64,
@@ -75,7 +76,7 @@ impl ClassicGroup {
         Ok(None)
     }
 
-    /// A member that this coordinator knows.
+    /// Handles a JoinGroup request from an existing member.
     fn rejoin(
         &mut self,
         now_ms: u64,
@@ -89,9 +90,10 @@ impl ClassicGroup {
         let is_same = member.protocols == now.protocols;
         let stays = match self.phase {
             Phase::Preparing | Phase::Empty => false,
-            // Its answer got lost.
+            // An unchanged join is a retry after a lost response.
             Phase::Completing => is_same,
-            // The leader joins again when it wants to assign anew.
+            // A join from the leader always starts a rebalance, because that is how it requests a
+            // new assignment.
             Phase::Stable => is_same && !is_leader,
         };
         if stays {
@@ -106,7 +108,8 @@ impl ClassicGroup {
         None
     }
 
-    /// A static member that comes back without its id: the one in `returning`.
+    /// Handles a restarted static member, which joins without a member id. Its request is stored in
+    /// `returning`.
     fn replace(
         &mut self,
         now_ms: u64,
@@ -137,14 +140,14 @@ impl ClassicGroup {
         }
     }
 
-    /// Calls the others after somebody joined, if that is not done already.
+    /// Starts a rebalance after a join, unless one is already being prepared.
     fn prepare_with(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         if self.phase != Phase::Preparing {
             self.prepare(now_ms, actions);
         }
     }
 
-    /// Whether the assignment stands if a member with `protocols` takes the place of `former`.
+    /// Whether the current assignment stays valid if a member with `protocols` replaces `former`.
     fn is_unchanged_by(&self, former: &MemberId, protocols: &[Protocol]) -> bool {
         let others = self.members.iter().filter(|(id, _)| *id != former);
         let mut all: Vec<_> = others.map(|(_, one)| one.protocols.as_slice()).collect();
@@ -177,7 +180,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What a member hears of the generation it is in.
+    /// Builds the JoinGroup response for a member of the current generation.
     pub(super) fn join_reply(&self, member_id: &MemberId) -> JoinReply {
         let is_leader = self.leader.as_ref() == Some(member_id);
         let members = self.members.iter().filter(|_| is_leader);

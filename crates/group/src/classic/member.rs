@@ -1,4 +1,4 @@
-//! One member of a classic group as its coordinator knows it.
+//! The coordinator's state for one member of a classic group.
 
 use floe_model::{MemberId, MemberRecord};
 
@@ -43,8 +43,8 @@ impl Member {
         }
     }
 
-    /// A member of a former coordinator, with its protocol type and whether it led; `None` if
-    /// its profile cannot be read, in which case it has to join again.
+    /// Restores a member from its metadata record, along with its protocol type and whether it was
+    /// the leader. Returns `None` if the record cannot be decoded; the member must then rejoin.
     pub(super) fn restored(record: &MemberRecord, now_ms: u64) -> Option<(Self, String, bool)> {
         let profile = Profile::decode(&record.subscription).ok()?;
         let client = Client::restored(record, profile.client_id, profile.client_host);
@@ -63,13 +63,14 @@ impl Member {
         self.client.record(profile.encode(), 0)
     }
 
-    /// Takes over what the member says of itself now.
+    /// Updates the member from its latest join request.
     pub(super) fn update(&mut self, now: Self) {
         (self.client, self.protocols) = (now.client, now.protocols);
         self.last_seen_ms = now.last_seen_ms;
     }
 
-    /// When the member is out unless it acts; never while it waits for an answer.
+    /// The time at which the member's session expires, or `None` while it is waiting for a
+    /// response.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
         let is_waiting = self.joining.is_some() || self.syncing.is_some();
         let session_ms = u64::from(self.client.session_timeout_ms);
@@ -89,8 +90,9 @@ impl Member {
         }
     }
 
-    /// Whether another description of it asks for the same: the same bytes, or of a consumer
-    /// the same topics (it also says which partitions it had, and that is not a wish).
+    /// Whether `protocols` contains the same subscription as this member's. For consumers only the
+    /// topics are compared, because the subscription bytes also list the currently owned
+    /// partitions.
     pub(super) fn wants_same(
         &self,
         protocols: &[Protocol],

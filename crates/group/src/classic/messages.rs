@@ -1,89 +1,89 @@
-//! JoinGroup and SyncGroup: what members bring and what they get.
+//! The requests and responses of JoinGroup and SyncGroup.
 
 use floe_model::{Generation, MemberId};
 use serde::{Deserialize, Serialize};
 
 use crate::{Claim, Client};
 
-/// One way to assign that a member supports.
+/// An assignment protocol that a member supports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Protocol {
     /// Its name.
     pub name: String,
-    /// What the member tells the leader under it, opaque.
+    /// The member's opaque metadata for this protocol, which is passed to the leader.
     pub metadata: Vec<u8>,
 }
 
-/// A membership asked for.
+/// A JoinGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Join {
-    /// The id the member has; none when it is new.
+    /// The member's id, or `None` for a new member.
     pub member_id: Option<MemberId>,
-    /// The id it gets if it is new: never used before.
+    /// A unique id to assign if the member is new.
     pub new_member_id: MemberId,
-    /// Who it is.
+    /// The client's identity and timeouts.
     pub client: Client,
-    /// What the group is for.
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: String,
-    /// Ways to assign, the preferred one first.
+    /// The supported assignment protocols, in order of preference.
     pub protocols: Vec<Protocol>,
-    /// A new dynamic member first gets its id and asks again, so that a join that is repeated
-    /// leaves no phantom.
+    /// Whether a new dynamic member must first obtain an id and then join again with it. This keeps
+    /// a retried join from creating a duplicate member.
     pub is_id_required: bool,
     /// Understands `skips_assignment`.
     pub may_skip_assignment: bool,
 }
 
-/// A membership in a generation.
+/// A JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinReply {
     /// The generation.
     pub generation: Generation,
-    /// What the group is for.
+    /// The group's protocol type.
     pub protocol_type: String,
     /// The protocol that most members prefer.
     pub protocol: String,
-    /// Who assigns.
+    /// The member that computes the assignment.
     pub leader: MemberId,
-    /// Who is answered.
+    /// The id of the member that receives this response.
     pub member_id: MemberId,
-    /// For the leader: everybody.
+    /// All members if the recipient is the leader, otherwise empty.
     pub members: Vec<MemberMetadata>,
-    /// The leader's assignment stands; it only looks at the members.
+    /// Tells the leader to keep the current assignment instead of computing a new one.
     pub skips_assignment: bool,
 }
 
-/// A member as the leader sees it.
+/// A member's entry in the leader's JoinGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberMetadata {
     /// The member.
     pub member_id: MemberId,
-    /// Its name that outlives restarts.
+    /// The instance id of a static member.
     pub instance_id: Option<String>,
-    /// What it said under the chosen protocol.
+    /// The member's metadata for the selected protocol.
     pub metadata: Vec<u8>,
 }
 
-/// An assignment asked for, or brought.
+/// A SyncGroup request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sync {
-    /// Who asks.
+    /// The identity of the sender.
     pub claim: Claim,
-    /// The type the member believes in, if it says so.
+    /// The protocol type that the member expects, if it sent one.
     pub protocol_type: Option<String>,
-    /// The protocol the member believes in, if it says so.
+    /// The protocol that the member expects, if it sent one.
     pub protocol: Option<String>,
-    /// From the leader: bytes per member.
+    /// The assignment of each member. Only the leader sends this.
     pub assignments: Vec<(MemberId, Vec<u8>)>,
 }
 
-/// An assignment.
+/// A SyncGroup response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncReply {
-    /// What the group is for.
+    /// The group's protocol type.
     pub protocol_type: String,
     /// The chosen protocol.
     pub protocol: String,
-    /// The leader's bytes; none if it named nothing.
+    /// The member's assignment from the leader, or empty if the leader sent none for it.
     pub assignment: Vec<u8>,
 }

@@ -1,6 +1,8 @@
-//! What follows for a classic group when metadata and the offsets log have what it decided.
+//! Applies a classic group's proposed change after it has been replicated, and answers the requests
+//! that were waiting for it.
 //!
-//! Invariant: `protocol`, assignments and who has which instance id change here only.
+//! Invariant: a new protocol, a new assignment, and the replacement of a static member within a
+//! generation take effect only here.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +38,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A generation begins: answers the joins.
+    /// Starts the new generation and answers the pending JoinGroup requests.
     fn begin(&mut self, now_ms: u64, protocol: String, actions: &mut Vec<Action>) {
         self.protocol = protocol;
         if self.members.is_empty() {
@@ -58,7 +60,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The leader's assignment is in metadata: answers the syncs.
+    /// Applies the leader's replicated assignment and answers the pending SyncGroup requests.
     fn assign(
         &mut self,
         now_ms: u64,
@@ -79,8 +81,9 @@ impl ClassicGroup {
         }
     }
 
-    /// A static member is back under another id. A leader that cannot skip the assignment is
-    /// told that its former id leads: it must not assign, since nobody joins.
+    /// Gives a restarted static member its new id without a rebalance. If it is the leader and
+    /// cannot skip the assignment, the response names its old id as the leader, so that it does not
+    /// compute a new assignment.
     fn replace_former(
         &mut self,
         now_ms: u64,
@@ -127,7 +130,7 @@ impl ClassicGroup {
     }
 }
 
-/// Answers what the former holder of an instance id still waits for.
+/// Refuses the pending requests of a member whose instance id was taken over.
 pub(super) fn fence_former(member: &mut Member, actions: &mut Vec<Action>) {
     let waiting = [member.joining.take(), member.syncing.take()];
     for ticket in waiting.into_iter().flatten() {

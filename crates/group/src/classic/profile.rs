@@ -1,7 +1,7 @@
-//! What metadata keeps of a classic member beyond names and timeouts: the subscription bytes
-//! of its record.
+//! The details of a classic member that are stored in the `subscription` bytes of its metadata
+//! record, so that a new coordinator can restore the member.
 //!
-//! The encoding is append-only.
+//! Invariant: the encoding is append-only.
 
 use floe_model::limits::ENTRY_BYTES_MAX;
 use serde::{Deserialize, Serialize};

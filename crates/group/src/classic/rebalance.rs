@@ -1,7 +1,9 @@
-//! The phases of a classic group and what ends them.
+//! Moves a classic group through the phases of a rebalance.
 //!
-//! A new generation begins when all members joined it, or when those who did not are out.
-//! Static members stay without joining until their session ends.
+//! Invariants:
+//! - A new generation starts when all members have rejoined or the rebalance timeout has expired.
+//! - Dynamic members that have not rejoined by then are removed. Static members stay until their
+//!   session expires.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +15,7 @@ use super::vote;
 use crate::{Action, Proposal, Refusal};
 
 impl ClassicGroup {
-    /// Calls everybody into the next generation.
+    /// Starts a rebalance, which requires all members to rejoin.
     pub(super) fn prepare(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         for member in self.members.values_mut() {
             if let Some(ticket) = member.syncing.take() {
@@ -33,7 +35,7 @@ impl ClassicGroup {
         self.deadline_ms = now_ms.saturating_add(timeout_ms);
     }
 
-    /// After members are gone: the others are to share what they had.
+    /// Starts a rebalance after members were removed, so that their partitions are reassigned.
     pub(super) fn prepare_without(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         match self.phase {
             Phase::Completing | Phase::Stable => self.prepare(now_ms, actions),
@@ -41,7 +43,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Does what is due, if no step is on its way.
+    /// Proposes the next generation if it is due and no other change is being replicated.
     pub(super) fn advance(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         if !self.replication.is_idle() {
             return;
@@ -59,7 +61,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes the members whose time is up, unless a step is being replicated.
+    /// Removes members whose session or sync deadline has expired, unless a change is being
+    /// replicated.
     pub(super) fn expire(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         if !self.replication.is_idle() {
             return;
@@ -76,7 +79,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Tells whether there were any.
+    /// Removes the members that match `is_out`. Returns whether any were removed.
     fn remove_those(
         &mut self,
         is_out: impl Fn(&Member) -> bool,
@@ -124,7 +127,8 @@ impl ClassicGroup {
         let first = || self.members.keys().find(|id| has_joined(id));
         let leader = leads_on.or_else(first).cloned();
         if leader.is_none() && !self.members.is_empty() {
-            // Only static members, and none is back: their sessions decide.
+            // Only static members remain and none has rejoined. Wait until one rejoins or their
+            // sessions expire.
             self.deadline_ms = now_ms.saturating_add(self.rebalance_timeout_ms());
             return;
         }
@@ -138,7 +142,7 @@ impl ClassicGroup {
         self.propose_generation(protocol, actions);
     }
 
-    /// Proposes the members as they are as the next generation.
+    /// Proposes the next generation with the current members.
     fn propose_generation(&mut self, protocol: String, actions: &mut Vec<Action>) {
         let record = |(id, member): (&MemberId, &Member)| {
             let is_leader = self.leader.as_ref() == Some(id);
@@ -155,7 +159,7 @@ impl ClassicGroup {
         self.replication.propose(proposal, actions);
     }
 
-    /// Time for all members to join or to sync.
+    /// The group's rebalance timeout, which is the largest timeout among its members.
     pub(super) fn rebalance_timeout_ms(&self) -> u64 {
         let timeouts = self
             .members

@@ -1,5 +1,4 @@
-//! What members do within a generation: SyncGroup, Heartbeat, LeaveGroup, and the right to
-//! commit.
+//! Handles SyncGroup, Heartbeat and LeaveGroup for a classic group, and validates offset commits.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,8 @@ use crate::offsets::Committer;
 use crate::{Action, Answer, Claim, Departure, Proposal, Refusal, Ticket};
 
 impl ClassicGroup {
-    /// The answer, unless it comes with the leader's assignment.
+    /// Handles a SyncGroup request. Returns `None` if the response must wait for the leader's
+    /// assignment.
     pub(super) fn sync(
         &mut self,
         now_ms: u64,
@@ -60,7 +60,7 @@ impl ClassicGroup {
         Ok(None)
     }
 
-    /// One assignment for each member, empty for those that the leader left out.
+    /// Builds an assignment for every member. Members that the leader omitted get an empty one.
     fn assignments(
         &self,
         given: Vec<(MemberId, Vec<u8>)>,
@@ -93,8 +93,9 @@ impl ClassicGroup {
         }
     }
 
-    /// While members join, they still commit what they did in the generation that ends. Once it
-    /// ended, those who have not synced join again first.
+    /// Validates an offset commit. While the group is preparing a rebalance, members may still
+    /// commit for the old generation. Once the new generation has started, commits are refused
+    /// until the assignment is complete.
     pub(super) fn commit(&mut self, now_ms: u64, claim: Claim) -> Result<Answer, Refusal> {
         match self.see(now_ms, &claim)? {
             Phase::Completing => Err(Refusal::RebalanceInProgress),
@@ -107,7 +108,8 @@ impl ClassicGroup {
         }
     }
 
-    /// A member of the generation gave a sign of life.
+    /// Validates the member and its generation, refreshes its session, and returns the group's
+    /// phase.
     fn see(&mut self, now_ms: u64, claim: &Claim) -> Result<Phase, Refusal> {
         self.check_generation(claim)?;
         if let Some(member) = self.members.get_mut(&claim.member_id) {
@@ -116,7 +118,7 @@ impl ClassicGroup {
         Ok(self.phase)
     }
 
-    /// Refuses who is no member, or not one of the generation in force.
+    /// Returns an error if the sender is not a member or does not have the current generation.
     fn check_generation(&self, claim: &Claim) -> Result<(), Refusal> {
         let (id, instance_id) = (&claim.member_id, claim.instance_id.as_deref());
         client::check_instance(&self.members, Some(id), instance_id)?;
@@ -150,7 +152,7 @@ impl ClassicGroup {
         Answer::Leave(outcomes)
     }
 
-    /// Takes a member out; tells whether it was one.
+    /// Removes a member. Returns whether it was in the group.
     pub(super) fn remove(&mut self, member_id: &MemberId, actions: &mut Vec<Action>) -> bool {
         let Some(member) = self.members.remove(member_id) else {
             return false;

@@ -1,13 +1,13 @@
-//! Which protocol a generation uses: of those that all members support, the one that most of
-//! them prefer.
+//! Selects the protocol for a generation: among the protocols that all members support, the one
+//! that most members prefer.
 //!
-//! The same members choose the same protocol: a tie goes to the name that sorts first.
+//! Invariant: the choice is deterministic. A tie goes to the name that sorts first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Protocol;
 
-/// The protocols that every one of `members` supports; all names without members.
+/// Returns the protocols that all `members` support. The result is empty if there are no members.
 pub(super) fn supported_by_all<'a>(
     mut members: impl Iterator<Item = &'a [Protocol]>,
 ) -> BTreeSet<&'a str> {
@@ -22,7 +22,7 @@ pub(super) fn supported_by_all<'a>(
     common
 }
 
-/// The protocol of a generation; `None` if there is none in common.
+/// Selects the protocol for a generation. Returns `None` if the members have none in common.
 pub(super) fn choose<'a>(members: &[&'a [Protocol]]) -> Option<&'a str> {
     let common = supported_by_all(members.iter().copied());
     let mut votes: BTreeMap<&str, usize> = BTreeMap::new();

@@ -1,7 +1,8 @@
-//! Who of Kafka's members is in: joining, coming back, leaving, and whose epoch is the current one.
+//! Handles the membership part of a KIP-848 heartbeat: joining, rejoining, leaving and validating
+//! the member epoch.
 //!
-//! Invariant: a member that joins again holds nothing, and gets an epoch that nobody had: what
-//! it sent in its former epochs is stale.
+//! Invariant: a member that rejoins gets a new epoch, so its requests from earlier epochs are
+//! stale.
 
 use floe_model::MemberId;
 
@@ -11,17 +12,18 @@ use super::{Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::client::{self, Member as _};
 use crate::{Client, Refusal};
 
-/// What follows from a heartbeat that is not refused.
+/// The membership status that results from an accepted heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stay {
-    /// A step to the target; `must_tell` says that the member may not know its assignment.
+    /// The sender is a member. `must_tell` forces the response to include the assignment, because
+    /// the member may not know it.
     Member { must_tell: bool },
-    /// Gone, under this epoch.
+    /// The sender left the group with this epoch.
     Left(i32),
 }
 
 impl ConsumerGroup {
-    /// Lets a heartbeat have its effect on who is a member and wants what.
+    /// Applies a heartbeat to the group's members and their subscriptions.
     pub(super) fn admit(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refusal> {
         match beat.member_epoch {
             JOIN_EPOCH => self.join(now_ms, beat),
@@ -53,19 +55,21 @@ impl ConsumerGroup {
         let changed = member.update(beat).map_err(|_| Refusal::InvalidPattern)?;
         self.check_room(known, is_new, &member)?;
         member.last_seen_ms = now_ms;
-        // A join whose answer was lost: nothing happened since.
+        // Detect a retried join: the member has its first epoch but did not receive the response.
         let is_retry = former.is_none() && member.previous_epoch == 0 && member.epoch > 0;
         if former.is_some() || !is_retry {
             member.since.clear();
         }
         if former.is_some() {
-            // It takes over what its predecessor left, under an id that commits can tell apart.
+            // A restarted static member inherits its predecessor's partitions under its new member
+            // id.
             (member.epoch, member.previous_epoch) = (0, 0);
             self.is_stale |= changed == ProfileChange::Subscription;
         } else if !is_retry {
             (member.epoch, member.previous_epoch) = (0, 0);
             member.revoking.clear();
-            // A static member that is back finds what it left.
+            // A static member that left temporarily keeps its partitions. Any other rejoining
+            // member loses them.
             if !is_new && !self.members.get(known).is_some_and(Member::is_away) {
                 member.assigned.clear();
             }
@@ -87,7 +91,8 @@ impl ConsumerGroup {
         let known = known.ok_or(Refusal::UnknownMember)?;
         let mut must_tell = beat.is_full();
         if beat.member_epoch != known.epoch {
-            // The answer with its epoch was lost, and it has nothing that others may have now.
+            // Accept the previous epoch if the member missed a response and owns only partitions
+            // that are still assigned to it.
             let owned = beat.owned.as_ref();
             let is_late = beat.member_epoch == known.previous_epoch
                 && owned.is_some_and(|owned| owned.is_subset(&known.assigned));
@@ -132,7 +137,7 @@ impl ConsumerGroup {
         client::check_instance(&self.members, Some(&beat.member_id), instance_id)
     }
 
-    /// Refuses a change that would exceed the group's limit on members or on record bytes.
+    /// Returns `GroupFull` if the change would exceed the limit on members or on record size.
     fn check_room(&self, id: &MemberId, is_new: bool, member: &Member) -> Result<(), Refusal> {
         let count = self.members.len() + usize::from(is_new);
         client::check_room(&self.members, Some(id), count, member.size_bytes())

@@ -1,11 +1,13 @@
-//! The membership of one group whose partitions the broker assigns: events in, actions out.
+//! The state machine of one group with server-side assignment, which turns events into actions for
+//! the coordinator.
 //!
-//! Kafka's members come in by `admission`, native ones by `native`. What each is to hold in the end is
-//! in `targets`, and how one of Kafka's gets there in `reconciliation`.
+//! `admission` handles KIP-848 membership, and `native` handles Floe's own protocol. `targets`
+//! computes the target assignment, and `reconciliation` moves KIP-848 members toward it.
 //!
-//! Invariant: while a step is on its way, targets and what members are told to hold are as it
-//! described them. Heartbeats of Kafka's members that come meanwhile wait in `deferred`, in order;
-//! answers that depend on the step wait in `held`.
+//! Invariants:
+//! - Targets and assignments do not change while a proposal is being replicated. KIP-848 heartbeats
+//!   that arrive during that time wait in `deferred`, in arrival order.
+//! - Responses that depend on a proposal wait in `held` until it has been replicated.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,15 +25,16 @@ use crate::{
     Membership, Proposal, Question, Record, Refusal, Replication, Ticket, Topics,
 };
 
-/// Heartbeats that wait behind one step; more are answered `Loading`.
+/// The maximum number of requests that wait for replication. Further requests are refused with
+/// `Loading`.
 const DEFERRED_MAX: usize = 10_000;
 
-/// What a node asks of the members of its consumer groups.
+/// The node's settings for KIP-848 consumer groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// How often to heartbeat.
     pub heartbeat_interval_ms: u32,
-    /// Silence after which a member is out.
+    /// A member is removed if it sends no heartbeat for this long.
     pub session_timeout_ms: u32,
 }
 
@@ -45,7 +48,7 @@ impl Default for Limits {
     }
 }
 
-/// What waits behind a step.
+/// A request that waits until the current proposal has been replicated.
 #[derive(Clone, Debug)]
 pub(super) enum Request {
     Heartbeat(Heartbeat),
@@ -55,29 +58,30 @@ pub(super) enum Request {
 /// One group on its coordinator.
 #[derive(Clone, Debug)]
 pub struct ConsumerGroup {
-    /// Of Kafka's members; native ones bring their own.
+    /// The settings for KIP-848 members. Native members choose their own timeouts.
     pub(super) limits: Limits,
     pub(super) topics: Arc<Topics>,
     pub(super) replication: Replication,
-    /// In which the targets of the members were computed.
+    /// The epoch in which the current target assignment was computed.
     pub(super) epoch: i32,
     pub(super) members: Members<Member>,
     pub(super) deferred: VecDeque<(Ticket, Request)>,
-    /// Answers that are true once the step is done, and to which member.
+    /// Responses that are held back until the current proposal has been replicated, with the member
+    /// that each is for.
     pub(super) held: Vec<(Ticket, Option<MemberId>, Result<Answer, Refusal>)>,
-    /// The members changed in a way that asks for new targets.
+    /// Whether membership or subscriptions changed, so that the targets must be recomputed.
     pub(super) is_stale: bool,
-    /// The topics may ask for new targets.
+    /// Whether the topics changed, so that the targets may need to be recomputed.
     pub(super) is_unsure: bool,
-    /// The members are not what metadata has, or is about to have.
+    /// Whether the members have changes that have not been proposed to the cluster metadata yet.
     pub(super) is_changed: bool,
-    /// Only of native members.
+    /// State that only native groups use.
     pub(super) handover: Handover,
 }
 
 impl ConsumerGroup {
-    /// A group without members, of kind consumer or native. `generation` is where its counter
-    /// stands: 0 if it never was, or the last one of a deleted group.
+    /// Creates an empty KIP-848 or native group. `generation` is 0 for a new group, or the last
+    /// generation of a deleted group with the same name.
     #[must_use]
     pub fn new(
         group: GroupName,
@@ -105,7 +109,7 @@ impl ConsumerGroup {
         self.replication.kind() == MembershipKind::Native
     }
 
-    /// The answer, unless it depends on a decision.
+    /// Handles a request. Returns `None` if it was deferred and will be answered later.
     fn ask(
         &mut self,
         now_ms: u64,
@@ -142,7 +146,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Takes in all that waits, if no step is on its way, and decides once for all of it.
+    /// Processes all deferred requests and combines their changes into one proposal. Does nothing
+    /// while another proposal is being replicated.
     pub(super) fn advance(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         if !self.replication.is_idle() {
             return;
@@ -182,7 +187,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Proposes the members as they are as the next generation.
+    /// Proposes the next generation with the current members.
     pub(super) fn propose(&mut self, actions: &mut Vec<Action>) {
         let is_native = self.is_native();
         let record = |(id, member): (&MemberId, &Member)| {
@@ -232,7 +237,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Sends the answers that were held back. Their members could not heartbeat while they waited.
+    /// Sends the held responses. Also refreshes the recipients' sessions, because a member cannot
+    /// send heartbeats while it waits for a response.
     fn answer_held(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         for (ticket, member_id, answer) in std::mem::take(&mut self.held) {
             if let Some(member) = member_id.and_then(|id| self.members.get_mut(&id)) {
@@ -242,7 +248,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Members that were silent for a session, or held on for too long to what they owe.
+    /// Removes members whose session expired, or that did not release revoked partitions within
+    /// their rebalance timeout.
     fn expire(&mut self, now_ms: u64) {
         let count = self.members.len();
         self.members
@@ -262,8 +269,9 @@ impl ConsumerGroup {
         Answer::Leave(outcomes.collect())
     }
 
-    /// Whether a member may commit and read offsets in `epoch`. While its next epoch is being replicated, the
-    /// previous one is valid too: the fence in the offsets log checks each commit again.
+    /// Checks whether a member may commit and read offsets in `epoch`. While its next epoch is
+    /// being replicated, the previous epoch is still valid, because the fence in the offsets log
+    /// validates each commit again.
     pub(super) fn check_epoch(&self, member_id: &MemberId, epoch: i32) -> Result<(), Refusal> {
         match () {
             () if self.replication.is_closed() => return Err(Refusal::NotCoordinator),
@@ -279,8 +287,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The epoch in which the offsets log is to judge a member's commit. A member that has not heard of
-    /// its new epoch yet may commit what it has had since the one that it knows.
+    /// Returns the member epoch with which to propose a commit. A commit with an older epoch is
+    /// accepted if the member has owned all of the partitions continuously since that epoch.
     pub(super) fn commit_epoch(
         &self,
         member_id: &MemberId,
@@ -315,11 +323,12 @@ impl Membership for ConsumerGroup {
         for (member_id, recorded) in &record.members {
             let session_ms = self.limits.session_timeout_ms;
             let restored = match self.is_native() {
-                // Its target is what it owns.
+                // A native member's target is not stored. It is set to the owned partitions below.
                 true => Member::restored_native(recorded, now_ms).map(|one| (one, self.epoch)),
                 false => Member::restored(recorded, session_ms, now_ms),
             };
-            // Whoever could not be read has to join again, and others are to have what it had.
+            // A member whose record cannot be decoded must rejoin, and its partitions are
+            // reassigned.
             let Some((member, target_epoch)) = restored else {
                 self.is_stale = true;
                 continue;

@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat: all that Kafka's members of a consumer group say and hear.
+//! The request and response of ConsumerGroupHeartbeat (KIP-848).
 
 use std::collections::BTreeSet;
 
@@ -8,50 +8,52 @@ use crate::Assignor;
 
 /// Member epoch with which a member joins.
 pub const JOIN_EPOCH: i32 = 0;
-/// Member epoch with which a member leaves for good.
+/// The member epoch that a member sends to leave the group permanently.
 pub const LEAVE_EPOCH: i32 = -1;
-/// Member epoch with which a static member leaves to come back.
+/// The member epoch that a static member sends to leave temporarily and keep its partitions.
 pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
-/// A sign of life of a member. What it leaves out is unchanged.
+/// A heartbeat request. A field that is `None` is unchanged since the previous heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// Random, chosen by the client.
     pub member_id: MemberId,
-    /// The epoch it heard of last; or one of those to join and to leave.
+    /// The last epoch that the member received, or one of the special epochs for joining and
+    /// leaving.
     pub member_epoch: i32,
-    /// A name that outlives restarts.
+    /// The instance id of a static member.
     pub instance_id: Option<String>,
-    /// Where it stands.
+    /// The client's rack.
     pub rack: Option<String>,
-    /// What the client calls itself.
+    /// The client id.
     pub client_id: String,
-    /// Where it connects from.
+    /// The host that the client connects from.
     pub client_host: String,
-    /// Time it has to give partitions up.
+    /// How long the member may take to release revoked partitions.
     pub rebalance_timeout_ms: Option<u32>,
     /// Topics to read.
     pub topics: Option<BTreeSet<TopicName>>,
-    /// Topics to read beyond those, by a regular expression of their whole name; an empty one
-    /// is none.
+    /// A regular expression that subscribes to additional topics by their full name. An empty
+    /// string removes the pattern.
     pub pattern: Option<String>,
-    /// The way to assign that it prefers.
+    /// The member's preferred assignor.
     pub assignor: Option<Assignor>,
-    /// What it holds.
+    /// The partitions that the member currently owns.
     pub owned: Option<BTreeSet<TopicIdPartition>>,
 }
 
-/// Where a member stands.
+/// A heartbeat response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeartbeatReply {
-    /// Its epoch from now on: what it commits and heartbeats with.
+    /// The epoch that the member must use in later heartbeats and commits.
     pub member_epoch: i32,
-    /// What it is to hold, everything else is to be given up; none if that did not change.
+    /// The member's full assignment, or `None` if it is unchanged. The member must release all
+    /// other partitions.
     pub assignment: Option<BTreeSet<TopicIdPartition>>,
 }
 
 impl Heartbeat {
-    /// Whether it says all there is to say, as a client does that missed an answer.
+    /// Whether the heartbeat has all fields set, as clients do after a lost response.
     pub(super) fn is_full(&self) -> bool {
         let subscribes = self.topics.is_some() || self.pattern.is_some();
         self.rebalance_timeout_ms.is_some() && subscribes && self.owned.is_some()

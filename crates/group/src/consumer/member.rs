@@ -1,4 +1,4 @@
-//! One member of a group whose partitions the broker assigns, as its coordinator knows it.
+//! The coordinator's state for one member of a group with server-side assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,24 +19,25 @@ pub(super) struct Member {
     pub(super) pattern: Option<TopicPattern>,
     pub(super) assignor: Option<Assignor>,
     pub(super) epoch: i32,
-    /// The one before: an answer that was lost leaves the member there.
+    /// The previous epoch, which the member still uses if it missed a response.
     pub(super) previous_epoch: i32,
-    /// What it is told to hold; of a native member all that it owns.
+    /// The partitions assigned to the member. For a native member, this includes those being
+    /// revoked.
     pub(super) assigned: BTreeSet<TopicIdPartition>,
-    /// In which epoch it got each partition that it has not given up. After a change of the coordinator
-    /// that is the epoch in which it was found.
+    /// The epoch in which the member received each partition that it still holds. After a
+    /// coordinator change, this is the member's epoch at the time it was restored.
     pub(super) since: BTreeMap<TopicIdPartition, i32>,
-    /// What it was told to give up and may still hold.
+    /// The partitions that the member was told to release and may still hold.
     pub(super) revoking: BTreeSet<TopicIdPartition>,
-    /// What it is to hold in the end.
+    /// The member's target assignment.
     pub(super) target: BTreeSet<TopicIdPartition>,
     pub(super) last_seen_ms: u64,
-    /// Since when it owes what it was told to give up.
+    /// The time at which the member was told to release the partitions in `revoking`.
     pub(super) revoking_since_ms: u64,
 }
 
 impl Member {
-    /// One that holds nothing and wants nothing yet.
+    /// Creates a member with no subscription and no partitions.
     pub(super) fn new(now_ms: u64) -> Self {
         Self {
             client: Client::default(),
@@ -55,8 +56,8 @@ impl Member {
         }
     }
 
-    /// A member of a former coordinator, and the epoch of its target; `None` if its profile
-    /// cannot be read, in which case it has to join again.
+    /// Restores a member and its target epoch from a metadata record. Returns `None` if the record
+    /// cannot be decoded; the member must then rejoin.
     pub(super) fn restored(
         record: &MemberRecord,
         session_timeout_ms: u32,
@@ -84,7 +85,8 @@ impl Member {
         Some((member, profile.target_epoch))
     }
 
-    /// Records the current epoch for newly assigned partitions, and forgets those that the member gave up.
+    /// Records the current epoch for newly assigned partitions, and removes the entries of released
+    /// partitions.
     pub(super) fn date_partitions(&mut self) {
         let held: BTreeSet<_> = self.assigned.union(&self.revoking).copied().collect();
         self.since.retain(|id, _| held.contains(id));
@@ -93,7 +95,7 @@ impl Member {
         }
     }
 
-    /// Whether it has had these partitions since `epoch` or longer.
+    /// Whether the member has held all of `partitions` since `epoch` or earlier.
     pub(super) fn has_had(&self, partitions: &[TopicIdPartition], epoch: i32) -> bool {
         let since = |id| self.since.get(id).copied();
         let mut since = partitions.iter().map(since);
@@ -117,8 +119,8 @@ impl Member {
         self.client.record(profile.encode(), self.epoch)
     }
 
-    /// Takes over what the member says of itself now. The subscription has changed if its
-    /// topics, its pattern or the way to assign that it prefers did.
+    /// Updates the member from a heartbeat and reports what changed. A change of the topics, the
+    /// pattern or the preferred assignor counts as a subscription change.
     pub(super) fn update(&mut self, beat: &Heartbeat) -> Result<ProfileChange, InvalidPattern> {
         let before = self.clone();
         match beat.pattern.as_deref() {
@@ -155,24 +157,25 @@ impl Member {
         })
     }
 
-    /// It was heard of; one that is away has to come back first.
+    /// Refreshes the session, unless this is a static member that has left temporarily.
     pub(super) fn live(&mut self, now_ms: u64) {
         if !self.is_away() {
             self.last_seen_ms = now_ms;
         }
     }
 
-    /// Whether it is a static member that left to come back.
+    /// Whether this is a static member that has left temporarily.
     pub(super) fn is_away(&self) -> bool {
         self.epoch == STATIC_LEAVE_EPOCH
     }
 
-    /// Whether it has all it is to have, and nothing else, in `epoch`.
+    /// Whether the member has reached `epoch` and holds exactly its target assignment.
     pub(super) fn is_settled(&self, epoch: i32) -> bool {
         self.epoch == epoch && self.revoking.is_empty() && self.assigned == self.target
     }
 
-    /// Every topic it reads, of those that exist.
+    /// The topics that the member subscribes to by name, plus the existing topics that match its
+    /// pattern.
     pub(super) fn reads(&self, topics: &Topics) -> BTreeSet<TopicName> {
         // Only a pattern requires a scan of all topics.
         let matched = self.pattern.iter().flat_map(|pattern| {
@@ -182,7 +185,8 @@ impl Member {
         matched.chain(self.topics.iter().cloned()).collect()
     }
 
-    /// When the member is out unless it acts.
+    /// The time at which the member is removed: when its session expires, or earlier if it fails to
+    /// release revoked partitions within its rebalance timeout.
     pub(super) fn deadline_ms(&self) -> u64 {
         let session_ms = u64::from(self.client.session_timeout_ms);
         let session = self.last_seen_ms.saturating_add(session_ms);
@@ -207,7 +211,7 @@ impl client::Member for Member {
     }
 }
 
-/// What a heartbeat changed of its member.
+/// The kind of change that a heartbeat made to a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProfileChange {
     Nothing,

@@ -1,11 +1,14 @@
-//! The door of Floe's own members: each joins once, then says what it holds and hears what to hold.
+//! The coordinator side of Floe's native group protocol.
 //!
-//! A native member has a token for each partition that it owns. Each partition is proved by itself, so
-//! that it moves when it was given up, whatever else its holder owes; and members are answered at once
-//! from what is true already, whatever is on its way.
+//! A member joins once. Each heartbeat then reports the partitions that the member holds and
+//! returns the partitions that it should hold. The owner of a partition has a fencing token for it,
+//! so each partition can move as soon as it is released, independently of the owner's other
+//! partitions. Heartbeats are answered immediately from the state that is already replicated.
 //!
-//! Invariant: a reply names a partition only while metadata and the fence both give it to the member
-//! and no rebalance that takes it away is on its way. Targets do not change during one.
+//! Invariants:
+//! - A response lists a partition only if both the cluster metadata and the fence assign it to the
+//!   member, and no pending rebalance takes it away.
+//! - Targets do not change while a rebalance is being replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,31 +22,34 @@ use super::targets::Targets;
 use crate::versioned::{self, DecodeError};
 use crate::{Action, Answer, Assignor, Client, Refusal, client};
 
-/// How long a join waits for others, so that members who start together share one rebalance.
+/// How long a join delays the rebalance, so that members that start together share one rebalance.
 const GATHER_MS: u64 = 200;
-/// How long a rebalance waits for members to give partitions up before it goes on with those
-/// that did. The others keep what they owe until they act, or their rebalance timeout ends.
+/// How long a rebalance waits for members to release revoked partitions before it proceeds with
+/// those released so far. A slower member keeps its partitions until it releases them or its
+/// rebalance timeout expires.
 const PREPARE_MS: u64 = 500;
-/// Heartbeats in one session timeout, as far as the interval stays within its bounds.
+/// The number of heartbeats per session timeout, subject to the bounds of `HEARTBEAT_INTERVAL_MS`.
 const HEARTBEATS_PER_SESSION: u32 = 10;
 const HEARTBEAT_INTERVAL_MS: std::ops::RangeInclusive<u32> = 50..=500;
-/// Largest encoded subscription, bytes: thousands of topics with the longest names.
+/// The maximum size of an encoded subscription, enough for thousands of topics with maximum-length
+/// names.
 const SUBSCRIPTION_BYTES_MAX: usize = 1 << 20;
 
-/// A membership asked for, or a changed subscription.
+/// A request to join a native group or to change the member's subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NativeJoin {
-    /// Random, chosen by the client; the same on a retry.
+    /// A random id that the client chooses and reuses on retries.
     pub member_id: MemberId,
-    /// Who it is. The member that had its instance id before is out at once.
+    /// The client's identity and timeouts. Any other member with the same instance id is removed
+    /// immediately.
     pub client: Client,
     /// What to read.
     pub topics: BTreeSet<TopicName>,
-    /// How to spread; the same for all members of a group.
+    /// The assignor, which must be the same for all members of the group.
     pub assignor: Assignor,
 }
 
-/// A membership; partitions come with heartbeats.
+/// The response to a native join. Partitions are assigned in later heartbeat responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NativeJoinReply {
     /// The generation now.
@@ -52,32 +58,32 @@ pub struct NativeJoinReply {
     pub heartbeat_interval_ms: u32,
 }
 
-/// A sign of life.
+/// A native heartbeat request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NativeHeartbeat {
     /// The member.
     pub member_id: MemberId,
     /// The generation of the last reply it received.
     pub generation: Generation,
-    /// What it holds: reads or has uncommitted work of.
+    /// The partitions that the member is reading or has uncommitted work for.
     pub held: BTreeSet<TopicIdPartition>,
 }
 
-/// What to hold; everything else is to be given up.
+/// The member's assignment. The member must release all other partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NativeHeartbeatReply {
     /// The generation.
     pub generation: Generation,
     /// The partitions with their tokens.
     pub partitions: BTreeMap<TopicIdPartition, FencingToken>,
-    /// Whether this is about to change.
+    /// Whether a rebalance is in progress.
     pub rebalancing: bool,
 }
 
-/// What metadata keeps of what a native member wants to read. The encoding is append-only.
+/// A native member's subscription as stored in the cluster metadata. The encoding is append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Subscription {
-    /// Those that do not exist yet count from when they do.
+    /// The subscribed topics. A topic that does not exist yet is assigned once it is created.
     topics: BTreeSet<TopicName>,
     assignor: Assignor,
 }
@@ -88,14 +94,14 @@ impl Subscription {
     }
 }
 
-/// What a group of native members has beside its members.
+/// The state that a native group needs to move partitions between members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Handover {
-    /// Who owns what by metadata and the fence, whether it is a member still or not.
+    /// The replicated owner of each partition, even if that owner has since left the group.
     owners: BTreeMap<TopicIdPartition, MemberId>,
-    /// Nothing is proposed before, so that others may join.
+    /// The next proposal waits until this time, so that more members can join.
     gather_until_ms: Option<u64>,
-    /// Nothing is proposed before, so that members may give up what they owe.
+    /// The next proposal waits until this time, so that members can release revoked partitions.
     prepare_until_ms: Option<u64>,
 }
 
@@ -112,8 +118,8 @@ impl Handover {
 }
 
 impl Member {
-    /// A native member of a former coordinator; `None` if its subscription cannot be read, in which
-    /// case it has to join again.
+    /// Restores a native member from its metadata record. Returns `None` if the subscription cannot
+    /// be decoded; the member must then rejoin.
     pub(super) fn restored_native(record: &MemberRecord, now_ms: u64) -> Option<Self> {
         let Subscription { topics, assignor } = Subscription::decode(&record.subscription).ok()?;
         Some(Self {
@@ -164,7 +170,8 @@ impl ConsumerGroup {
         let has_room = !is_new || self.members.len() < GROUP_MEMBERS_MAX;
         let mut member = known.cloned().unwrap_or_else(|| Member::new(now_ms));
         if is_new {
-            // An expelled member may not know it yet, nor may metadata, so assume that it still holds its partitions.
+            // A member that was removed may rejoin before it or the metadata has seen the removal.
+            // Assume that it still holds its partitions.
             let owners = self.handover.owners.iter();
             let owned = owners.filter(|(_, owner)| **owner == member_id);
             member.assigned = owned.map(|(&id, _)| id).collect();
@@ -174,7 +181,7 @@ impl ConsumerGroup {
         }
         (member.client, member.topics, member.assignor) = (client, topics, Some(assignor));
         member.last_seen_ms = now_ms;
-        // Another coordinator must be able to read it back.
+        // Enforce the size limit for decoding, so that the next coordinator can restore the member.
         let fits = member.native_record().subscription.len() <= SUBSCRIPTION_BYTES_MAX;
         if member.client.session_timeout_ms == 0 || !(fits && agrees && has_room) {
             return Err(Refusal::Invalid);
@@ -184,7 +191,7 @@ impl ConsumerGroup {
         let former = instance_id.and_then(|one| client::instance(&self.members, one).cloned());
         let former = former.and_then(|id| self.members.remove(&id));
         if let Some(former) = former.filter(|_| is_new) {
-            // It comes back under another id, to the same partitions with other tokens.
+            // A restarted static member gets its previous partitions back, with new tokens.
             member.target = former.target;
         }
         let heartbeat_interval_ms = member.heartbeat_interval_ms();
@@ -216,8 +223,8 @@ impl ConsumerGroup {
         if self.replication.is_loading() {
             return Err(Refusal::Loading);
         }
-        // A member that has not heard of the generation in which it got a partition says
-        // nothing about it by not listing it: the reply may be on its way.
+        // A partition that is absent from the heartbeat counts as released only if the member has
+        // seen the generation that assigned it. Otherwise the assignment may still be in transit.
         let has_heard = |since: &i32| beat.generation.0 >= *since;
         let (owed, since) = (member.revoking.len(), &member.since);
         member
@@ -246,7 +253,7 @@ impl ConsumerGroup {
         Ok(Answer::Done)
     }
 
-    /// The answer to a client that is not a known member.
+    /// The error for a request from a client that is not a known member.
     fn stranger(&self) -> Refusal {
         match self.replication.is_loading() {
             true => Refusal::Loading,
@@ -254,7 +261,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// What a member is to hold: what it owns of its target.
+    /// Builds a heartbeat response with the partitions that the member owns and is to keep.
     fn assignment(&self, member_id: &MemberId) -> Result<Answer, Refusal> {
         let member = self.members.get(member_id);
         let member = member.ok_or(Refusal::UnknownMember)?;
@@ -277,20 +284,21 @@ impl ConsumerGroup {
         !self.replication.is_idle() || self.is_stale || self.is_changed || self.owes()
     }
 
-    /// Whether a member holds what somebody else is to have.
+    /// Whether any member still has to release a revoked partition.
     fn owes(&self) -> bool {
         let mut members = self.members.values();
         members.any(|member| !member.revoking.is_empty())
     }
 
-    /// After a partition was given up, or is to be: a little more time for the others.
+    /// Delays the next proposal briefly, so that more members can release their revoked partitions.
     fn prepare_more(&mut self, now_ms: u64) {
         let until_ms = now_ms.saturating_add(PREPARE_MS);
         self.handover.prepare_until_ms.get_or_insert(until_ms);
     }
 
-    /// Finds out what members are to give up when they get new targets. They stay the owners until they
-    /// say that they did; what nobody else is to have they just lose.
+    /// Determines which partitions each member must release under the new targets. A member remains
+    /// the owner until it confirms the release. A partition that is in no member's target is
+    /// dropped without confirmation.
     pub(super) fn revoke(&mut self, now_ms: u64, targets: &Targets) {
         let wanted: BTreeSet<_> = targets.values().flatten().copied().collect();
         let was_owed = self.owes();
@@ -311,8 +319,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether the next proposal waits for more to happen. Without members it does not, nor while a
-    /// partition has no owner that lives.
+    /// Whether to delay the next proposal for more joins or releases. An empty group never waits,
+    /// and a group does not wait for releases while a partition has no live owner.
     pub(super) fn is_pausing(&mut self, now_ms: u64) -> bool {
         let is_over = |until_ms: &mut u64| *until_ms <= now_ms;
         self.handover.gather_until_ms.take_if(is_over);
@@ -330,16 +338,16 @@ impl ConsumerGroup {
         targets.any(|id| !owned.contains(id))
     }
 
-    /// Who is to own what from the next generation on: each partition goes to its target, unless
-    /// somebody owes it.
+    /// The owners for the next generation. Each partition goes to its target member, unless the
+    /// current owner has yet to release it.
     pub(super) fn next_owners(&self) -> BTreeMap<TopicIdPartition, MemberId> {
         let mut owners = self.owners_by(|member| &member.target);
         owners.extend(self.owners_by(|member| &member.revoking));
         owners
     }
 
-    /// Who has what, for new targets that move as little as possible: its owner, or the member that
-    /// is to have it in the place of an owner that is gone.
+    /// The baseline for a sticky assignment: each partition's current owner or, if that owner has
+    /// left, the member that is due to take over.
     pub(super) fn settled_owners(&self) -> BTreeMap<TopicIdPartition, MemberId> {
         let mut owners = self.owners_by(|member| &member.target);
         owners.retain(|id, _| self.handover.owners.contains_key(id));
@@ -347,8 +355,8 @@ impl ConsumerGroup {
         owners
     }
 
-    /// Members own what metadata and the fence give them from now on. What has no token is of a
-    /// topic that is gone.
+    /// Applies the replicated partition owners to the members. Partitions without a token belong to
+    /// deleted topics and are dropped.
     pub(super) fn own(&mut self, mut owners: BTreeMap<TopicIdPartition, MemberId>) {
         self.epoch = self.replication.generation().0;
         owners.retain(|id, _| self.replication.tokens().contains_key(id));

@@ -1,8 +1,10 @@
-//! A subscription by regular expression.
+//! Topic subscriptions by regular expression.
 //!
-//! The engine's time is linear in the name, and a pattern is bounded in length and in the size
-//! of its program, so that no pattern can hold a coordinator up. Names of topics are ASCII, and
-//! so are classes such as `\w`. As in Kafka the whole name must match.
+//! As in Kafka, the pattern must match the whole topic name. Topic names are ASCII, so classes such
+//! as `\w` match ASCII only.
+//!
+//! Invariant: no pattern can stall the coordinator. Matching takes linear time, and both the
+//! pattern's length and its compiled size are limited.
 
 use std::fmt;
 
@@ -10,7 +12,7 @@ use regex::bytes::{Regex, RegexBuilder};
 
 /// Longest pattern, bytes.
 const PATTERN_BYTES_MAX: usize = 1024;
-/// Largest program of one, bytes.
+/// The maximum size of a compiled pattern, in bytes.
 const PROGRAM_BYTES_MAX: usize = 64 << 10;
 /// Deepest nesting of groups.
 const NESTING_MAX: u32 = 32;
@@ -22,7 +24,7 @@ pub struct TopicPattern {
     program: Regex,
 }
 
-/// Not a regular expression, or a larger one than is served.
+/// The pattern is not a valid regular expression or exceeds the size limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid regular expression, or one that is too large")]
 pub struct InvalidPattern;
@@ -31,7 +33,7 @@ impl TopicPattern {
     /// Compiles a pattern.
     ///
     /// # Errors
-    /// It is not one, or too large.
+    /// Fails if the text is not a valid regular expression or is too large.
     pub fn new(text: &str) -> Result<Self, InvalidPattern> {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(InvalidPattern);

@@ -1,8 +1,10 @@
-//! What metadata keeps of a member of a consumer group beyond names, timeouts and its epoch: the
-//! subscription bytes of its record.
+//! The details of a KIP-848 member that are stored in the `subscription` bytes of its metadata
+//! record.
 //!
-//! What it holds and what it is to hold are part of it: the next coordinator must not give a
-//! partition away that somebody has. The encoding is append-only.
+//! They include the member's current and target partitions, so that a new coordinator does not
+//! assign a partition that another member still holds.
+//!
+//! Invariant: the encoding is append-only.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::Assignor;
 use crate::versioned::{self, DecodeError};
 
-/// A member as it described itself, and as the group decided.
+/// A member's subscription and assignment state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Profile {
     pub(super) client_id: String,
@@ -23,14 +25,14 @@ pub(super) struct Profile {
     pub(super) pattern: Option<String>,
     pub(super) assignor: Option<Assignor>,
     pub(super) previous_epoch: i32,
-    /// In which epoch the target was computed; the same for all members of a group.
+    /// The epoch in which the target was computed. It is the same for all members of a group.
     pub(super) target_epoch: i32,
     pub(super) assigned: ByTopic,
     pub(super) revoking: ByTopic,
     pub(super) target: ByTopic,
 }
 
-/// Partitions, a few bytes each.
+/// A set of partitions, grouped by topic for a compact encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ByTopic(BTreeMap<TopicId, BTreeSet<PartitionIndex>>);
 

@@ -1,8 +1,11 @@
-//! The way of one of Kafka's members to its target: a step with each heartbeat.
+//! Moves a KIP-848 member toward its target assignment, one step per heartbeat.
 //!
-//! Invariant: no partition is assigned to two members, and none to one while another was told to
-//! give it up and has not said that it did, left, or was put out. A member that gave something up is in a new
-//! epoch: what it committed in the one before is stale.
+//! Invariants:
+//! - A partition is never assigned to two members.
+//! - A revoked partition is reassigned only after its owner confirms the release, leaves or is
+//!   removed.
+//! - A member that has released partitions moves to a new epoch, so it can no longer commit offsets
+//!   for them.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +18,7 @@ use super::{Heartbeat, HeartbeatReply};
 use crate::Refusal;
 
 impl ConsumerGroup {
-    /// Takes the member of an admitted heartbeat a step to its target.
+    /// Reconciles the sender of an accepted heartbeat and builds the response.
     pub(super) fn answer(
         &mut self,
         now_ms: u64,
@@ -31,7 +34,7 @@ impl ConsumerGroup {
                 });
             }
         };
-        // What else came with it may have taken it out.
+        // Another request in the same batch may have removed the member.
         let member = self.members.remove(&beat.member_id);
         let mut member = member.ok_or(Refusal::UnknownMember)?;
         let before = (member.epoch, member.assigned.clone(), member.revoking.len());
@@ -50,8 +53,9 @@ impl ConsumerGroup {
         Ok(reply)
     }
 
-    /// One step of a member that is not among `members` at the moment: first it gives up, then
-    /// it gets what nobody else has. Its epoch moves on when it owes nothing.
+    /// Performs one reconciliation step for `member`, which the caller has temporarily taken out of
+    /// `members`. The member first releases its surplus partitions. It then advances to the group's
+    /// epoch and receives the target partitions that no other member holds.
     fn reconcile(
         &self,
         now_ms: u64,

@@ -1,7 +1,6 @@
-//! What each member of a group is to hold in the end.
+//! Computes the target assignment of a KIP-848 or native group.
 //!
-//! The members' wishes and the topics alone decide, and what was decided before: the same for Kafka's
-//! members and for native ones.
+//! Invariant: the result depends only on the subscriptions, the topics and the previous assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +26,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The name of that way; empty without members.
+    /// The name of the selected assignor, or an empty string if the group has no members.
     pub(super) fn protocol(&self) -> &'static str {
         match self.assignor() {
             _ if self.members.is_empty() => "",
@@ -37,8 +36,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Gives every member its target anew, in a new epoch, if the members changed or the topics
-    /// ask for it. The epoch is the generation that is about to be proposed.
+    /// Recomputes the target assignment in a new epoch if the members changed or a topic change
+    /// affects it. The new epoch is the generation that will be proposed next.
     pub(super) fn retarget(&mut self, now_ms: u64) {
         if !self.is_stale && !std::mem::take(&mut self.is_unsure) {
             return;

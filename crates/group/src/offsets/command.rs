@@ -1,4 +1,6 @@
-//! The commands in the log of an offsets group. The enum is the log format: append-only.
+//! The commands in the log of an offsets partition.
+//!
+//! Invariant: these types define the log format, so variants may only be appended.
 
 use std::collections::BTreeSet;
 
@@ -18,15 +20,15 @@ pub enum Command {
     Commit {
         /// The group.
         group: GroupName,
-        /// Who, and by what right.
+        /// The committer's identity.
         committer: Committer,
         /// Time of the proposal.
         at_ms: i64,
         /// What to store.
         offsets: Vec<OffsetCommit>,
     },
-    /// From here on only this generation commits. Written by the coordinator after metadata
-    /// has the generation and before any member hears of it.
+    /// Restricts later commits to this generation. The coordinator writes it after the generation
+    /// is in the cluster metadata and before any member learns of it.
     Fence(Fence),
     /// Forgets offsets of a group without members.
     DeleteOffsets {
@@ -35,74 +37,78 @@ pub enum Command {
         /// The partitions.
         partitions: BTreeSet<TopicIdPartition>,
     },
-    /// Forgets a group without members: its offsets and its fence, never its generation.
+    /// Deletes an empty group's offsets and fence. Its generation number is retained.
     DeleteGroup {
         /// The group.
         group: GroupName,
-        /// The last generation that metadata had of it.
+        /// The group's last generation in the cluster metadata.
         generation: Generation,
     },
-    /// Forgets the offsets of deleted topics in all groups.
+    /// Deletes the offsets of deleted topics from all groups.
     ForgetTopics {
         /// The topics.
         topic_ids: BTreeSet<TopicId>,
     },
-    /// Deletes the offsets of partitions that no member of this generation of the group reads.
+    /// Deletes the offsets of partitions that no current member subscribes to.
     DeleteUnread {
         /// The group.
         group: GroupName,
-        /// The generation whose members do not read the partitions; only in it they go.
+        /// The generation whose subscriptions were checked. The command is refused in any other
+        /// generation.
         generation: Generation,
         /// The partitions.
         partitions: BTreeSet<TopicIdPartition>,
     },
-    /// Forgets the old offsets of a group without members.
+    /// Deletes the expired offsets of an empty group.
     Expire {
         /// The group.
         group: GroupName,
-        /// An offset expires if it was committed before this time and the group has been empty since before it.
+        /// An offset expires if both its commit and the departure of the group's last member
+        /// happened before this time.
         before_ms: i64,
     },
-    /// Forgets a group that has neither members nor offsets: its fence, never its generation.
+    /// Deletes the fence of a group that has no members and no offsets. Its generation number is
+    /// retained.
     DeleteUnused {
         /// The group.
         group: GroupName,
-        /// The last generation that metadata had of it.
+        /// The group's last generation in the cluster metadata.
         generation: Generation,
     },
 }
 
-/// Who commits, and by what right.
+/// The identity under which offsets are committed, which is validated against the group's fence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Committer {
-    /// Nobody's member (Kafka: generation -1, no member id): only while the group is empty,
-    /// and an empty fence says so.
+    /// A client that is not a member (in Kafka: generation -1 and no member id). It may commit only
+    /// while the group is fenced as empty.
     Standalone,
-    /// A member of a classic group, for any partition.
+    /// A member of a classic group. It may commit offsets for any partition.
     Classic {
         /// Must be listed in the fence.
         member_id: MemberId,
         /// Must equal the fence's.
         generation: Generation,
     },
-    /// A member of a KIP-848 group, for any partition.
+    /// A member of a KIP-848 group. It may commit offsets for any partition.
     Consumer {
         /// Must be listed in the fence.
         member_id: MemberId,
         /// Must equal the listed one.
         member_epoch: i32,
     },
-    /// The owner of each partition, by its token. Only in logs from before commits had a number.
+    /// Like `Owner`, but without a commit number. It appears only in logs written by older
+    /// versions.
     Native,
-    /// The owner of each partition, by its token.
+    /// A native member, which must present the fencing token of each partition.
     Owner {
-        /// Grows with each commit of a member. A commit that arrives after a later one does not overwrite the
-        /// offsets that the later one stored.
+        /// A sequence number that increases with each commit of a member. It keeps a delayed commit
+        /// from overwriting newer offsets.
         number: u64,
     },
 }
 
-/// How far a group is in a partition.
+/// A group's committed position in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedOffset {
     /// The next offset to read.
@@ -118,9 +124,9 @@ pub struct CommittedOffset {
 pub struct OffsetCommit {
     /// The partition.
     pub partition: TopicIdPartition,
-    /// How far the group is in it.
+    /// The offset to store.
     pub committed: CommittedOffset,
-    /// Native groups: the owner's proof.
+    /// The partition's fencing token. Only native groups use it.
     pub token: Option<FencingToken>,
 }
 
@@ -130,10 +136,10 @@ pub fn encode(command: &Command) -> Vec<u8> {
     versioned::encode(command)
 }
 
-/// Reads what [`encode`] wrote.
+/// Decodes a command that [`encode`] wrote.
 ///
 /// # Errors
-/// Bytes of another version, too many, or malformed.
+/// Fails if the bytes have an unknown version, are too large or are malformed.
 pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
     versioned::decode::<Command, ENTRY_BYTES_MAX>(bytes)
 }

@@ -1,4 +1,4 @@
-//! The fence of a group: who may commit since its last rebalance.
+//! The fence of a group, which determines who may commit offsets in the current generation.
 
 use std::collections::BTreeMap;
 
@@ -7,24 +7,24 @@ use serde::{Deserialize, Serialize};
 
 use super::{Committer, OffsetCommit, Refusal};
 
-/// One generation of one group as metadata has it.
+/// The members and partition tokens of one generation, copied from the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {
     /// The group.
     pub group: GroupName,
     /// The generation.
     pub generation: Generation,
-    /// How the group coordinates.
+    /// The group protocol.
     pub kind: MembershipKind,
-    /// The members with their KIP-848 epochs; none when the group is empty.
+    /// The members with their KIP-848 epochs. Empty if the group has no members.
     pub members: BTreeMap<MemberId, i32>,
     /// Native: the token of each owned partition.
     pub tokens: BTreeMap<TopicIdPartition, FencingToken>,
 }
 
 impl Fence {
-    /// Whether the committer may commit at all. Native committers are judged by partition, in
-    /// [`Fence::owned`].
+    /// Checks whether the committer may commit for this group. Native commits are also checked per
+    /// partition by [`Fence::owned`].
     pub(super) fn admits(&self, committer: &Committer) -> Result<(), Refusal> {
         let listed = |member_id: &MemberId| {
             let unknown = || Refusal::UnknownMember {
@@ -58,7 +58,7 @@ impl Fence {
                 MembershipKind::Consumer,
             ) => {
                 let (current, given) = (listed(member_id)?, *member_epoch);
-                // A static member that is away is listed under a negative one.
+                // A static member that left temporarily has a negative epoch and must not commit.
                 if current == given && given > 0 {
                     Ok(())
                 } else {
@@ -76,10 +76,10 @@ impl Fence {
         }
     }
 
-    /// Whether another fence of the same generation may follow. A static member of a classic
-    /// group comes back under another id within a generation, and an empty group may become
-    /// one of another kind. Only the leader of a term proposes in it, so that the order in the
-    /// log is the order of the coordinators' decisions.
+    /// Whether `other` may replace this fence within the same generation. That is allowed for a
+    /// classic group, where a restarted static member changes its id, and for an empty group, which
+    /// can switch protocols. It is safe because only the Raft leader proposes fences, so the log
+    /// has them in the order in which they were decided.
     pub(super) fn may_become(&self, other: &Self) -> bool {
         let are_classic =
             self.kind == MembershipKind::Classic && other.kind == MembershipKind::Classic;
@@ -87,7 +87,7 @@ impl Fence {
         self == other || are_classic || are_empty
     }
 
-    /// Whether a native commit of one partition carries its owner's token.
+    /// Checks that a native commit carries the current fencing token of its partition.
     pub(super) fn owned(&self, commit: &OffsetCommit) -> Result<(), Refusal> {
         let (partition, given) = (commit.partition, commit.token);
         let owner = self.tokens.get(&partition).copied();

@@ -1,4 +1,6 @@
-//! What a command did. Travels back to the proposer, also over the wire, so append-only.
+//! The result of applying an offsets command.
+//!
+//! Invariant: results are sent between nodes, so variants may only be appended.
 
 use floe_model::limits::ENTRY_BYTES_MAX;
 use floe_model::{ErrorCode, FencingToken, Generation, MemberId, MembershipKind, TopicIdPartition};
@@ -6,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::versioned::{self, DecodeError};
 
-/// The result of one applied command; a refused command changed nothing.
+/// The result of one applied command. A refused command leaves the state unchanged.
 pub type Outcome = Result<OffsetsEffect, Refusal>;
 
 /// What an accepted command did.
@@ -22,15 +24,16 @@ pub enum Refusal {
     /// The coordinator has not fenced the group yet.
     #[error("group is not fenced yet")]
     NotFenced,
-    /// The fence or the deletion is older than the fence in force.
+    /// The command's generation does not match the current fence.
     #[error("generation is {current}, not {given}")]
     StaleGeneration {
-        /// In force.
+        /// The current generation.
         current: Generation,
-        /// Presented.
+        /// The generation in the command.
         given: Generation,
     },
-    /// Another fence with the same generation: two coordinators, or a bug.
+    /// A different fence already exists for this generation, which indicates two coordinators or a
+    /// bug.
     #[error("generation {generation} is fenced with other members")]
     FenceConflict {
         /// The generation.
@@ -39,27 +42,27 @@ pub enum Refusal {
     /// The member epoch is not the listed one.
     #[error("member epoch is {current}, not {given}")]
     StaleMemberEpoch {
-        /// In force.
+        /// The member's current epoch.
         current: i32,
-        /// Presented.
+        /// The epoch in the commit.
         given: i32,
     },
-    /// Not a member of the generation in force.
+    /// The committer is not a member of the current generation.
     #[error("'{member_id}' is not a member")]
     UnknownMember {
-        /// Who.
+        /// The unknown member's id.
         member_id: MemberId,
     },
-    /// A commit from outside, or a deletion, while the group has members.
+    /// The group has members, so it cannot be deleted or accept a commit from a non-member.
     #[error("group has members")]
     HasMembers,
-    /// The committer belongs to another kind of group.
+    /// The committer uses a different protocol than the group.
     #[error("group is {kind:?}")]
     WrongKind {
-        /// The kind in force.
+        /// The group's current protocol.
         kind: MembershipKind,
     },
-    /// The text beside an offset is too long.
+    /// The metadata string of an offset is too long.
     #[error("{length} bytes of offset metadata exceed {limit}")]
     MetadataTooLong {
         /// Bytes given.
@@ -67,24 +70,24 @@ pub enum Refusal {
         /// Bytes allowed.
         limit: u32,
     },
-    /// A native commit names a partition with a token that is not its owner's. Nothing of the
-    /// commit is stored.
+    /// A native commit has an outdated or missing fencing token for a partition. None of its
+    /// offsets are stored.
     #[error("token of partition {} is not its owner's", .partition.partition)]
     FencedToken {
         /// The first such partition.
         partition: TopicIdPartition,
-        /// Presented.
+        /// The token in the commit.
         given: Option<FencingToken>,
-        /// The owner's, if the partition has one.
+        /// The current token, if the partition has an owner.
         owner: Option<FencingToken>,
     },
-    /// The deletion of an unused group that has been used since.
+    /// The group was to be deleted as unused, but offsets have been committed since.
     #[error("group has offsets")]
     HasOffsets,
 }
 
 impl Refusal {
-    /// What a native client is told.
+    /// The error code for native clients.
     #[must_use]
     pub fn code(&self) -> ErrorCode {
         match self {
@@ -109,10 +112,10 @@ pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
     versioned::encode(outcome)
 }
 
-/// Reads what [`encode_outcome`] wrote.
+/// Decodes an outcome that [`encode_outcome`] wrote.
 ///
 /// # Errors
-/// Bytes of another version, too many, or malformed.
+/// Fails if the bytes have an unknown version, are too large or are malformed.
 pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, DecodeError> {
     versioned::decode::<Outcome, ENTRY_BYTES_MAX>(bytes)
 }

@@ -1,6 +1,6 @@
-//! The state of an offsets partition and the rules by which commands change it.
+//! The state of an offsets partition and the logic that applies commands to it.
 //!
-//! A clone is cheap (groups are shared until they change), so that a snapshot does not stop
+//! Cloning the state is cheap because groups are copy-on-write, so taking a snapshot does not block
 //! `apply`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,19 +18,20 @@ use crate::versioned::{self, DecodeError};
 /// Largest snapshot, bytes.
 const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
 
-/// Offsets and fences of the groups of one offsets partition.
+/// The committed offsets and fences of all groups in one offsets partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetsState {
     groups: Groups,
-    /// For native groups: the number of the newest commit of each partition by its present owner. Snapshots
-    /// written before commits had numbers lack this field.
+    /// For native groups, the highest commit number from each partition's current owner. Snapshots
+    /// written by older versions lack this field.
     newest: BTreeMap<GroupName, Arc<CommitNumbers>>,
 }
 
 type Groups = BTreeMap<GroupName, Arc<GroupOffsets>>;
 type CommitNumbers = BTreeMap<TopicIdPartition, u64>;
 
-/// One group. `generation` is the largest ever fenced or deleted; it outlives the rest.
+/// The state of one group. `generation` is the highest generation seen, and it is retained when the
+/// group is deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct GroupOffsets {
     generation: Generation,
@@ -41,16 +42,16 @@ struct GroupOffsets {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredOffset {
     committed: CommittedOffset,
-    /// From when on its age counts: the time of the commit, or when the last member left the
-    /// group, if that was later.
+    /// The start of the offset's retention period: the commit time, or the time at which the group
+    /// became empty if that is later.
     aging_since_ms: i64,
 }
 
-/// Applies one command. `at_ms` is the log time of its entry.
+/// Applies one command. `at_ms` is the append time of its log entry.
 ///
 /// # Errors
-/// The refusal; the state is then unchanged. It is an outcome like any other and identical on
-/// every replica.
+/// Returns the reason if the command is refused. The state is then unchanged, and every replica
+/// computes the same refusal.
 pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome {
     match command {
         Command::Commit {
@@ -121,14 +122,14 @@ impl OffsetsState {
         stored.map(|(partition, stored)| (partition, &stored.committed))
     }
 
-    /// From when on the age of a group's newest offset counts.
+    /// The latest start of a retention period among the group's offsets.
     #[must_use]
     pub fn aging_since_ms(&self, group: &GroupName) -> Option<i64> {
         let stored = self.groups.get(group)?.committed.values();
         stored.map(|stored| stored.aging_since_ms).max()
     }
 
-    /// The fence in force; `None` for a group never fenced or deleted since.
+    /// The group's current fence, or `None` if the group was never fenced or has been deleted.
     #[must_use]
     pub fn fenced(&self, group: &GroupName) -> Option<&Fence> {
         self.groups.get(group)?.fence.as_deref()
@@ -148,7 +149,8 @@ impl OffsetsState {
         groups.map(|(name, group)| (name, group.generation))
     }
 
-    /// Groups without members that have an offset whose age counts from before `before_ms`.
+    /// Lists the empty groups that have an offset whose retention period started before
+    /// `before_ms`.
     pub fn aged(&self, before_ms: i64) -> impl Iterator<Item = &GroupName> {
         let is_old = move |stored: &StoredOffset| stored.aging_since_ms < before_ms;
         let is_aged = move |group: &GroupOffsets| {
@@ -179,10 +181,10 @@ impl OffsetsState {
         versioned::encode(self)
     }
 
-    /// Reads what [`OffsetsState::snapshot`] wrote.
+    /// Restores the state from the output of [`OffsetsState::snapshot`].
     ///
     /// # Errors
-    /// Bytes of another version, too many, or malformed.
+    /// Fails if the bytes have an unknown version, are too large or are malformed.
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, DecodeError> {
         versioned::decode::<Self, SNAPSHOT_BYTES_MAX>(bytes).or_else(|error| {
             let groups =
@@ -209,7 +211,8 @@ impl OffsetsState {
             let limit = OFFSET_METADATA_BYTES_MAX as u32;
             return Err(Refusal::MetadataTooLong { length, limit });
         }
-        // All or none: a member that lost one partition has an old assignment, and hears so.
+        // Refuse the whole commit if any token is outdated, so that the member learns that its
+        // assignment is stale.
         if matches!(committer, Committer::Native | Committer::Owner { .. }) {
             offsets.iter().try_for_each(|commit| fence.owned(commit))?;
         }
@@ -233,8 +236,9 @@ impl OffsetsState {
         Ok(OffsetsEffect::Done)
     }
 
-    /// A repeated fence is no change: a new coordinator fences what its predecessor may have.
-    /// Of different ones of one generation see [`Fence::may_become`].
+    /// Applies a fence. Repeating a fence has no effect, because a new coordinator may resend its
+    /// predecessor's. [`Fence::may_become`] decides whether a different fence of the same
+    /// generation is accepted.
     fn fence(&mut self, at_ms: i64, fence: Fence) -> Outcome {
         let known = self.groups.get(&fence.group);
         let current = known.map_or(Generation(0), |group| group.generation);
@@ -247,7 +251,8 @@ impl OffsetsState {
             return Err(Refusal::FenceConflict { generation: given });
         }
         if let Some(newest) = self.newest.get_mut(&fence.group) {
-            // A new owner has its own commit numbers, so forget those of partitions whose token changed.
+            // A new owner numbers its commits independently, so discard the commit numbers of
+            // partitions whose token changed.
             let stays = |partition: &TopicIdPartition| {
                 let token = fence.tokens.get(partition);
                 token.is_some() && token == in_force.and_then(|old| old.tokens.get(partition))
@@ -283,7 +288,8 @@ impl OffsetsState {
         Ok(OffsetsEffect::Done)
     }
 
-    /// Members take up other topics only in a later generation.
+    /// Deletes offsets if the group is still in generation `given`. Subscriptions change only with
+    /// the generation, so the caller's check of them is still valid.
     fn delete_unread(
         &mut self,
         group: &GroupName,
@@ -301,15 +307,16 @@ impl OffsetsState {
         Ok(OffsetsEffect::Done)
     }
 
-    /// Metadata deletes a group under a new generation, so that a fence of the generation before,
-    /// repeated behind this, is refused and brings nothing back.
+    /// Deletes a group. The cluster metadata assigns the deletion a new generation, so a delayed
+    /// fence from the previous generation is refused and cannot recreate the group.
     fn delete_group(&mut self, group: &GroupName, given: Generation) -> Outcome {
         let known = self.groups.get(group);
         let current = known.map_or(Generation(0), |known| known.generation);
         if given < current {
             return Err(Refusal::StaleGeneration { current, given });
         }
-        // A larger generation is news of an empty group that the fence has not heard yet.
+        // Check for members only if the generations match. A higher generation means that the group
+        // became empty after the current fence was written.
         let fence = known.and_then(|known| known.fence.as_deref());
         if let Some(fence) = fence.filter(|_| given == current) {
             fence.admits(&Committer::Standalone)?;

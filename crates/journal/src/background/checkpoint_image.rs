@@ -1,10 +1,15 @@
-//! A checkpoint image: what the freed journal segments said and partition segments do not.
+//! The checkpoint image file format.
 //!
-//! Two files alternate; the valid one with the higher generation wins, so a torn write loses
-//! nothing. Little-endian: magic "FCKP" u32 | version u16 | reserved u16 | generation u64 |
+//! A checkpoint frees old journal segments. The image preserves what those segments recorded and
+//! partition segments do not hold: each Raft group's existence, vote, log start and applied index.
+//!
+//! Invariant: two image files are written in turn, and recovery uses the valid one with the higher
+//! generation, so a torn write loses nothing.
+//!
+//! Layout, little-endian: magic "FCKP" u32 | version u16 | reserved u16 | generation u64 |
 //! scan_from_seq u64 | group_count u32 | deleted_count u32 | lost_count u32 | reserved u32 (40
-//! bytes), then the groups, then the ids u64 of deleted groups and those of lost ones, then crc32c
-//! u32 of everything before.
+//! bytes), then the groups, then the u64 ids of the deleted groups and of the lost groups, then
+//! crc32c u32 of all preceding bytes.
 //!
 //! A group: id u64 | kind u8 | flags u8 (1 vote, 2 growing, 4 state, 8 damaged) | reserved u16 |
 //! meta_len u32 | meta | [vote_len u32 | vote] | start position | synced position | applied u64 (index + 1) | [growing:
@@ -26,7 +31,7 @@ const FLAG_GROWING: u8 = 2;
 const FLAG_STATE: u8 = 4;
 const FLAG_DAMAGED: u8 = 8;
 
-/// The image as a whole.
+/// The contents of one checkpoint image file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CheckpointImage {
     pub(crate) generation: u64,
@@ -34,11 +39,11 @@ pub(crate) struct CheckpointImage {
     pub(crate) scan_from_seq: u64,
     pub(crate) groups: Vec<RaftGroupImage>,
     pub(crate) deleted: Vec<RaftGroupId>,
-    /// Groups whose creation the journal lost.
+    /// Groups whose CREATE frame was lost to journal damage.
     pub(crate) lost: Vec<RaftGroupId>,
 }
 
-/// One group in it.
+/// The checkpointed state of one Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RaftGroupImage {
     pub(crate) id: RaftGroupId,
@@ -46,14 +51,14 @@ pub(crate) struct RaftGroupImage {
     pub(crate) meta: Bytes,
     pub(crate) vote: Option<Bytes>,
     pub(crate) start: LogPosition,
-    /// Up to here partition segments are synced.
+    /// The position up to which partition segments are synced.
     pub(crate) synced: LogPosition,
-    /// One more than the highest applied and durable index.
+    /// The highest index that is both applied and durable, plus one.
     pub(crate) applied: u64,
     pub(crate) growing: Option<GrowingImage>,
-    /// A recent state of the group, to shorten the replay of the growing segment.
+    /// A recent state machine snapshot, which shortens replay of the growing segment on restart.
     pub(crate) state: Option<(LogPosition, Bytes)>,
-    /// Data was lost; only the operator or a new replica ends that.
+    /// Whether the group lost data. Only a repair or a replacement replica clears the flag.
     pub(crate) damaged: bool,
 }
 
@@ -66,7 +71,7 @@ pub(crate) struct GrowingImage {
     pub(crate) terms: Vec<(LogIndex, Term)>,
 }
 
-/// Why a file is no image.
+/// The reason why a file cannot be decoded as a checkpoint image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ImageError {
     Damaged,
@@ -96,7 +101,7 @@ impl CheckpointImage {
         out
     }
 
-    /// Reads an image. Checked as a whole before anything in it is believed.
+    /// Decodes an image. Verifies the checksum of the whole file before parsing any field.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, ImageError> {
         let body_len = bytes.len().checked_sub(4).ok_or(ImageError::Damaged)?;
         let (body, mut stated) = bytes.split_at(body_len);

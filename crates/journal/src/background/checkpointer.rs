@@ -1,10 +1,16 @@
-//! Syncs partition segments one file at a time, writes the image, frees journal segments.
+//! Takes checkpoints, which allow old journal segments to be reused.
 //!
-//! Of a group that writes much each piece is synced at once, so that a checkpoint finds little to do.
-//! Invariant: a journal segment is freed only after (a) every entry in it is in a *synced*
-//! partition segment, superseded, or durable in a newer journal segment, and (b) an image that
-//! says everything else in it is synced. The decision and the image are taken at one moment, per
-//! group under its lock; segments go strictly oldest first.
+//! A checkpoint syncs the partition segments one group at a time, writes a checkpoint image, and
+//! then frees the journal segments that are no longer needed. Groups with a high write rate are
+//! also synced after each chunk, which keeps checkpoints short.
+//!
+//! Invariants:
+//! - A journal segment is freed only when each of its entries is in a synced partition segment, has
+//!   been superseded, or is durable in a newer journal segment.
+//! - A journal segment is freed only after an image that covers its other frames is synced.
+//! - The image is captured in the same step that selects the segments to free. Each group is read
+//!   under its lock.
+//! - Journal segments are freed strictly oldest first.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -22,7 +28,8 @@ use crate::log::state::LogState;
 use crate::metrics::Counters;
 use crate::shared::{Node, groups_dir};
 
-/// Entries that reach their segment this long after their leader appended them are part of a replica recovery.
+/// Entries older than this when they reach their segment are assumed to belong to a replica
+/// recovery.
 const RECOVERED_AGE_MS: i64 = 10_000;
 
 /// Files of one group that were written since their last sync.
@@ -33,12 +40,12 @@ struct UnsyncedFiles {
     new_names: bool,
 }
 
-/// The checkpoint of a store.
+/// Tracks unsynced files and the progress of the current checkpoint.
 pub(crate) struct Checkpointer {
     dirty: BTreeMap<RaftGroupId, UnsyncedFiles>,
-    /// The group that wrote last, which may have much to sync.
+    /// The most recently written group, which `sync_large` checks for unsynced bytes.
     latest: Option<RaftGroupId>,
-    /// Groups that the running checkpoint has still to sync.
+    /// The groups that the running checkpoint has not synced yet.
     running: Option<VecDeque<RaftGroupId>>,
     new_group_dirs: bool,
     generation: u64,
@@ -46,7 +53,7 @@ pub(crate) struct Checkpointer {
 }
 
 impl Checkpointer {
-    /// Goes on after the image of `generation`, from which recovery scanned `scan_from_seq`.
+    /// Creates a checkpointer that continues from the image that crash recovery loaded.
     pub(crate) fn new(generation: u64, scan_from_seq: u64) -> Self {
         Self {
             dirty: BTreeMap::new(),
@@ -58,7 +65,7 @@ impl Checkpointer {
         }
     }
 
-    /// Notes what a write left unsynced.
+    /// Records the files that a write left unsynced.
     pub(crate) fn note(&mut self, group: &Arc<RaftGroupCore>, piece: Piece) {
         if piece.files.is_empty() {
             return;
@@ -76,7 +83,7 @@ impl Checkpointer {
         dirty.files.extend(piece.files);
     }
 
-    /// Forgets what a group wrote: its files are not its own any more.
+    /// Discards a group's list of unsynced files, after those files were moved away.
     pub(crate) fn forget(&mut self, id: RaftGroupId) {
         self.dirty.remove(&id);
     }
@@ -89,14 +96,15 @@ impl Checkpointer {
         self.running.is_some()
     }
 
-    /// Begins a checkpoint of what is dirty now, unless one runs.
+    /// Starts a checkpoint of the currently dirty groups, unless one is already running.
     pub(crate) fn begin(&mut self) {
         if self.running.is_none() {
             self.running = Some(self.dirty.keys().copied().collect());
         }
     }
 
-    /// Syncs a group that has written much since its last sync. `true` when there was one.
+    /// Syncs the most recently written group if it has at least one chunk of unsynced bytes.
+    /// Returns whether a group was synced.
     pub(crate) fn sync_large(&mut self, node: &Node) -> Result<bool, IoFailure> {
         let is_large = |id: &RaftGroupId| {
             let dirty = self.dirty.get(id);
@@ -110,8 +118,8 @@ impl Checkpointer {
         Ok(true)
     }
 
-    /// Makes the names of new groups durable, before anything in them counts as synced. `true` when
-    /// there were any.
+    /// Syncs the parent directory of newly created group directories, which must happen before
+    /// their files count as synced. Returns whether a sync was needed.
     fn sync_new_dirs(&mut self, node: &Node) -> Result<bool, IoFailure> {
         if !self.new_group_dirs {
             return Ok(false);
@@ -123,7 +131,7 @@ impl Checkpointer {
         Ok(true)
     }
 
-    /// Syncs what a group wrote; `false` when it wrote nothing.
+    /// Syncs a group's dirty files. Returns `false` if the group has none.
     fn sync(
         &mut self,
         node: &Node,
@@ -135,14 +143,15 @@ impl Checkpointer {
         };
         let synced = sync_group(node, &dirty, has_just_written);
         if !matches!(synced, Ok(true)) {
-            // Not settled: the next checkpoint syncs these files again.
+            // The sync did not complete, so the next checkpoint must sync these files again.
             dirty.unsynced_bytes = 0;
             self.dirty.insert(id, dirty);
         }
         synced.map(|_| true)
     }
 
-    /// Does one sync of the running checkpoint, or its last step. `true` when it is finished.
+    /// Performs one step of the running checkpoint: one sync, or the final image write. Returns
+    /// `true` when the checkpoint is complete.
     pub(crate) fn advance(&mut self, node: &Node) -> Result<bool, IoFailure> {
         if self.running.is_none() {
             return Ok(true);
@@ -178,7 +187,7 @@ impl Checkpointer {
         note_recorded(node, &image);
         if let Some(seg_seq) = free_up_to {
             for surplus in node.space.free_up_to(seg_seq) {
-                // A file that stays is found and removed by the next start.
+                // If removal fails, the next startup finds the file and removes it.
                 drop(node.vfs.remove_file(&node.space.path(surplus.slot)));
             }
         }
@@ -186,9 +195,11 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// The image of this moment, and up to where it allows to free the journal.
+    /// Captures the current image. Also returns the newest journal segment that may be freed once
+    /// the image is durable.
     fn image(&self, node: &Node) -> (CheckpointImage, Option<u64>) {
-        // Read before the group table, so that the table already reflects every frame in these segments.
+        // List the sealed segments before reading the group table, so that the table already
+        // reflects every frame in these segments.
         let sealed = node.space.sealed();
         let (live, deleted, lost) = {
             let groups = node.groups.lock();
@@ -223,19 +234,21 @@ impl Checkpointer {
     }
 }
 
-/// Notes which damage a durable image tells the next start of.
+/// Sets `damage_recorded` on each group that the durable `image` lists as damaged.
 fn note_recorded(node: &Node, image: &CheckpointImage) {
     let groups = node.groups.lock();
     for damaged in image.groups.iter().filter(|group| group.damaged) {
         let live = groups.live.get(&damaged.id);
-        // Other meta data means that the group was renewed since the image, so the damage is not its own.
+        // If the meta data differs, the group was renewed after the image was captured, and the
+        // damage belongs to its predecessor.
         if let Some(group) = live.filter(|group| group.meta == damaged.meta) {
             group.lock().damage_recorded = true;
         }
     }
 }
 
-/// Whether the oldest journal segment waits for entries that can be written.
+/// Whether the oldest journal segment holds applied entries that still have to be written to
+/// partition segments.
 pub(crate) fn awaits_writes(node: &Node) -> bool {
     let Some((_, entries)) = node.space.sealed().into_iter().next() else {
         return false;
@@ -250,8 +263,8 @@ pub(crate) fn awaits_writes(node: &Node) -> bool {
     })
 }
 
-/// Queues again what pins the oldest journal segment without a chance to be applied soon. `true`
-/// when something is queued.
+/// Appends the unapplied entries of the oldest journal segment to the journal again, so that the
+/// segment can be freed. Returns whether any frames are queued.
 pub(crate) fn reappend_oldest(node: &Node) -> bool {
     // On a full disk the previous attempt may still be queued, and every retry would add another copy.
     if node.health.is_disk_full() && node.queue.bytes() > 0 {
@@ -304,7 +317,7 @@ fn sync_group(
         let path = dir.join(name);
         let file = match node.vfs.open(&path, OpenMode::WRITE) {
             Ok(file) => file,
-            // Purged since.
+            // The file was purged after it was written.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(IoFailure::write(&path, error)),
         };

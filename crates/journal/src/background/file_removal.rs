@@ -1,7 +1,9 @@
-//! Removes what a purge or deletion left behind: late, off every hot path, a few files a step.
+//! Removes the files of purged log ranges and deleted groups.
 //!
-//! Invariant: a file goes only when the log start that makes it needless is durable, so a crash
-//! at any point leaves files too many, never too few.
+//! Removal runs on the background worker, a few files per step, so it never delays appends.
+//!
+//! Invariant: a file is removed only after the log start that makes it obsolete is durable. A crash
+//! can therefore leave extra files behind, but never loses a file that is needed.
 
 use std::io;
 use std::path::Path;
@@ -19,20 +21,21 @@ use crate::log::start::newest_state;
 use crate::segment::format::{FileKind, parse_name};
 use crate::shared::{Node, groups_dir};
 
-/// Files removed in one step: each costs the file system a transaction.
+/// The maximum number of files removed per step. Each removal costs a file system transaction.
 const FILES_PER_STEP: usize = 16;
 
-/// Removes files of `group` that lie before its durable log start; `true` when more are left.
+/// Removes files of `group` that precede its durable log start. Returns `true` if more such files
+/// remain.
 pub(crate) fn clean(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<bool> {
     let dir = node.group_dir(group.id);
     let (first_kept, first_state) = {
         let state = group.lock();
         if state.deleted {
-            // The directory may belong to its successor.
+            // The directory may already belong to a renewed group with the same id.
             return Ok(false);
         }
         if state.structural_in_flight > 0 {
-            // Memory is ahead of the journal; this comes again when they agree.
+            // A truncation or purge is not durable yet. Cleanup is queued again when it is.
             return Ok(false);
         }
         let start = state.durable_start.next_index();
@@ -45,7 +48,7 @@ pub(crate) fn clean(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<bool>
             LogKind::Data => start,
             LogKind::State => newest.map_or(start, |position| position.next_index()),
         };
-        // Without a segment in memory the next one starts where writing stands.
+        // If the group has no segments, its next segment will start at the current write position.
         let next = state.written.next_index().min(next_index(floor));
         (first_kept.unwrap_or(next), first_state)
     };
@@ -70,8 +73,8 @@ pub(crate) fn clean(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<bool>
     Ok(gone.next().is_some())
 }
 
-/// Removes everything of a deleted group. Its directory goes last: while it is there, the next
-/// start knows that something is left.
+/// Removes all files of a deleted group. The group directory is removed last, so that after a crash
+/// the next startup sees it and finishes the removal.
 pub(crate) fn remove_group(node: &Node, id: RaftGroupId) -> io::Result<()> {
     node.cache.forget_group(id);
     remove_set_aside(node, id)?;
@@ -81,8 +84,8 @@ pub(crate) fn remove_group(node: &Node, id: RaftGroupId) -> io::Result<()> {
     }
 }
 
-/// Deleted groups whose files an earlier process did not get to remove. Empty if the journal lost frames,
-/// because one of those frames may have renewed such a group.
+/// Lists deleted groups whose files are still on disk. Returns an empty list if the journal lost
+/// frames, because a lost frame may have renewed such a group.
 pub(crate) fn leftover(vfs: &dyn Vfs, dir: &Path, replay: &Replay) -> io::Result<Vec<RaftGroupId>> {
     if replay.has_damage {
         return Ok(Vec::new());
@@ -92,7 +95,7 @@ pub(crate) fn leftover(vfs: &dyn Vfs, dir: &Path, replay: &Replay) -> io::Result
     Ok(stored)
 }
 
-/// The groups that have a directory, whether the store knows them or not.
+/// Lists the groups that have a directory on disk, including groups unknown to the store.
 pub(crate) fn stored_groups(vfs: &dyn Vfs, dir: &Path) -> io::Result<Vec<RaftGroupId>> {
     let listed = vfs.list(&groups_dir(dir))?;
     let ids = listed.iter().filter_map(|entry| {

@@ -1,8 +1,13 @@
-//! The background of a store: fills partition segments, checkpoints, removes old files.
+//! The background worker, which writes partition segments, takes checkpoints and removes files.
 //!
-//! A step does one piece of each kind of work that is due, so that a long checkpoint does not
-//! stop the writing and the other way round. Sleeps for good when nothing is dirty: idle groups
-//! cost nothing here. A full disk is back-pressure and tried again; any other error poisons.
+//! Each step does a bounded amount of every kind of work that is due, so a long checkpoint and
+//! segment writes cannot starve each other. When no group is dirty the worker sleeps without a
+//! timer, so idle partitions cost no CPU time.
+//!
+//! Invariants:
+//! - Only this worker writes partition segments and checkpoint images.
+//! - A write that fails for lack of disk space or file descriptors is retried after a pause. Any
+//!   other I/O error poisons the store.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,38 +25,41 @@ use crate::io_failure::IoFailure;
 use crate::node_meta::NodeMeta;
 use crate::shared::Node;
 
-/// Applied entries wait to be batched for at most this long, and at most half the checkpoint interval.
+/// The longest time that applied entries wait to be batched into a larger write. The effective
+/// value is capped at half the checkpoint interval.
 const LINGER: Duration = Duration::from_secs(5);
-/// Pause before looking for disk space again.
+/// The pause before a write is retried on a full disk.
 const SPACE_RETRY: Duration = Duration::from_millis(500);
 /// Pause between checkpoints while the journal is more than a quarter full.
 const PRESSED_PAUSE: Duration = Duration::from_millis(100);
-/// Free space is looked at this often while something is written.
+/// The interval between free space checks while there is data to write.
 const SPACE_CHECK: Duration = Duration::from_secs(1);
-/// The disk is full until this long after a write found no room. Longer than the pauses between
-/// tries, so that a full disk is found full once and not with every try.
+/// How long the disk counts as full after a write fails for lack of space. This exceeds the retry
+/// interval, so that the status does not flap between retries.
 const SPACE_HOLD: Duration = Duration::from_secs(2);
 
-/// The machine. It alone writes partition segments, images and removes files.
+/// The state of the background worker.
 pub(crate) struct SegmentMachine {
     node: Arc<Node>,
     checkpointer: Checkpointer,
     linger: Duration,
-    /// Since when something is not in a synced segment.
+    /// The time at which the oldest data that is not in a synced segment appeared.
     unsynced_since: Option<Duration>,
-    /// Entries that have waited since this time or longer are written now, because a checkpoint is due.
+    /// Entries that were queued at or before this time are written now, because a checkpoint is
+    /// due.
     write_up_to: Option<Duration>,
     last_checkpoint: Duration,
     checkpoint_at: Option<Duration>,
-    /// When to look whether a checkpoint makes room in the journal.
+    /// When to check next whether a checkpoint could free journal space.
     room_at: Option<Duration>,
     space_checked: Option<Duration>,
-    /// Writes that found no room, as of the last look, and when that was seen.
+    /// The count of out-of-space write failures at the last free space check.
     refused_writes: u64,
     refused_at: Option<Duration>,
-    /// The running checkpoint began when everything was written: no other need follow.
+    /// Whether the running checkpoint is the final one: it started during shutdown, after all
+    /// entries were written.
     is_last: bool,
-    /// The last checkpoint before the end is done.
+    /// Whether the final checkpoint before shutdown has completed.
     closed: bool,
 }
 
@@ -76,8 +84,8 @@ impl SegmentMachine {
         }
     }
 
-    /// Looks at the free space from time to time, more often while it is short; never at every
-    /// step, or a disk that is full at its reserve would be found full and not full in turn.
+    /// Polls the free disk space, more often while the disk is full. Polling is rate-limited so
+    /// that the status does not flap when free space is close to the reserve.
     fn check_space(&mut self, now: Duration) {
         let pause = match self.node.health.is_disk_full() {
             true => SPACE_RETRY,
@@ -98,7 +106,8 @@ impl SegmentMachine {
         }
     }
 
-    /// Waits for space, or ends.
+    /// Handles an I/O failure. Pauses if it is retryable; otherwise the store is poisoned and the
+    /// next step stops the worker.
     fn fail(&mut self, failure: IoFailure) -> Step {
         match self.node.note_failure(failure) {
             StoreError::Full => Step::IdleFor(SPACE_RETRY),
@@ -106,7 +115,7 @@ impl SegmentMachine {
         }
     }
 
-    /// Whether the group that waits longest is to be written now.
+    /// Whether the group at the front of the write queue should be written now.
     fn is_write_due(&self, now: Duration, pending: PendingWork) -> bool {
         let Some(since) = pending.dirty_since else {
             return false;
@@ -130,7 +139,8 @@ impl SegmentMachine {
                 self.checkpointer.note(&group, piece);
                 if more {
                     let dirty = DirtyRaftGroup { group, since };
-                    // One group that takes all the time must not keep the others from their turn.
+                    // Under load, requeue at the back so that one busy group cannot starve the
+                    // others.
                     if self.node.budget.is_write_due() {
                         self.node.work.return_dirty(dirty);
                     } else {
@@ -138,7 +148,8 @@ impl SegmentMachine {
                     }
                     return Ok(());
                 }
-                // Decided under the lock, or an entry applied just now would be forgotten.
+                // Check for more work under the group's lock, so that a concurrently applied entry
+                // is not missed.
                 let mut state = group.lock();
                 let again = state.has_work();
                 state.in_write_queue = again;
@@ -175,8 +186,8 @@ impl SegmentMachine {
             }
             (Ok(false), FileWork::Clean(_) | FileWork::RemoveGroup(_)) => {}
             (Err(source), work) => {
-                // A failed move is not requeued, because its waiting caller blocks deletions, which could free
-                // space. The caller gets an error and retries.
+                // A failed move is not requeued, because its waiting caller blocks deletions that
+                // could free space. The caller receives an error and retries.
                 if !matches!(work, FileWork::SetAside(_)) {
                     self.node.work.return_files(work);
                 }
@@ -187,7 +198,7 @@ impl SegmentMachine {
         Ok(true)
     }
 
-    /// Begins a checkpoint when one is due and does a step of the running one.
+    /// Starts a checkpoint if one is due, and performs one step of the running checkpoint.
     fn checkpoint(&mut self, now: Duration, pending: PendingWork) -> Result<(), Step> {
         let is_unsynced = pending.dirty_since.is_some() || self.checkpointer.is_dirty();
         self.unsynced_since = is_unsynced.then(|| self.unsynced_since.unwrap_or(now));
@@ -196,7 +207,7 @@ impl SegmentMachine {
         }
         let is_written = |upto| pending.dirty_since.is_none_or(|since| since > upto);
         let due = self.write_up_to.is_some_and(is_written);
-        // Never one after the other without a pause, however often it is asked for.
+        // Keep a minimum pause between checkpoints, however often they are requested.
         let soonest = self.last_checkpoint + PRESSED_PAUSE;
         if pending.checkpoint_wanted && !self.checkpointer.is_running() {
             self.checkpoint_at = Some(self.checkpoint_at.map_or(soonest, |at| at.min(soonest)));
@@ -246,13 +257,13 @@ impl SegmentMachine {
         }
     }
 
-    /// When a checkpoint follows without being asked for.
+    /// The time of the next periodic checkpoint, or `None` if everything is synced.
     fn sync_at(&self) -> Option<Duration> {
         let interval = Duration::from_millis(self.node.config.checkpoint_interval_ms);
         self.unsynced_since.map(|since| since + interval)
     }
 
-    /// The newest journal segment, unless it is on record.
+    /// The sequence number of the newest journal segment, if `node.meta` does not record it yet.
     fn unnoted_segment(&self) -> Option<u64> {
         let seg_seq = self.node.space.begun_seq();
         (seg_seq > u64::from(self.node.meta.now().journal_seq)).then_some(seg_seq)
@@ -267,13 +278,13 @@ impl SegmentMachine {
         let change = |meta: &mut NodeMeta| meta.note_segment(seg_seq);
         let noted = node.meta.change(&*node.vfs, &node.config.dir, change);
         match noted.map_err(|failure| node.note_failure(failure)) {
-            // A full disk first needs what else is done here.
+            // Continue on a full disk, because the worker's other tasks may free space.
             Ok(()) | Err(StoreError::Full) => Ok(()),
             Err(_) => Err(Step::Again),
         }
     }
 
-    /// How long there is nothing to do.
+    /// Computes how long the worker can sleep before its next deadline.
     fn rest(&self, now: Duration) -> Step {
         let dirty_since = self.node.work.dirty_since();
         let wakes = [
@@ -293,13 +304,14 @@ impl SegmentMachine {
 
     fn next(&mut self) -> Step {
         if self.node.health.poisoned().is_some() {
-            // Nothing is written over a failed sync; the groups stay readable without us.
+            // Never write after a failed sync. Reads keep working without this worker.
             return Step::Done;
         }
         let closing = self.node.work.is_closing();
         match self.work() {
             Ok(step) => step,
-            // No space to finish in: recovery does from the journal what is left undone.
+            // The disk is full during shutdown. Stop now; crash recovery restores the unwritten
+            // entries from the journal.
             Err(Step::IdleFor(_)) if closing => Step::Done,
             Err(step) => step,
         }
@@ -323,7 +335,8 @@ impl SegmentMachine {
         }
         self.checkpoint(now, pending)?;
         self.note_segment()?;
-        // The checkpoint that ran when the end was asked for is not the last one.
+        // Keep stepping during shutdown: a checkpoint that started earlier must be followed by a
+        // final one.
         let busy = removed || synced || due || self.checkpointer.is_running() || pending.closing;
         Ok(if busy { Step::Again } else { self.rest(now) })
     }

@@ -1,7 +1,9 @@
-//! What waits for the segment machine: groups with entries to write, files to remove.
+//! The work queue of the background worker: groups with entries to write, and files to remove.
 //!
-//! A group stands here at most once, however many entries it has, with the time since when it
-//! waits: the machine lets small entries gather until they are a large write.
+//! Each group is queued with the time at which it became dirty, which lets the worker wait until
+//! small entries add up to a large write.
+//!
+//! Invariant: a group is in the write queue at most once, however many entries it has.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,17 +16,17 @@ use parking_lot::Mutex;
 use crate::log::core::RaftGroupCore;
 use crate::log::renewal::SetAside;
 
-/// One piece of background work on files.
+/// A file operation for the background worker.
 pub(crate) enum FileWork {
-    /// Remove what lies wholly before the group's log start.
+    /// Remove the files that lie entirely before the group's log start.
     Clean(Arc<RaftGroupCore>),
     /// Remove all files of a deleted group.
     RemoveGroup(RaftGroupId),
-    /// Move all files of a group away, before it begins anew.
+    /// Move all files of a group out of its directory before the group is renewed.
     SetAside(SetAside),
 }
 
-/// The queue of the segment machine.
+/// The work queue of the background worker.
 pub(crate) struct SegmentWork {
     /// Held for one push or pop.
     inner: Mutex<Inner>,
@@ -38,7 +40,7 @@ struct Inner {
     checkpoint_wanted: bool,
     room_wanted: bool,
     closing: bool,
-    /// The machine is gone.
+    /// Whether the worker has stopped.
     ended: bool,
 }
 
@@ -48,10 +50,10 @@ pub(crate) struct DirtyRaftGroup {
     pub(crate) since: Duration,
 }
 
-/// What the machine does next.
+/// A snapshot of the work that is waiting for the background worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PendingWork {
-    /// Since when the first group waits that has something to write.
+    /// The time at which the group at the front of the write queue became dirty.
     pub(crate) dirty_since: Option<Duration>,
     pub(crate) checkpoint_wanted: bool,
     pub(crate) room_wanted: bool,
@@ -66,7 +68,7 @@ impl SegmentWork {
         }
     }
 
-    /// Queues a group that has something to write since now and is not queued.
+    /// Queues a group that has just become dirty. The group must not be in the queue already.
     pub(crate) fn push_dirty(&self, group: Arc<RaftGroupCore>, now: Duration) {
         let mut inner = self.inner.lock();
         inner.dirty.push_back(DirtyRaftGroup { group, since: now });
@@ -76,13 +78,13 @@ impl SegmentWork {
         }
     }
 
-    /// Queues again what the machine took and could not finish, behind the others. It does not wake
-    /// itself: that would end the pause before its next try.
+    /// Puts an unfinished group at the back of the queue. Does not wake the worker, because that
+    /// would cut short the pause before a retry.
     pub(crate) fn return_dirty(&self, dirty: DirtyRaftGroup) {
         self.inner.lock().dirty.push_back(dirty);
     }
 
-    /// Queues again what has more to write at once.
+    /// Puts a group at the front of the queue, so that the worker continues with it immediately.
     pub(crate) fn go_on_with(&self, dirty: DirtyRaftGroup) {
         self.inner.lock().dirty.push_front(dirty);
     }
@@ -111,7 +113,7 @@ impl SegmentWork {
         self.inner.lock().files.pop_front()
     }
 
-    /// Since when the first group waits that has something to write.
+    /// The time at which the group at the front of the write queue became dirty.
     pub(crate) fn dirty_since(&self) -> Option<Duration> {
         let inner = self.inner.lock();
         inner.dirty.front().map(|first| first.since)
@@ -123,19 +125,19 @@ impl SegmentWork {
         self.wake.wake();
     }
 
-    /// Asks for room in the journal: a checkpoint as soon as it can free something.
+    /// Requests journal space: the worker takes a checkpoint as soon as one can free a segment.
     pub(crate) fn want_room(&self) {
         self.inner.lock().room_wanted = true;
         self.wake.wake();
     }
 
-    /// Ends the machine after everything that can be written is written and synced.
+    /// Tells the worker to write and sync all remaining entries and then stop.
     pub(crate) fn close(&self) {
         self.inner.lock().closing = true;
         self.wake.wake();
     }
 
-    /// The machine does nothing any more.
+    /// Marks the worker as stopped and drops the queued file operations.
     pub(crate) fn end(&self) {
         let mut inner = self.inner.lock();
         inner.ended = true;
@@ -150,7 +152,7 @@ impl SegmentWork {
         self.wake.wake();
     }
 
-    /// What is there to do; clears the wishes for a checkpoint and for room.
+    /// Returns the pending work, and clears the requests for a checkpoint and for journal space.
     pub(crate) fn pending(&self) -> PendingWork {
         let mut inner = self.inner.lock();
         PendingWork {

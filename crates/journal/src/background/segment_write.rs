@@ -1,8 +1,10 @@
-//! Moves applied entries of one group from memory to its partition segment, a piece at a time.
+//! Copies a group's applied entries from memory to its partition segment, one chunk at a time.
 //!
-//! Invariant: only entries that are applied *and* durable in the journal are written, in order;
-//! `written` moves after the write returned, under the group's lock, and only if no reset came
-//! in between. Repeating a piece after a crash or a full disk writes the same bytes again.
+//! Invariants:
+//! - Only entries that are both applied and durable in the journal are written, in index order.
+//! - The `written` position advances under the group's lock after the write returns, and only if no
+//!   reset or purge made the write obsolete.
+//! - Retrying a chunk after a crash or a full disk writes the same bytes again.
 
 use std::io::{self, IoSlice};
 use std::ops::{ControlFlow, Range};
@@ -26,22 +28,22 @@ use crate::segment::sparse_index::{IndexPoint, IndexWalk, SparseIndex};
 use crate::segment::state_file;
 use crate::shared::Node;
 
-/// What was done for a group.
+/// The outcome of one write step for a group.
 pub(crate) struct Piece {
     /// Files with new bytes, to be synced by the next checkpoint.
     pub(crate) files: Vec<String>,
-    /// A file got a name.
+    /// Whether a file was created, so the group's directory needs a sync.
     pub(crate) new_names: bool,
-    /// A directory got a name.
+    /// Whether the group's directory was created, so its parent needs a sync.
     pub(crate) new_dir: bool,
     /// Bytes written.
     pub(crate) bytes: u64,
-    /// The group has more that waited as long.
+    /// Whether the group has more entries that are due to be written.
     pub(crate) more: bool,
 }
 
 impl Piece {
-    /// What an earlier life wrote and perhaps did not sync.
+    /// Describes files that a previous process wrote and may not have synced.
     pub(crate) fn unsynced(files: Vec<String>) -> Self {
         Self {
             files,
@@ -55,7 +57,7 @@ impl Piece {
 
 enum Plan {
     Nothing,
-    /// Complete the index of the segment that starts here before it is sealed.
+    /// Fill the gap in the sparse index of the segment with this first index, before sealing it.
     Fill(LogIndex, IndexWalk, Range<u64>),
     Roll(RollPlan),
     Write(WritePlan),
@@ -74,12 +76,12 @@ struct WritePlan {
     len_bytes: u64,
     max_timestamp_ms: i64,
     entries: Vec<Arc<Entry>>,
-    /// There is more than fits one piece.
+    /// Whether more entries remain than fit in this chunk.
     is_cut_short: bool,
     epoch: (u64, u64),
 }
 
-/// Writes the next piece of `group`.
+/// Writes the next chunk of `group`.
 pub(crate) fn write_piece(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<Piece> {
     let plan = plan(&group.lock(), node.budget.piece_bytes());
     match plan {
@@ -143,7 +145,7 @@ fn plan(state: &LogState, piece_bytes: u64) -> Plan {
     })
 }
 
-/// What is missing in the index of the growing segment.
+/// Plans a scan that fills the gap in the growing segment's sparse index, if there is a gap.
 fn fill_plan(state: &LogState) -> Option<Plan> {
     let last = state.segments.list.last().filter(|last| !last.sealed)?;
     let index = last.index.as_ref()?;
@@ -151,7 +153,8 @@ fn fill_plan(state: &LogState) -> Option<Plan> {
     Some(Plan::Fill(last.first.next_index(), walk, gap))
 }
 
-/// What the index file of the growing segment says; `None` when there is none to seal.
+/// Builds the contents of the growing segment's index file. Returns `None` if there is no segment
+/// to seal.
 fn sealed_summary(state: &LogState) -> Option<(SegmentSummary, SparseIndex)> {
     let last = state.segments.list.last().filter(|last| !last.sealed)?;
     let summary = SegmentSummary {
@@ -168,7 +171,8 @@ fn terms_between(state: &LogState, from: LogIndex, to: LogIndex) -> Vec<(LogInde
     state.terms.between(from, to)
 }
 
-/// Reads on through the stretch of a growing segment whose index points a restart lost.
+/// Scans the next part of a growing segment to rebuild the index points that were lost in a
+/// restart.
 fn carry_out_fill(
     node: &Node,
     group: &Arc<RaftGroupCore>,
@@ -277,8 +281,8 @@ fn carry_out_write(
     }
     let key = (group.id, first_index);
     let segment = node.cache.open(&*node.vfs, &dir, key, write.is_new)?;
-    // A file of that name can only be what a former life left behind unsynced. An empty one is not cut, since
-    // ext4 writes a file that was cut to the disk when it is closed.
+    // An existing file with this name is unsynced leftover data from a previous process. Truncate
+    // it only if it is not empty, because ext4 flushes a truncated file on close.
     if write.is_new && segment.file.len_bytes()? > 0 {
         segment.file.set_len(0)?;
     }
@@ -319,7 +323,8 @@ fn carry_out_write(
     })
 }
 
-/// Moves `written` behind the entries of `write`; returns the bytes that may leave memory.
+/// Advances `written` past the entries of `write`. Returns the number of bytes that can now be
+/// evicted from memory.
 fn note_written(state: &mut LogState, write: &WritePlan) -> u64 {
     if write.is_new {
         state.segments.list.push(SegmentMeta::empty(write.first));

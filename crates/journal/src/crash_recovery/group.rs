@@ -1,9 +1,12 @@
-//! Puts one group together again: its partition segments, and behind them what only the journal
-//! has.
+//! Recovers one Raft group's log from its partition segments and the journal.
 //!
-//! Invariant: what was durable is restored or the group is damaged; nothing is invented. What is
-//! restored as applied is proven so by a frame, an image, a segment or a saved state, each of
-//! which was written only after the entries it speaks of were applied.
+//! The segments supply the older entries. Newer entries that exist only in the journal are loaded
+//! into memory.
+//!
+//! Invariants:
+//! - Every entry that was durable is restored, or the group is marked as damaged.
+//! - An entry is restored as applied only if a frame, a checkpoint image, a segment or a state file
+//!   proves it. Each of these is written only after the entries it covers were applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -53,7 +56,7 @@ impl SlotFiles<'_> {
     }
 }
 
-/// Puts one group together.
+/// Rebuilds the in-memory log state of one group from its files and its replayed frames.
 pub(crate) fn recover_group(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -88,11 +91,12 @@ pub(crate) fn recover_group(
         forget_later_states(vfs, dir, &mut state).map_err(io)?;
     }
     if mends && image.kind == LogKind::State && !state.segments.states.is_empty() {
-        // A saved state is relied on without another checkpoint.
+        // Sync the directory now, because the log may be purged up to a saved state before the next
+        // checkpoint.
         vfs.sync_dir(dir).map_err(io)?;
     }
     if accept_loss && state.written.next_index() < state.synced.next_index() {
-        // What was cut off may have been synced once.
+        // The discarded entries may have been synced earlier, so reset the synced position.
         state.synced = state.start;
         state.synced_growing = None;
     }
@@ -101,15 +105,15 @@ pub(crate) fn recover_group(
             rescue::write(vfs, dir, replay, slots)?;
             state.rescued = true;
         }
-        // The group is whole, so a rescue file predates its repair and may disagree with the log.
+        // The group is undamaged, so any rescue file predates a repair and may contradict the log.
         RecoveryMode::Mend => rescue::remove(vfs, dir).map_err(io)?,
         RecoveryMode::Look | RecoveryMode::AcceptLoss => {}
     }
     Ok(state)
 }
 
-/// Brings the entries that no partition segment holds back to memory. Where they end too early the
-/// group is damaged, unless that loss is accepted.
+/// Loads the entries that are not in a partition segment into memory. If an entry is missing, marks
+/// the group as damaged, unless `accept_loss` is set.
 fn refill_tail(
     state: &mut LogState,
     vfs: &dyn Vfs,
@@ -143,7 +147,7 @@ fn refill_tail(
             Some(entry) => {
                 state.terms.push(entry.index, entry.term);
                 let mut slot = TailSlot::new(Arc::new(entry), 0);
-                // What comes from a rescue file is older than every segment.
+                // Entries from a rescue file use sequence number 0, older than any journal segment.
                 slot.journal_seq = Some(locator.map_or(0, |locator| locator.seg_seq));
                 state.tail.push(slot);
             }
@@ -159,8 +163,8 @@ fn refill_tail(
     Ok(())
 }
 
-/// State files beyond what is restored belong to a log that a crash took back. They would be
-/// mistaken for states of what is applied next.
+/// Removes state files beyond the recovered applied position. They describe entries that were lost
+/// in a crash, and could be mistaken for the state after new entries with the same indexes.
 fn forget_later_states(vfs: &dyn Vfs, dir: &Path, state: &mut LogState) -> io::Result<()> {
     let floor = state.applied.next_index();
     let kept = state
@@ -179,7 +183,7 @@ fn forget_later_states(vfs: &dyn Vfs, dir: &Path, state: &mut LogState) -> io::R
     }
 }
 
-/// What an earlier life wrote to this group's files and may not have synced.
+/// Lists the group's files that a previous process wrote and may not have synced.
 pub(crate) fn unsynced_files(state: &LogState) -> Vec<String> {
     let synced = state.synced.next_index();
     let growing = state
@@ -195,7 +199,7 @@ pub(crate) fn unsynced_files(state: &LogState) -> Vec<String> {
             names.push(file_name(first_index, FileKind::Index));
         }
     }
-    // The state at the synced position may have been written after that sync.
+    // Include the state file at the synced position, which may have been written after the sync.
     let states = state.segments.states.iter();
     let states = states
         .map(LogPosition::next_index)
@@ -204,8 +208,8 @@ pub(crate) fn unsynced_files(state: &LogState) -> Vec<String> {
     names
 }
 
-/// The end of the entries that the newest state file of this log proves to be applied. That file may be the
-/// only such proof, and the only trace of the entries purged before it.
+/// Returns the index after the newest state file that matches this log. All earlier entries were
+/// applied, and the state file may be the only remaining proof of that.
 fn proven_by_state(state: &LogState) -> LogIndex {
     let saved = state.segments.states.iter().rev();
     let mut of_this_log = saved.filter(|position| {
@@ -217,7 +221,7 @@ fn proven_by_state(state: &LogState) -> LogIndex {
         .map_or(LogIndex(0), LogPosition::next_index)
 }
 
-/// Sets the marks that follow from what was found.
+/// Derives the durable and applied positions and the byte counters from the recovered log.
 fn settle(state: &mut LogState, replay: &RaftGroupReplay) {
     let end = state.tail.end();
     state.terms.purge_before(state.start.next_index());

@@ -1,9 +1,12 @@
-//! Reads the journal segments that may hold live frames, in order.
+//! Scans the live journal segments in order and distinguishes torn writes from corruption.
 //!
-//! Where a segment ends is known exactly when a later one exists: its `first_lsn` says how much of
-//! this one counts, and everything up to there must be valid. In the newest segment the first
-//! bundle that fails is a torn write, never acknowledged, unless something valid follows it: then
-//! it is damage. Damaged frames are named; an unreadable stretch may have held any frame.
+//! Invariants:
+//! - If a segment has a successor, the successor's `first_lsn` gives the segment's exact length,
+//!   and every bundle up to that length must be valid.
+//! - In the newest segment, an invalid bundle with no valid bundle after it is a torn write. It was
+//!   never acknowledged and is ignored. If a valid bundle follows, the invalid one is damage.
+//! - A frame with a corrupt payload damages only its own group. An unreadable range may have held
+//!   frames of any group.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,23 +31,23 @@ pub(crate) struct JournalFile {
     pub(crate) slot: u32,
     pub(crate) path: PathBuf,
     pub(crate) len_bytes: u64,
-    /// What it holds, unless it was never used or its life is over.
+    /// The segment header, or `None` if the file is unused or a checkpoint has freed it.
     pub(crate) header: Option<SegmentHeader>,
-    /// The bytes that say so, from the start of the file.
+    /// The leading bytes of the file from which `header` was decoded.
     pub(crate) start: Vec<u8>,
 }
 
-/// Something found in a segment.
+/// An item that the scan of a journal segment reports.
 pub(crate) enum ScanItem<'a> {
-    /// A frame whose checksums hold, with its payload and where that is in the file.
+    /// A valid frame, with its payload and the payload's position in the file.
     Frame(&'a FrameHeader, &'a [u8], u64),
     /// A frame whose payload is damaged.
     DamagedFrame(&'a FrameHeader, Damage),
-    /// A stretch in which any frame may be lost.
+    /// An unreadable byte range, which may have held frames of any group.
     DamagedStretch(Damage),
 }
 
-/// Where a segment's valid part ends.
+/// The end of the valid data in a journal segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
     pub(crate) lsn: u64,
@@ -52,14 +55,14 @@ pub(crate) struct SegmentEnd {
     pub(crate) last_crc: Option<u32>,
 }
 
-/// A header that cannot be worked with.
+/// The reason why the journal files could not be listed.
 pub(crate) enum ListError {
     Io(PathBuf, io::Error),
     Newer(PathBuf, u16),
 }
 
-/// The files of the journal directory with what their headers say. Segments before
-/// `scan_from_seq` are over.
+/// Lists the journal files and decodes their headers. Segments older than `scan_from_seq` were
+/// freed by a checkpoint and are returned without a header.
 pub(crate) fn list_files(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -112,8 +115,8 @@ fn read_start(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The bytes of a whole segment file, past the page cache where the file system allows it: its
-/// blocks were written that way, and reading them through the cache is several times slower.
+/// Reads a whole journal file, with direct I/O if the file system supports it. The file was written
+/// with direct I/O, and reading it through the page cache is several times slower.
 pub(crate) fn read_direct(vfs: &dyn Vfs, path: &Path) -> io::Result<AlignedBuffer> {
     let direct = OpenMode {
         direct_sync: true,
@@ -121,7 +124,7 @@ pub(crate) fn read_direct(vfs: &dyn Vfs, path: &Path) -> io::Result<AlignedBuffe
     };
     let refused = |error: &io::Error| error.kind() == io::ErrorKind::InvalidInput;
     match read_into_aligned(vfs, path, direct) {
-        // A file that was not written ahead may end within a block.
+        // Direct I/O can be rejected if the file was not prewritten and ends in a partial block.
         Err(error) if refused(&error) => read_into_aligned(vfs, path, OpenMode::READ),
         read => read,
     }
@@ -145,8 +148,9 @@ fn read_into_aligned(vfs: &dyn Vfs, path: &Path, mode: OpenMode) -> io::Result<A
     Ok(buffer)
 }
 
-/// Rebuilds a torn or corrupt segment header from the first valid bundle, which carries the same facts. Bundles
-/// from earlier uses of the file have lower sequence numbers. Also returns the end of that bundle.
+/// Reconstructs a torn or corrupt segment header from the first valid bundle, whose header has the
+/// same information. Bundles from earlier uses of the file have lower sequence numbers and are
+/// skipped. Also returns the position at which that bundle ends.
 fn header_from_bundles(
     bytes: &[u8],
     node_uuid: NodeUuid,
@@ -169,8 +173,8 @@ fn header_from_bundles(
         })
 }
 
-/// Reads the bundles of one segment. `next_first_lsn` is where the next segment begins, if there is
-/// one; `prev_crc` the CRC of the bundle before.
+/// Reads the bundles of one segment. `next_first_lsn` is the start of the following segment, if
+/// there is one, and `prev_crc` is the CRC of the preceding bundle.
 pub(crate) fn scan_segment(
     bytes: &[u8],
     header: &SegmentHeader,
@@ -191,7 +195,8 @@ pub(crate) fn scan_segment(
             .map(|view| at + view.header.padded_len as usize);
         let bad = view.as_ref().map(|view| scan.bad_payloads(at, view));
         if let (Some(view), Some(next), Some(bad)) = (&view, next, &bad) {
-            // Damaged frames in a bundle that something follows; alone at the end it is torn.
+            // Bad payloads are damage if more data follows the bundle. In the journal's last bundle
+            // they indicate a torn write.
             if bad.is_empty() || end.is_some() || scan.bundle_after(next).is_some() {
                 scan.report(at, view, bad, &mut found);
                 prev_crc = Some(view.crc);
@@ -234,7 +239,8 @@ impl Scan<'_> {
         usize::try_from(inside).unwrap_or(usize::MAX / 2) + JOURNAL_BLOCK_BYTES
     }
 
-    /// The bundle at `at` if its headers are sound and belong exactly there.
+    /// Returns the bundle at position `at` if its checksum, sequence number, LSN and CRC chain are
+    /// all valid for that position.
     fn bundle_at(&self, at: usize, prev_crc: Option<u32>) -> Option<BundleView> {
         let view = BundleView::read(self.bytes.get(at..)?)?;
         let lsn = self.header.first_lsn + (at - JOURNAL_BLOCK_BYTES) as u64;
@@ -243,14 +249,14 @@ impl Scan<'_> {
         (ours && chained).then_some(view)
     }
 
-    /// Where the first sound bundle at or after `from` starts.
+    /// Returns the position of the first valid bundle at or after `from`.
     fn bundle_after(&self, from: usize) -> Option<usize> {
         (from..self.bytes.len())
             .step_by(JOURNAL_BLOCK_BYTES)
             .find(|at| self.bundle_at(*at, None).is_some())
     }
 
-    /// Which frames of the bundle have a payload that fails its checksum.
+    /// Returns the indexes of the bundle's frames whose payload fails its checksum.
     fn bad_payloads(&self, at: usize, view: &BundleView) -> Vec<usize> {
         let payload = |range: &Range<usize>| &self.bytes[at + range.start..at + range.end];
         let frames = view.frames.iter().enumerate();
@@ -282,7 +288,7 @@ impl Scan<'_> {
     }
 }
 
-/// The live segments in order, perhaps with gaps.
+/// Returns the live segments sorted by sequence number. The sequence may have gaps.
 pub(crate) fn in_order(files: &[JournalFile]) -> Vec<(&JournalFile, SegmentHeader)> {
     let live = files.iter().filter_map(|file| Some((file, file.header?)));
     let by_seq: BTreeMap<u64, _> = live.map(|live| (live.1.seg_seq, live)).collect();

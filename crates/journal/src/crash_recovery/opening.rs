@@ -1,8 +1,10 @@
-//! Opening a store: the directory is taken, recovered, and handed to the machines.
+//! Opens a store: locks the data directory, runs crash recovery and starts the I/O threads.
 //!
-//! Invariant: nothing is written before the directory is locked and known to be ours, of this
-//! node and of a format this build reads; the new incarnation is durable before anything is
-//! served. What recovery found reaches memory before the first machine starts.
+//! Invariants:
+//! - Nothing is written until the directory is locked and is known to belong to this node and to
+//!   have a format that this build can read.
+//! - The new incarnation number is durable before any request is served.
+//! - The recovered state is in memory before the first I/O thread starts.
 
 use std::io;
 use std::sync::Arc;
@@ -39,11 +41,11 @@ use crate::{Damage, Journal, JournalConfig, NodeIdentity, OpenError};
 const SEGMENTS_MIN: u64 = 4;
 
 impl Journal {
-    /// Takes the directory, recovers what is in it, and starts the machines.
+    /// Locks the data directory, recovers its contents and starts the I/O threads.
     ///
     /// # Errors
-    /// The directory is in use, foreign, of a later version, damaged or cannot be written. It is
-    /// left as it was, but for a first start that failed halfway.
+    /// Fails if the directory is in use, belongs to another node, has a newer format, is damaged or
+    /// is not writable. The directory is left unchanged, unless a first start fails partway.
     pub fn open(
         config: JournalConfig,
         node_id: NodeId,
@@ -144,11 +146,12 @@ fn check(config: &JournalConfig) -> Result<(), OpenError> {
 
 type PreparedStore = (Box<dyn DirLock>, NodeMeta, RecoveredStore);
 
-/// An incarnation is at most this much above the one before. By chance, so that two starts of copies
-/// of one directory differ: peers then tell the processes apart.
+/// The largest increment of the incarnation number. The increment is random, so that peers can tell
+/// apart two processes started from copies of the same directory.
 const INCARNATION_STEP_MAX: u64 = 1 << 32;
 
-/// Locks the directory, says who it is and what is in it; a fresh one gets its identity.
+/// Locks the directory, reads its identity and recovers its contents. A new directory is assigned a
+/// new identity.
 fn prepare(
     env: &Env,
     config: &JournalConfig,
@@ -185,7 +188,7 @@ fn prepare(
             found: meta.identity.node_id,
         });
     }
-    // Only now, because a directory that is refused must stay unchanged.
+    // Create the lock file only after validation, so that a rejected directory stays unchanged.
     lock.create_lock_file().map_err(not_locked)?;
     for made in [journal_dir(dir), groups_dir(dir)] {
         vfs.create_dir_all(&made).map_err(io)?;
@@ -195,7 +198,7 @@ fn prepare(
     meta.identity.incarnation.0 = meta.identity.incarnation.0.saturating_add(step);
     meta.note_segment(recovered.end.next_seg_seq - 1);
     node_meta::write(vfs, dir, &meta).map_err(|failure| OpenError::failure(dir, failure))?;
-    // The names of the directories above are durable before anything in them is believed.
+    // Sync the ancestor directories, so that a power failure cannot lose the data directory itself.
     for above in dir.ancestors().skip(1) {
         if vfs.sync_dir(above).is_err() {
             break;
@@ -204,7 +207,8 @@ fn prepare(
     Ok((lock, meta, recovered))
 }
 
-/// Refuses a directory that only lost its `node.meta`, and a disk on which no node could ever work.
+/// Validates a directory that has no `node.meta`. Fails if it already contains data, or if the disk
+/// is too small to run a node.
 fn check_fresh(vfs: &dyn Vfs, config: &JournalConfig) -> Result<(), OpenError> {
     let dir = &config.dir;
     let mut inside = [journal_dir(dir), groups_dir(dir)].into_iter();
@@ -221,12 +225,12 @@ fn check_fresh(vfs: &dyn Vfs, config: &JournalConfig) -> Result<(), OpenError> {
             available_bytes,
             needed_bytes,
         }),
-        // Unknown free space is no reason to stop.
+        // Continue if the free space cannot be determined.
         Ok(_) | Err(_) => Ok(()),
     }
 }
 
-/// Gives a recovered group its place, and the machines what is left to do for it.
+/// Registers a recovered group in the store and queues its outstanding background work.
 fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Checkpointer) {
     let RecoveredRaftGroup {
         id,

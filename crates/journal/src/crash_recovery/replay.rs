@@ -1,9 +1,12 @@
-//! What the journal's frames add up to, group by group, on top of a checkpoint image.
+//! Replays journal frames on top of a checkpoint image to find each Raft group's entries.
 //!
-//! Frames are replayed in journal order. An APPEND asserts that its entry stands at its index; a
-//! re-append says so again from a newer place; only TRUNCATE_FROM, LOG_START, DELETE and RENEW
-//! take entries away. Entries may arrive with gaps (a re-append comes after what it precedes);
-//! whether the result is contiguous is judged at the end.
+//! Invariants:
+//! - Frames are replayed in journal order.
+//! - An APPEND frame only states that an entry exists at its index. A re-append repeats that
+//!   statement from a newer journal position.
+//! - Only `TRUNCATE_FROM`, `LOG_START`, DELETE and RENEW frames remove entries.
+//! - Gaps are allowed during replay, because a re-appended entry appears after entries with higher
+//!   indexes. Contiguity is checked afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +18,7 @@ use crate::log::position::LogPosition;
 use crate::wal::frame::{FLAG_RESET, FrameHeader, FrameKind, read_create, read_log_start};
 use crate::{Damage, LogKind};
 
-/// Where an entry's newest frame is.
+/// The journal location of an entry's most recent frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Locator {
     pub(crate) slot: u32,
@@ -24,7 +27,7 @@ pub(crate) struct Locator {
     pub(crate) len: u32,
 }
 
-/// One group as far as image and journal know it.
+/// The state of one group according to the checkpoint image and the replayed frames.
 pub(crate) struct RaftGroupReplay {
     pub(crate) image: RaftGroupImage,
     pub(crate) entries: BTreeMap<LogIndex, Locator>,
@@ -34,13 +37,13 @@ pub(crate) struct RaftGroupReplay {
 /// All groups.
 #[derive(Default)]
 pub(crate) struct Replay {
-    /// The groups as the image has them, for those that the journal begins anew.
+    /// The groups as stored in the checkpoint image, used when a RENEW frame is replayed.
     images: BTreeMap<RaftGroupId, RaftGroupImage>,
     pub(crate) groups: BTreeMap<RaftGroupId, RaftGroupReplay>,
     pub(crate) deleted: BTreeSet<RaftGroupId>,
-    /// Groups with frames but without a creation: that frame is lost.
+    /// Groups that have frames in the journal but whose CREATE frame was lost.
     pub(crate) lost: BTreeMap<RaftGroupId, Damage>,
-    /// Frames were lost up to here.
+    /// Whether the replay has encountered any lost frames so far.
     pub(crate) has_damage: bool,
 }
 
@@ -104,8 +107,9 @@ impl Replay {
         }
     }
 
-    /// Whether a frame of a group that the image lists as deleted predates the deletion. After journal damage
-    /// it may instead belong to a renewal whose RENEW frame was lost; a later DELETE frame rules that out.
+    /// Whether a frame for a group that is listed as deleted was written before the deletion and
+    /// can be skipped. After journal damage, the frame may instead belong to a renewed group whose
+    /// RENEW frame was lost, so it is not skipped.
     fn is_of_before(&self, kind: FrameKind) -> bool {
         match kind {
             FrameKind::Create => true,
@@ -116,8 +120,9 @@ impl Replay {
         }
     }
 
-    /// Discards what earlier frames said of a group, including its deletion. If the image already has the
-    /// renewed group, it was taken after this frame, so the group restarts from the image rather than empty.
+    /// Replays a RENEW frame, which discards all earlier state of the group, including a deletion.
+    /// If the checkpoint image already contains the renewed group, the image is newer than this
+    /// frame, and the group starts from the image instead of an empty log.
     fn renew(&mut self, id: RaftGroupId, kind: LogKind, meta: Bytes) {
         let taken = self.images.get(&id).filter(|image| image.meta == meta);
         let image = taken.cloned();
@@ -127,7 +132,7 @@ impl Replay {
         self.groups.insert(id, RaftGroupReplay::new(image));
     }
 
-    /// Notes that a frame of `id` is lost.
+    /// Records that a frame of group `id` was lost.
     pub(crate) fn damage(&mut self, id: RaftGroupId, damage: Damage) {
         self.has_damage = true;
         match self.groups.get_mut(&id) {
@@ -141,7 +146,7 @@ impl Replay {
         }
     }
 
-    /// Notes that a frame of any group may be lost.
+    /// Marks all groups as damaged, because the lost frames could belong to any of them.
     pub(crate) fn damage_all(&mut self, damage: Damage) {
         self.has_damage = true;
         for group in self.groups.values_mut() {
@@ -174,7 +179,7 @@ impl RaftGroupReplay {
         }
     }
 
-    /// `false` when the payload makes no sense.
+    /// Applies one frame to the group. Returns `false` if the payload is malformed.
     fn frame(&mut self, frame: &FrameHeader, payload: &[u8], locator: Locator) -> bool {
         self.image.applied = self.image.applied.max(frame.applied);
         let index = frame.id.index;

@@ -1,9 +1,11 @@
-//! The rescue file: what the journal alone had of a group when it was found damaged.
+//! Rescue files, which preserve a damaged group's entries outside the journal.
 //!
-//! A damaged group is not written any more, so without it the group would pin the journal for
-//! ever. Entries stand in the file one after the other, in index order, perhaps with gaps; a
-//! repair continues the readable prefix from them. Invariant: only a damaged group has one. The
-//! first start that finds the group whole again removes it, before its log can go another way.
+//! A damaged group no longer writes partition segments, so its entries would keep journal segments
+//! from being freed forever. Recovery copies them to a rescue file instead, in index order and
+//! possibly with gaps. A repair uses them to extend the readable prefix of the log.
+//!
+//! Invariant: only a damaged group has a rescue file. The first startup that finds the group
+//! undamaged removes the file, before the log can diverge from it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,7 +23,7 @@ use crate::segment::state_file::read_whole;
 
 const RESCUE_FILE: &str = "rescue";
 
-/// Copies what the journal has of a group beside its segments, unless an earlier start did.
+/// Copies a group's journal entries to its rescue file, unless the file already exists.
 pub(crate) fn write(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -34,7 +36,7 @@ pub(crate) fn write(
     let io = |source| OpenError::io(dir, source);
     vfs.create_dir_all(dir).map_err(io)?;
     if vfs.open(&dir.join(RESCUE_FILE), OpenMode::READ).is_ok() {
-        // That start saw more than is left now.
+        // Keep the existing file: the startup that wrote it could still read more of the journal.
         return Ok(());
     }
     let mut bytes = Vec::new();
@@ -50,7 +52,7 @@ pub(crate) fn write(
         .map_err(io)
 }
 
-/// The entries of the file up to its first damage; none without a file.
+/// Reads the rescue file up to its first corrupt entry. Returns no entries if there is no file.
 pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> io::Result<BTreeMap<LogIndex, Entry>> {
     let mut rest = match read_whole(vfs, &dir.join(RESCUE_FILE)) {
         Ok(bytes) => bytes,
@@ -68,7 +70,7 @@ pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> io::Result<BTreeMap<LogIndex, E
     Ok(entries)
 }
 
-/// Removes the file of a group that is whole.
+/// Removes the rescue file of a group that is no longer damaged.
 pub(crate) fn remove(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
     match vfs.remove_file(&dir.join(RESCUE_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

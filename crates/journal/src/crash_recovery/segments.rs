@@ -1,9 +1,11 @@
-//! Finds out what the partition segments of one group hold after a restart.
+//! Validates one Raft group's partition segments and state files after a restart.
 //!
-//! Up to the synced position of the checkpoint image everything must be there and valid, or the
-//! group is damaged. Beyond it a file may hold anything: what is valid and continues the log was
-//! committed and is kept, but written again, since it may be in the page cache alone. The rest is
-//! cut off, and the journal supplies it again.
+//! Invariants:
+//! - All data up to the checkpoint image's synced position must be present and valid. Otherwise the
+//!   group is marked as damaged.
+//! - Beyond that position, valid entries that continue the log were committed and are kept. They
+//!   are rewritten, because they may exist only in the page cache.
+//! - Any remaining bytes are truncated, and those entries are restored from the journal.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -30,14 +32,14 @@ use crate::segment::reader::{ScanError, scan};
 use crate::segment::sparse_index::SparseIndex;
 use crate::segment::state_file;
 
-/// What a recovery may do to the files it finds.
+/// The changes that recovery is allowed to make to the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecoveryMode {
-    /// Nothing.
+    /// Change nothing.
     Look,
-    /// Cut off unsynced rests, remove needless files.
+    /// Truncate invalid unsynced data and remove obsolete files.
     Mend,
-    /// Also give up what is damaged and all that follows it.
+    /// Like `Normal`, but also discard damaged entries and all entries after them.
     AcceptLoss,
 }
 
@@ -125,13 +127,15 @@ impl Recovery<'_> {
             }
         }
         if self.mends() && !logs.is_empty() {
-            // A power cut must not bring them back beside what is written next.
+            // Make the removal durable, so that a power failure cannot restore stale files next to
+            // new ones.
             self.vfs.sync_dir(self.dir)?;
         }
         Ok(())
     }
 
-    /// Takes the next segment; `false` when it and all that follow do not count.
+    /// Validates the next segment and adds it to the result. Returns `false` if this segment and
+    /// all later ones must be ignored.
     fn take_segment(&mut self, first_index: LogIndex) -> io::Result<bool> {
         let growing = self.image.growing.as_ref();
         let (start, synced) = (
@@ -140,8 +144,8 @@ impl Recovery<'_> {
         );
         let strict = self.mode != RecoveryMode::AcceptLoss;
         let growing = growing.filter(|growing| strict && growing.first_index == first_index);
-        // When the log starts behind what was synced nothing here was promised: a reset or purge
-        // left files whose rest may never have been synced.
+        // If the log start is at or beyond the synced position, no file is guaranteed to be
+        // complete: a reset or purge may have left files that were never fully synced.
         let promised = strict && start < synced;
         let trusted = promised && (growing.is_some() || first_index < synced);
         let path = self.dir.join(file_name(first_index, FileKind::Log));
@@ -196,7 +200,7 @@ impl Recovery<'_> {
         }
         if !whole && self.mends() {
             file.set_len(meta.len_bytes)?;
-            // The segment may be sealed before anything else is written to it.
+            // Sync the truncation now, because the segment may be sealed without another write.
             file.sync_data()?;
         }
         if whole && self.take_summary(&mut meta.clone(), len_bytes)? {
@@ -209,7 +213,7 @@ impl Recovery<'_> {
 
     fn push(&mut self, meta: SegmentMeta) {
         self.out.written = meta.end;
-        // A segment that others follow does not grow, whether or not its index file made it.
+        // Only the last segment can grow. Seal the previous one even if its index file is missing.
         if let Some(last) = self.out.list.last_mut() {
             last.sealed = true;
         }
@@ -229,7 +233,8 @@ impl Recovery<'_> {
         false
     }
 
-    /// Takes the index file's word for a sealed segment, if there is one that fits.
+    /// Fills in `meta` from the summary in the segment's index file. Returns `false` if the index
+    /// file is missing or does not match the segment.
     fn take_summary(&mut self, meta: &mut SegmentMeta, len_bytes: u64) -> io::Result<bool> {
         let first_index = meta.first.next_index();
         let path = self.dir.join(file_name(first_index, FileKind::Index));
@@ -253,7 +258,8 @@ impl Recovery<'_> {
         Ok(true)
     }
 
-    /// Reads on from `meta`'s end; `true` when the file is valid to its last byte.
+    /// Scans the entries after the end of `meta` and adds them to it. Returns `true` if the rest of
+    /// the file is valid.
     fn scan_rest(
         &mut self,
         file: &Arc<dyn VfsFile>,
@@ -283,12 +289,13 @@ impl Recovery<'_> {
         }
     }
 
-    /// What was synced must be here.
+    /// Marks the group as damaged if the recovered segments end before the synced position.
     fn judge(&mut self) {
         let image = self.image;
         let needed = image.synced.next_index().max(image.start.next_index());
         if self.out.written.next_index() <= image.start.next_index() {
-            // Purged as far as written: the log goes on in a new segment at the start.
+            // Every written entry was purged, so the log continues in a new segment at the log
+            // start.
             self.out.written = image.start;
             self.out.list.clear();
         }
@@ -298,7 +305,8 @@ impl Recovery<'_> {
         }
     }
 
-    /// What the state file of `index` says of itself, if it is whole.
+    /// Returns the log position stored in the state file for `index`, or `None` if the file is
+    /// missing or corrupt.
     fn read_state(&self, index: LogIndex, unsynced: bool) -> io::Result<Option<LogPosition>> {
         let path = self.dir.join(file_name(index, FileKind::State));
         if unsynced && self.mends() {
@@ -322,7 +330,8 @@ impl Recovery<'_> {
         let files = named.iter().filter(|(kind, _)| *kind == FileKind::State);
         for (_, index) in files {
             let boundary = boundaries.iter().find(|at| at.next_index() == *index);
-            // A state is written after the entry it follows, perhaps after that one's sync.
+            // A state file is written after its last entry, so it can be unsynced even if that
+            // entry is synced.
             let unsynced = *index >= self.image.synced.next_index();
             let torn_perhaps = |index: LogIndex| {
                 let image = self.image;
@@ -359,7 +368,8 @@ impl Recovery<'_> {
     }
 }
 
-/// The position before the first entry, if the header is whole and the right one.
+/// Reads a segment header and returns the position before the first entry. Returns `None` if the
+/// header is corrupt or belongs to another group or index.
 fn read_first(
     file: &dyn VfsFile,
     group: RaftGroupId,

@@ -1,10 +1,13 @@
-//! Puts a store together again from its directory: image, journal, partition segments.
+//! Recovers the whole store from its checkpoint image, journal and partition segments.
 //!
-//! Order: the newest valid image; the journal from where the image says, frame by frame; then
-//! group by group its partition segments and, behind them, the entries that only the journal has,
-//! which come back to memory. Nothing is written but cuts of unsynced rests and, over itself, what
-//! only the page cache may have, so a crash in recovery repeats it. Damage is recorded on the
-//! groups it may concern and never cut away.
+//! Recovery loads the newest valid checkpoint image and replays the journal from the segment that
+//! the image names. For each Raft group it then validates the partition segments and loads the
+//! entries that exist only in the journal into memory.
+//!
+//! Invariants:
+//! - Recovery can be repeated after a crash. It discards only unsynced or obsolete data, and
+//!   rewrites data that may exist only in the page cache with the same bytes.
+//! - Damage is recorded on every group that it may affect, and is never silently truncated.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -42,7 +45,7 @@ pub(crate) struct RecoveredRaftGroup {
     pub(crate) kind: LogKind,
     pub(crate) meta: Bytes,
     pub(crate) state: LogState,
-    /// Files of it that the first checkpoint must sync.
+    /// The group's files that the first checkpoint must sync.
     pub(crate) unsynced: Vec<String>,
 }
 
@@ -50,7 +53,7 @@ pub(crate) struct RecoveredRaftGroup {
 pub(crate) struct RecoveredStore {
     pub(crate) groups: Vec<RecoveredRaftGroup>,
     pub(crate) deleted: Vec<RaftGroupId>,
-    /// Deleted groups of which there still are files.
+    /// Deleted groups whose files are still on disk.
     pub(crate) leftover: Vec<RaftGroupId>,
     pub(crate) lost: BTreeMap<RaftGroupId, Damage>,
     pub(crate) end: JournalEnd,
@@ -61,18 +64,18 @@ pub(crate) struct RecoveredStore {
     pub(crate) scan_from_seq: u64,
 }
 
-/// What the journal holds, before any group is put together.
+/// The result of replaying the journal, before the individual groups are recovered.
 pub(crate) struct JournalReplay {
     pub(crate) replay: Replay,
     pub(crate) files: Vec<JournalFile>,
     pub(crate) end: JournalEnd,
-    /// The first segment that must be there and is not.
+    /// The sequence number of the first missing journal segment.
     pub(crate) missing: Option<u64>,
     pub(crate) generation: u64,
-    /// The image of that generation as it was read.
+    /// The raw bytes of the checkpoint image that was loaded.
     image_bytes: Bytes,
     pub(crate) scan_from_seq: u64,
-    /// For each live segment the highest index of each group in it.
+    /// The highest entry index of each group, per live journal segment.
     entries: BTreeMap<u64, BTreeMap<RaftGroupId, LogIndex>>,
 }
 
@@ -85,8 +88,8 @@ pub(crate) fn recover(
     mode: RecoveryMode,
 ) -> Result<RecoveredStore, OpenError> {
     let mut journal = replay_journal(vfs, dir, meta, mode)?;
-    // Votes may be gone with it, so no group here can take part in anything. A repair goes on from
-    // the image; without one even the groups are forgotten.
+    // A missing journal segment may have held Raft votes, so no group can safely run. A repair can
+    // continue from the checkpoint image, but without an image even the list of groups is lost.
     let is_given_up = mode == RecoveryMode::AcceptLoss && journal.generation > 0;
     if let Some(seg_seq) = journal.missing.filter(|_| !is_given_up) {
         return Err(OpenError::Damaged {
@@ -138,7 +141,7 @@ pub(crate) fn recover(
     })
 }
 
-/// Reads image and journal. Changes no content.
+/// Loads the checkpoint image and replays the journal. Does not change the contents of any file.
 pub(crate) fn replay_journal(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -193,7 +196,7 @@ pub(crate) fn replay_journal(
 }
 
 impl JournalReplay {
-    /// The next segment is not there: any group may have lost frames.
+    /// Records that the next journal segment is missing, and marks all groups as damaged.
     fn lose_segment(&mut self) {
         let seg_seq = self.end.next_seg_seq;
         self.missing.get_or_insert(seg_seq);
@@ -238,8 +241,8 @@ impl JournalReplay {
     }
 }
 
-/// The bytes of a live segment. Where journal writes go through the page cache, a recovery that may
-/// write has them on the disk before it believes them.
+/// Reads a live journal segment. If the journal uses buffered writes and the mode allows writing,
+/// also rewrites and syncs the bytes, so that recovery relies only on durable data.
 fn read_segment(
     vfs: &dyn Vfs,
     file: &JournalFile,
@@ -251,7 +254,8 @@ fn read_segment(
     }
     let (opened, direct) = open_for_writing(vfs, &file.path)?;
     if !direct {
-        // Recovery already relies on the start as first read, and the page cache may have dropped it since.
+        // Reuse the header bytes from the first read. Recovery already depends on them, and the
+        // page cache may have dropped them since.
         bytes.pad_to(bytes.len().max(file.start.len()));
         bytes.bytes_from(0)[..file.start.len()].copy_from_slice(&file.start);
         keep(&*opened, bytes.as_slice())?;
@@ -259,7 +263,7 @@ fn read_segment(
     Ok(bytes)
 }
 
-/// The image that counts and its bytes.
+/// Returns the valid checkpoint image with the highest generation, and its raw bytes.
 fn newest_image(vfs: &dyn Vfs, dir: &Path) -> Result<(CheckpointImage, Bytes), OpenError> {
     let mut newest = CheckpointImage::default();
     let mut newest_bytes = Bytes::new();
@@ -274,7 +278,7 @@ fn newest_image(vfs: &dyn Vfs, dir: &Path) -> Result<(CheckpointImage, Bytes), O
             Ok(image) if image.generation >= newest.generation => {
                 (newest, newest_bytes) = (image, bytes);
             }
-            // Torn or older: the other one counts.
+            // This image is older or torn, so the other image file is used.
             Ok(_) | Err(ImageError::Damaged) => {}
             Err(ImageError::Newer(found)) => {
                 return Err(OpenError::NewerFormat {
@@ -288,9 +292,9 @@ fn newest_image(vfs: &dyn Vfs, dir: &Path) -> Result<(CheckpointImage, Bytes), O
     Ok((newest, newest_bytes))
 }
 
-/// Syncs what was read and will be relied on. After the mere death of a process the page cache may
-/// show writes whose sync never came or failed; a power cut later must not take them back. Buffered
-/// journal segments were written again when they were read.
+/// Syncs the files that recovery relies on. After a process crash, the page cache can hold writes
+/// that were never synced, and a later power failure must not undo them. Buffered journal segments
+/// were already rewritten when they were read.
 fn make_durable(vfs: &dyn Vfs, dir: &Path, journal: &JournalReplay) -> Result<(), OpenError> {
     if journal.generation > 0 {
         let path = image_path(dir, journal.generation);
@@ -309,7 +313,7 @@ fn make_durable(vfs: &dyn Vfs, dir: &Path, journal: &JournalReplay) -> Result<()
     Ok(())
 }
 
-/// Sorts the journal files into those with live frames and those to be overwritten.
+/// Splits the journal files into sealed segments with live frames and free files for reuse.
 fn sort_files(
     vfs: &dyn Vfs,
     journal: &mut JournalReplay,

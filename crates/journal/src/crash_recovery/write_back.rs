@@ -1,8 +1,10 @@
-//! Writes again what an earlier life wrote and no sync may ever have brought to the disk.
+//! Rewrites data that a previous process wrote but may not have made durable.
 //!
-//! After a failed write-back Linux shows the data as if it were there, calls the pages clean, and
-//! lets every later sync succeed without them. So what a recovery reads and nothing proves to be
-//! synced is made dirty again, before a sync is believed.
+//! After a failed writeback, Linux keeps the data readable in the page cache but marks the pages
+//! clean, so a later sync succeeds without writing them.
+//!
+//! Invariant: recovery rewrites all data that is not known to be synced before it trusts a sync of
+//! that data.
 
 use std::io;
 use std::ops::Range;
@@ -13,7 +15,7 @@ use floe_env::{OpenMode, Vfs, VfsFile};
 
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// Writes the bytes of `range` over themselves; the next sync of the file has them on the disk.
+/// Rewrites the bytes in `range` unchanged, so that the next sync writes them to disk.
 pub(crate) fn write_back(file: &dyn VfsFile, range: Range<u64>) -> io::Result<()> {
     let mut at = range.start;
     let mut chunk = Vec::new();
@@ -30,15 +32,16 @@ pub(crate) fn write_back(file: &dyn VfsFile, range: Range<u64>) -> io::Result<()
     Ok(())
 }
 
-/// The same for a whole file, which is given back open.
+/// Rewrites a whole file unchanged and returns the open file.
 pub(crate) fn write_back_all(vfs: &dyn Vfs, path: &Path) -> io::Result<Arc<dyn VfsFile>> {
     let file = vfs.open(path, OpenMode::WRITE)?;
     write_back(&*file, 0..file.len_bytes()?)?;
     Ok(file)
 }
 
-/// Has the disk hold `bytes`, which were read from the start of the file. Written from memory: a
-/// second look at the file may show older bytes, since clean pages can be dropped at any time.
+/// Writes `bytes`, which were read earlier from the start of the file, back and syncs them. The
+/// file is not read again, because the kernel may have dropped its clean pages and would then
+/// return older data.
 pub(crate) fn keep(file: &dyn VfsFile, bytes: &[u8]) -> io::Result<()> {
     file.write_at(bytes, 0)?;
     file.sync_data()

@@ -1,6 +1,10 @@
-//! One group in memory: its identity, its log state, and the way from there to the machines.
+//! The shared in-memory state of one Raft group, and the operations that change its log.
 //!
-//! Lock order: the group's state, then a queue. Nothing waits for I/O while holding either.
+//! Each operation updates the log in memory and queues a frame for the journal writer.
+//!
+//! Invariants:
+//! - Locks are taken in this order: the group's state, then a queue.
+//! - No code waits for I/O while it holds either lock.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -19,18 +23,19 @@ use crate::wal::frame::FRAME_HEADER_BYTES;
 use crate::wal::queue::{FrameBody, QueuedFrame};
 use crate::{AppendError, Damage, LogKind, OnDurable};
 
-/// Everything about one group that is not in a file.
+/// The in-memory state of one group, shared by its handles and the I/O threads.
 pub(crate) struct RaftGroupCore {
     pub(crate) id: RaftGroupId,
     pub(crate) kind: LogKind,
     pub(crate) meta: Bytes,
-    /// The node owns the groups, so a group must not own the node.
+    /// A weak reference, because the node owns its groups.
     node: Weak<Node>,
     state: Mutex<LogState>,
     high_watermark: watch::Sender<Offset>,
-    /// Held by the thread that writes a state file, not by the caller, which may be cancelled during the write.
+    /// Serializes state file writes. The writing thread holds the guard rather than the async
+    /// caller, because the caller can be cancelled during the write.
     pub(crate) state_file_turn: Arc<tokio::sync::Mutex<()>>,
-    /// The name of the group's directory is durable.
+    /// Whether the group's directory entry has been synced to disk.
     dir_is_durable: AtomicBool,
 }
 
@@ -67,7 +72,7 @@ impl RaftGroupCore {
         self.state.lock()
     }
 
-    /// The node; gone only while the whole store is being dropped.
+    /// Returns the shared store state. Fails only while the store is being dropped.
     pub(crate) fn node(&self) -> Result<Arc<Node>, AppendError> {
         self.node.upgrade().ok_or(AppendError::Closed)
     }
@@ -91,7 +96,8 @@ impl RaftGroupCore {
             let usage = node.space.usage();
             usage.used > usage.max
         };
-        // Records must not keep the metadata and committed offsets from being replicated.
+        // Apply back pressure only to data partitions, so that a backlog of records cannot block
+        // replication of metadata and committed offsets.
         let is_pressed = self.kind == LogKind::Data
             && (node.budget.is_writer_far_behind(bytes) || journal_use_over());
         if is_pressed || !node.queue.has_room(bytes) {
@@ -124,7 +130,7 @@ impl RaftGroupCore {
         drop(state);
         refuse(&node, refused);
         if let Some(done) = done {
-            // No entries: nothing to wait for but what was queued before.
+            // The append is empty. Complete it once all previously queued frames are durable.
             self.push_frame(&node, FrameBody::Nothing, 0, Some(done));
         }
         Ok(())
@@ -143,8 +149,8 @@ impl RaftGroupCore {
         let state = self.state.lock();
         state.check_writable()?;
         let uncommitted = state.uncommitted_bytes;
-        // Groups without a quorum may have used up the node's budget for uncommitted bytes, so that budget does
-        // not block a group that has nothing uncommitted.
+        // A group without uncommitted bytes is exempt from the node-wide limit on uncommitted
+        // bytes, because groups that have no quorum may have exhausted that limit.
         let pressed = self.kind == LogKind::Data
             && (node.health.is_full()
                 || node.budget.is_writer_behind(bytes)
@@ -169,7 +175,8 @@ impl RaftGroupCore {
                 .unwritten_bytes()
                 .saturating_sub(state.uncommitted_bytes)
         };
-        // A leader has far fewer uncommitted bytes, so only one that does not report its commit reaches this.
+        // Leaders keep far fewer bytes uncommitted, so a follower reaches this limit only if its
+        // leader does not report the commit index.
         let config = &node.config;
         let uncommitted_max = (2 * config.tail_bytes).max(4 * config.uncommitted_group_bytes);
         let must_wait = (is_recovery && budget.is_recovery_ahead(committed_bytes))
@@ -177,14 +184,14 @@ impl RaftGroupCore {
         !must_wait
     }
 
-    /// Refuses all changes from now on. On return nobody but the segment machine writes to the
-    /// group's directory any more, so that it can be removed.
+    /// Makes the group refuse all further changes. After this returns, only the background worker
+    /// writes to the group's directory, so the directory can be removed safely.
     pub(crate) async fn mark_deleted(&self) {
         let _no_state_file = self.state_file_turn.lock().await;
         self.state.lock().deleted = true;
     }
 
-    /// Gives the memory of a deleted group back.
+    /// Drops a deleted group's entries and returns their bytes to the memory budget.
     pub(crate) fn forget(&self, node: &Node) {
         let mut state = self.state.lock();
         let uncommitted_bytes = std::mem::take(&mut state.uncommitted_bytes);
@@ -233,7 +240,8 @@ impl RaftGroupCore {
         }])
     }
 
-    /// Called by the journal writer, in journal order, once the frame is on disk.
+    /// Updates the group after one of its frames became durable. The journal writer calls this in
+    /// journal order.
     pub(crate) fn frame_durable(self: &Arc<Self>, node: &Node, body: &FrameBody, seg_seq: u64) {
         let mut state = self.state.lock();
         match body {
@@ -281,7 +289,7 @@ impl RaftGroupCore {
         if push {
             node.work.push_dirty(self.clone(), node.clock.now());
         }
-        // Nothing is removed while a truncation is on its way.
+        // File cleanup is skipped while a truncation or purge is in flight, so queue it now.
         if matches!(
             body,
             FrameBody::LogStart { .. } | FrameBody::TruncateFrom(_)
@@ -304,7 +312,8 @@ impl RaftGroupCore {
         if push {
             node.work.push_dirty(self.clone(), node.clock.now());
         }
-        // A full disk is tried again after a pause, which a wake would end.
+        // Do not wake the worker while the disk is full, because that would cut short its retry
+        // pause.
         if node.budget.is_write_due() && !node.health.is_disk_full() {
             node.work.wake();
         }
@@ -370,8 +379,8 @@ impl RaftGroupCore {
         Ok(())
     }
 
-    /// Queues again what journal segments up to `seg_seq` hold of entries that are not applied,
-    /// so that those segments can be freed. Says how many frames that are.
+    /// Appends the unapplied entries held by journal segments up to `seg_seq` to the journal again,
+    /// so that those segments can be freed. Returns the number of frames queued.
     pub(crate) fn reappend(self: &Arc<Self>, node: &Node, seg_seq: u64) -> u64 {
         let state = self.state.lock();
         if state.deleted {
@@ -403,8 +412,8 @@ impl RaftGroupCore {
         count
     }
 
-    /// Drops written entries from memory, oldest first, until about `share_bytes` are freed.
-    /// Says how many bytes, and whether more could be dropped.
+    /// Evicts written entries from memory, oldest first, until about `share_bytes` are freed.
+    /// Returns the bytes freed and whether more entries could be evicted.
     pub(crate) fn drop_written(&self, share_bytes: u64) -> (u64, bool) {
         let mut state = self.state.lock();
         let Some(written) = state.written.id else {
@@ -417,10 +426,11 @@ impl RaftGroupCore {
         (freed_bytes, more)
     }
 
-    /// Notes damage, and has it remembered: the next start may not meet it.
+    /// Marks the group as damaged and requests a checkpoint to persist the mark, because the next
+    /// startup might not detect the damage itself.
     pub(crate) fn set_damage(&self, damage: Damage) {
-        // The kernel drops what it could not write back: after a failed sync a file may lack what
-        // the journal still has, and the next start writes it again.
+        // Ignore damage in a poisoned store. After a failed sync a file may lack data that is still
+        // in the journal, and the next startup restores that data.
         let node = self.node();
         if node.is_ok_and(|node| node.health.poisoned().is_some()) {
             return;
@@ -443,7 +453,7 @@ pub(crate) fn frame_bytes(payload_bytes: usize) -> u64 {
     (FRAME_HEADER_BYTES + payload_bytes) as u64
 }
 
-/// Refuses changes of a stopped or closing store.
+/// Returns an error if the store is poisoned or shutting down.
 pub(crate) fn check_open(node: &Node) -> Result<(), AppendError> {
     match node.health.poisoned() {
         Some(cause) => Err(AppendError::Poisoned(cause)),
@@ -452,7 +462,7 @@ pub(crate) fn check_open(node: &Node) -> Result<(), AppendError> {
     }
 }
 
-/// Answers frames that came too late for the writer.
+/// Fails the callbacks of frames that were queued after the journal writer stopped.
 pub(crate) fn refuse(node: &Node, frames: Vec<QueuedFrame>) {
     for done in frames.into_iter().filter_map(|frame| frame.done) {
         done(Err(node.stopped()));

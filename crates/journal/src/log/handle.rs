@@ -1,5 +1,7 @@
-//! The handle to one group's log: Raft's view (entries by index) and the readers' (records by
-//! offset). Cheap to clone; all state is in `RaftGroupCore`.
+//! The public handle to one Raft group's log.
+//!
+//! Raft accesses the log as entries by index, and consumers access it as record batches by offset.
+//! The handle is cheap to clone, because all state lives in `RaftGroupCore`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,21 +24,21 @@ pub struct RaftGroupLog {
 /// One partition segment, for decisions about retention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// Offset of its first record.
+    /// The offset of the segment's first record.
     pub base_offset: Offset,
     /// Index of its first entry.
     pub first_index: LogIndex,
-    /// One past its last record.
+    /// The offset after the segment's last record.
     pub next_offset: Offset,
     /// Bytes written to it.
     pub size_bytes: u64,
-    /// Largest record timestamp in it, milliseconds; `i64::MIN` without records.
+    /// The largest record timestamp in milliseconds, or `i64::MIN` if the segment has no records.
     pub max_timestamp_ms: i64,
-    /// Log time of its last entry, milliseconds.
+    /// The append time of the segment's last entry, in milliseconds.
     pub last_appended_at_ms: i64,
 }
 
-/// How far a log is, all at one moment.
+/// A consistent snapshot of a log's positions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogProgress {
     /// The last purged entry.
@@ -49,7 +51,7 @@ pub struct LogProgress {
     pub applied: Option<LogId>,
     /// The first offset that is not applied.
     pub high_watermark: Offset,
-    /// Whether the log lost something.
+    /// Whether the log has lost data.
     pub is_damaged: bool,
 }
 
@@ -68,68 +70,70 @@ impl RaftGroupLog {
         self.core.id
     }
 
-    /// What the group keeps.
+    /// The kind of log.
     #[must_use]
     pub fn kind(&self) -> LogKind {
         self.core.kind
     }
 
-    /// What it was created with.
+    /// The opaque meta data that the group was created with.
     #[must_use]
     pub fn meta(&self) -> Bytes {
         self.core.meta.clone()
     }
 
-    /// What was lost, if anything was. Such a replica neither votes nor leads nor counts.
+    /// Returns the damage if the log has lost data. A damaged replica does not vote, lead or count
+    /// toward a quorum.
     #[must_use]
     pub fn is_damaged(&self) -> Option<Damage> {
         self.core.lock().damage
     }
 
-    /// Others know that this log lost entries it had acknowledged: it is damaged from now on, also
-    /// after a restart once the checkpoint asked for here is done.
+    /// Marks the log as damaged after a peer detected that it lost acknowledged entries. The mark
+    /// survives a restart once the checkpoint that this call requests has completed.
     pub fn mark_damaged(&self) {
         self.core.set_damage(Damage::Recorded);
     }
 
-    /// Appends entries with consecutive indexes. They are readable on return and durable when
-    /// `done` is called. Offsets are stamped here unless the entries carry them (a `base_offset`
-    /// other than -1), then they must be the ones this log would give.
+    /// Appends entries with consecutive indexes. The entries are readable when this returns and
+    /// durable when `done` is called. An entry whose `base_offset` is -1 is assigned its offsets
+    /// here; any other `base_offset` must match the offset that this log would assign.
     ///
     /// # Errors
-    /// Nothing was changed. `Full` says to try again later.
+    /// On error the log is unchanged. `Full` means that the caller should retry later.
     pub fn append(&self, entries: Vec<Entry>, done: OnDurable) -> Result<(), AppendError> {
         self.core.append(entries, done)
     }
 
-    /// Whether a leader may propose an entry of `bytes`, as encoded, now. Stricter than `append`,
-    /// which must take what other leaders were already allowed to send.
+    /// Checks whether a leader may propose an entry with an encoded size of `bytes` now. The check
+    /// is stricter than that of `append`, which must accept entries that other leaders admitted.
     ///
     /// # Errors
-    /// `TooLarge` for what no `append` would take, `Full` when a bound is reached, or why the store
-    /// stopped.
+    /// Returns `TooLarge` if the entry can never be appended, `Full` if a capacity limit is
+    /// reached, or the reason why the store has stopped.
     pub fn admit(&self, bytes: u64) -> Result<(), AppendError> {
         self.core.admit(bytes)
     }
 
-    /// Whether to accept `bytes` that a leader has already appended. A full disk does not refuse them while the
-    /// journal and memory have room, because they may include the trim that frees the disk.
+    /// Whether this follower can accept `bytes` of entries from its leader. They are accepted on a
+    /// full disk as long as the journal and memory have space, because they may include the trim
+    /// command that frees the disk.
     #[must_use]
     pub fn has_room_for_sent(&self, bytes: u64) -> bool {
         self.core.has_room_for_sent(bytes)
     }
 
-    /// Whether a store that is not full has the memory for entries that a leader has already appended.
-    /// `is_recovery` says that they were committed long ago, so they yield to newer entries.
+    /// Whether this follower has enough memory to accept more entries from its leader now.
+    /// `is_recovery` marks entries that were committed long ago, which get a lower priority.
     #[must_use]
     pub fn keeps_up_with_sent(&self, is_recovery: bool) -> bool {
         self.core.keeps_up_with_sent(is_recovery)
     }
 
-    /// Saves the vote; durable when `done` is called.
+    /// Saves the Raft vote. The vote is durable when `done` is called.
     ///
     /// # Errors
-    /// Nothing was changed.
+    /// On error the stored vote is unchanged.
     pub fn save_vote(&self, vote: Bytes, done: OnDurable) -> Result<(), AppendError> {
         self.core.save_vote(vote, done)
     }
@@ -140,21 +144,23 @@ impl RaftGroupLog {
         self.core.lock().vote.clone()
     }
 
-    /// Removes the entries from `index` on. Ordered on disk before everything that follows.
+    /// Removes the entries from `index` on. The truncation reaches the disk before any later
+    /// change.
     ///
     /// # Errors
-    /// `Applied` at or below the applied entry, `Gap` beyond the end of the log.
+    /// Returns `Applied` if `index` is already applied, or `Gap` if it is beyond the end of the
+    /// log.
     pub fn truncate_from(&self, index: LogIndex) -> Result<(), AppendError> {
         self.core.truncate_from(index)
     }
 
-    /// The last purged entry, the one before the first; `None` when the log starts at index 0.
+    /// The id of the last purged entry, or `None` if the log starts at index 0.
     #[must_use]
     pub fn log_start(&self) -> Option<LogId> {
         self.core.lock().start.id
     }
 
-    /// The last entry, or the last purged one of an empty log.
+    /// The id of the last entry, or of the last purged entry if the log is empty.
     #[must_use]
     pub fn last_log_id(&self) -> Option<LogId> {
         self.core.lock().tail.end().id
@@ -180,23 +186,24 @@ impl RaftGroupLog {
         }
     }
 
-    /// The log id of `index`, if it is in the log or the last purged one.
+    /// The log id at `index`, if that entry is in the log or is the last purged entry.
     #[must_use]
     pub fn log_id_at(&self, index: LogIndex) -> Option<LogId> {
         self.core.lock().log_id_at(index)
     }
 
-    /// Whether a read of entries from `index` on touches no disk.
+    /// Whether the entries from `index` on can be read without disk I/O.
     #[must_use]
     pub fn is_in_memory(&self, index: LogIndex) -> bool {
         index >= self.core.lock().tail.front().next_index()
     }
 
-    /// Entries from exactly `range.start` on, contiguous, at least one; fewer than asked for when
-    /// `max_bytes` or a boundary of storage is reached.
+    /// Reads consecutive entries starting at `range.start`. Returns at least one entry, but stops
+    /// early at `max_bytes` or at the end of a segment.
     ///
     /// # Errors
-    /// `Purged` and `Gap` outside of the log; `Io` and `Damaged` from a partition segment.
+    /// Returns `Purged` or `Gap` for an index outside the log, and `Io` or `Damaged` if a partition
+    /// segment cannot be read.
     pub async fn read_entries(
         &self,
         range: Range<LogIndex>,
@@ -205,75 +212,76 @@ impl RaftGroupLog {
         self.core.read_entries(range, max_bytes).await
     }
 
-    /// Everything up to and including `id` is committed and applied. `state` is called at once
-    /// and only when the group's segment rolls right here.
+    /// Records that all entries up to and including `id` are committed and applied. Calls `state`
+    /// synchronously if the state machine must be captured here, for example at a segment roll.
     pub fn applied(&self, id: LogId, state: &mut dyn FnMut() -> Bytes) {
         self.core.applied(id, state);
     }
 
-    /// Closes the partition segment that grows, if there are records in it, behind `id`, the last
-    /// applied entry: nothing of them is to be read any more, and only closed segments are dropped.
-    /// `state` is called at once and only when a segment is closed. Data groups only.
+    /// Closes the growing segment after `id`, the last applied entry, if the segment has records.
+    /// Use this when all of those records are to be deleted, because only closed segments can be
+    /// removed. Calls `state` synchronously if a segment is closed. Applies to `Data` groups only.
     pub fn close_segment(&self, id: LogId, state: &mut dyn FnMut() -> Bytes) {
         self.core.close_segment(id, state);
     }
 
-    /// What a restart would restore as applied: never ahead of the durable log.
+    /// The last entry that is both applied and durable, which a restart could restore as applied.
     #[must_use]
     pub fn applied_floor(&self) -> Option<LogId> {
         self.core.lock().applied_floor()
     }
 
-    /// The newest saved state at or below `applied_floor`, from which a restart replays. Reads
-    /// one file.
+    /// Returns the newest saved state at or below `applied_floor`. A restart replays the log from
+    /// this state. May read one file.
     #[must_use]
     pub fn latest_state(&self) -> Option<(LogId, Bytes)> {
         self.core.latest_state()
     }
 
-    /// What a snapshot is made of: the state at the log start that was last chosen (Data), or the
-    /// latest state (State). Reads one file.
+    /// Returns the state for a Raft snapshot: the state at the chosen log start for a `Data` group,
+    /// or the latest state for a `State` group. May read one file.
     #[must_use]
     pub fn state_at_log_start(&self) -> Option<(LogId, Bytes)> {
         self.core.state_at_log_start()
     }
 
-    /// Saves the full state right after `id`, an applied entry.
+    /// Durably saves the full state machine as of the applied entry `id`.
     ///
     /// # Errors
-    /// `StateBehind` when a newer state is saved or `id` is not applied; `Full` and `Poisoned`.
+    /// Returns `StateBehind` if a newer state is already saved or `id` is not applied, and `Full`
+    /// or `Poisoned` if the write fails.
     pub async fn save_state(&self, id: LogId, state: Bytes) -> Result<SyncReceipt, StoreError> {
         self.core.save_state(id, state).await
     }
 
-    /// Removes the entries up to and including `upto`. Their files go in the background.
+    /// Removes the entries up to and including `upto`. Their files are deleted in the background.
     ///
     /// # Errors
-    /// `NotCovered` above what a saved state covers: for Data groups the position that
-    /// `advance_log_start` gave, for State groups the latest state.
+    /// Returns `NotCovered` if no saved state covers `upto`. The limit is the position chosen by
+    /// `advance_log_start` for a `Data` group, and the latest state for a `State` group.
     pub fn purge(&self, upto: LogId) -> Result<(), AppendError> {
         self.core.purge(upto)
     }
 
-    /// The newest entry that [`purge`](Self::purge) takes; not after `log_start` when all that may
-    /// go is gone.
+    /// The newest entry that [`purge`](Self::purge) would accept. It is at or before `log_start` if
+    /// there is nothing left to purge.
     #[must_use]
     pub fn purgeable(&self) -> Option<LogId> {
         self.core.purgeable()
     }
 
-    /// Chooses the newest segment boundary with only offsets below `before` behind it as the next
-    /// log start: `state_at_log_start` and `purge` go up to it from now on. `None` when nothing
+    /// Selects the next log start: the newest segment boundary at or below offset `before`.
+    /// `state_at_log_start` and `purge` use that boundary from now on. Returns `None` if no segment
     /// can be dropped.
     #[must_use]
     pub fn advance_log_start(&self, before: Offset) -> Option<LogId> {
         self.core.advance_log_start(before)
     }
 
-    /// A snapshot replaces the whole log: it starts after `log_start`, whose state is `state`.
+    /// Installs a Raft snapshot: the log now starts after `log_start`, with `state` as its state.
     ///
     /// # Errors
-    /// `StateBehind` when the log is applied that far already; nothing was changed then.
+    /// Returns `StateBehind` and changes nothing if the log is already applied up to `log_start`.
     pub async fn reset(
         &self,
         log_start: LogId,
@@ -301,18 +309,19 @@ impl RaftGroupLog {
         self.core.watch_high_watermark()
     }
 
-    /// The first offset that is physically here.
+    /// The lowest offset that this replica still stores.
     #[must_use]
     pub fn first_offset(&self) -> Offset {
         first_offset(&self.core.lock())
     }
 
-    /// Whole batches from the one that holds `from` on, which may start below it, while they end
-    /// at or before `upto` and the high watermark. At least one if there is any, then up to
-    /// `max_bytes` or a boundary of storage.
+    /// Reads whole batches, starting with the batch that contains offset `from`. Only batches that
+    /// end at or before both `upto` and the high watermark are returned. The first batch is always
+    /// included; after that the read stops at `max_bytes` or at the end of a segment.
     ///
     /// # Errors
-    /// `OffsetOutOfRange` below the first offset here or above the log end; `Io` and `Damaged`.
+    /// Returns `OffsetOutOfRange` if `from` is below the first stored offset or above the log end,
+    /// and `Io` or `Damaged` if a partition segment cannot be read.
     pub async fn fetch(
         &self,
         from: Offset,
@@ -346,16 +355,16 @@ impl RaftGroupLog {
         self.core.segment_infos()
     }
 
-    /// The first offset of the partition segment that takes what is applied next. Those before it
-    /// are closed, or will be once all that is applied is written.
+    /// The base offset of the segment that will receive the next applied entry. All earlier
+    /// segments are closed, or will be once the applied entries are written.
     #[must_use]
     pub fn growing_from(&self) -> Offset {
         self.core.lock().growing_from()
     }
 
-    /// When the partition segments of this group are closed from now on: at so many bytes, or
-    /// when their entries span so many milliseconds. `None` is what the node is configured with.
-    /// Not on disk: to be said again after each opening.
+    /// Sets the size and time span at which this group's segments are rolled. `None` selects the
+    /// node's default. The setting is not persisted, so the caller must repeat it after each
+    /// restart.
     pub fn set_roll(&self, segment_bytes: Option<u64>, segment_ms: Option<i64>) {
         let mut state = self.core.lock();
         state.segments.roll_bytes = segment_bytes;

@@ -1,22 +1,22 @@
-//! A place in a group's log, with what the log's prefix up to there determines.
+//! A position in a Raft group's log, together with the next offset and the last append time.
 //!
-//! The three values always travel together: whoever knows where a log ends must also know which
-//! offset and which log time come next, or an append could not be a pure function of the prefix.
+//! The three values are kept together because an append needs all of them. This makes offset and
+//! append time assignment a pure function of the preceding log, and thus equal on all replicas.
 
 use floe_model::{LogId, LogIndex, Offset};
 
-/// The place after entry `id`; before the first entry when there is none.
+/// The position after entry `id`, or the start of the log if `id` is `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogPosition {
     pub(crate) id: Option<LogId>,
     /// The offset that the next record gets.
     pub(crate) next_offset: Offset,
-    /// Log time of the last entry; `i64::MIN` before the first.
+    /// The append time of the last entry, or `i64::MIN` if there is none.
     pub(crate) appended_at_ms: i64,
 }
 
 impl LogPosition {
-    /// Before the first entry of a log that starts at index 0.
+    /// The position before the first entry of a log that starts at index 0.
     pub(crate) const ORIGIN: Self = Self {
         id: None,
         next_offset: Offset::ZERO,

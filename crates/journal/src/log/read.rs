@@ -1,8 +1,13 @@
-//! Reads: from the tail in memory, else from a partition segment on the blocking pool.
+//! Reads a Raft group's log by index, by offset or by timestamp.
 //!
-//! Invariant: a log read gives a contiguous run that starts exactly where it was asked to, or an
-//! error; a fetch gives whole batches in order without a gap. What a read may touch is decided
-//! under the group's lock: never beyond what was written at that moment.
+//! Recent entries come from the in-memory tail. Older entries are read from a partition segment on
+//! the blocking pool, which is called a *cold read*.
+//!
+//! Invariants:
+//! - A read by index returns consecutive entries starting exactly at the requested index, or fails.
+//! - A fetch returns whole batches in order, without gaps.
+//! - A cold read is planned under the group's lock and never goes beyond the bytes that were
+//!   written at that time.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -25,9 +30,10 @@ use crate::{ReadError, SegmentInfo};
 struct ColdRead {
     first_index: LogIndex,
     len_bytes: u64,
-    /// Where to start as the growing segment's index says; a sealed one asks its index file.
+    /// The start position from the growing segment's in-memory index. It is `None` for a sealed
+    /// segment, whose index file is consulted instead.
     position: Option<u64>,
-    /// For the points that this index lacks.
+    /// Collects index points during the read if the segment's sparse index has a gap.
     walk: Option<IndexWalk>,
 }
 
@@ -87,7 +93,8 @@ impl RaftGroupCore {
                 if entry.index >= wanted.end || (bytes > max_bytes && !out.is_empty()) {
                     return ControlFlow::Break(());
                 }
-                // The next entry is probably as large. If it did not fit, it would be read twice.
+                // Stop if another entry of the same size would exceed the limit. Otherwise it would
+                // be read now and again by the next call.
                 let is_full = bytes + entry.encoded_len() > max_bytes;
                 out.push(entry);
                 stop_when(is_full)
@@ -167,7 +174,8 @@ impl RaftGroupCore {
             let seek = Seek::Timestamp(timestamp_ms);
             match self.scan_cold(cold, seek, collect).await? {
                 Some(Some(found)) => return Ok(Some(found)),
-                // The batch's header promised a timestamp that no record has: look further on.
+                // The batch header claimed a timestamp that none of its records has. Continue with
+                // the next segment.
                 Some(None) => from = self.end_of_segment(first_index),
                 None => {}
             }
@@ -195,8 +203,8 @@ impl RaftGroupCore {
             .collect()
     }
 
-    /// Lets `collect` see the entries of a segment from where `seek` leads. `None` when the
-    /// segment was removed meanwhile.
+    /// Passes a segment's entries to `collect`, starting at the indexed position for `seek`.
+    /// Returns `None` if the segment was removed concurrently.
     async fn scan_cold<T: Default + Send + 'static>(
         self: &Arc<Self>,
         mut cold: ColdRead,
@@ -237,7 +245,8 @@ impl RaftGroupCore {
         };
         match node.spawn.blocking(read).await.map_err(|_| stopped())? {
             Ok(out) => Ok(Some(out)),
-            // The caller retries after a removed segment, which is pointless if the group was deleted.
+            // `None` makes the caller retry, which is correct for a purged segment but would loop
+            // forever for a deleted group.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let state = self.lock();
                 if state.deleted {
@@ -270,7 +279,8 @@ impl RaftGroupCore {
         let missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
         if opened.as_ref().is_err_and(missing) {
             let state = self.lock();
-            // Still wanted and not there: that is damage, and no reason to look again.
+            // The segment is still part of the log but its file is missing. Report an error that
+            // the caller does not retry.
             if !state.deleted && state.segments.by_index(cold.first_index).is_some() {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -295,7 +305,8 @@ fn position_in_sealed(
     position.unwrap_or(SEGMENT_HEADER_BYTES)
 }
 
-/// Takes whole batches that hold offsets in `from..upto`, at least one.
+/// Collects whole batches with offsets in `from..upto`, up to a byte limit. The first batch is
+/// exempt from the limit.
 struct Batches {
     from: Offset,
     upto: Offset,
@@ -332,7 +343,8 @@ impl Batches {
     }
 }
 
-/// Copies a little that was read out of the chunk around it: a slow reader may keep it for long.
+/// Copies a small result out of the larger read buffer, so that a slow consumer does not keep the
+/// whole buffer alive.
 fn out_of_chunk(batches: Vec<StampedBatch>) -> Vec<StampedBatch> {
     let size_bytes: usize = batches.iter().map(StampedBatch::size_bytes).sum();
     let chunk_bytes = CHUNK_BYTES as usize;
@@ -403,7 +415,7 @@ fn out_of_range(state: &LogState) -> ReadError {
     }
 }
 
-/// The first offset that is physically here.
+/// The lowest offset that this replica still stores.
 pub(crate) fn first_offset(state: &LogState) -> Offset {
     let first = state.segments.list.first();
     first.map_or(state.start.next_offset, |segment| {
@@ -432,7 +444,8 @@ fn first_at(entry: &Entry, timestamp_ms: i64) -> Option<(Offset, i64)> {
                 .into_iter()
                 .map(|(offset, record)| (offset, record.timestamp_ms))
                 .find(|(_, at)| *at >= timestamp_ms),
-            // Unreadable inside, but the header says that the batch is late enough.
+            // The records cannot be decoded, so fall back to the offset and timestamp in the batch
+            // header.
             Err(_) => Some((batch.base_offset(), batch.header().max_timestamp_ms)),
         }
     })

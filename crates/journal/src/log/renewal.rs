@@ -1,11 +1,16 @@
-//! Begins a group anew under its id: what a damaged replica left is set aside, what a deleted one
-//! left is gone, and the successor starts with an empty log.
+//! Renews a Raft group: replaces a damaged, lost or deleted group with an empty one that has the
+//! same id.
 //!
-//! Order: the old life takes no more changes; its files leave the group's directory, durably;
-//! then one RENEW frame ends it and begins the new one. A crash before the frame leaves the old
-//! life, and what it lacks by then is damage; after the frame nothing of it is believed. That
-//! nobody needs what is given up, and that the new life is no earlier one, is for the caller to
-//! know.
+//! Renewal has three steps. First, the old group stops accepting changes. Second, its files are
+//! durably moved to the `damaged` directory, or removed if the group was deleted. Third, a single
+//! RENEW frame ends the old group and creates the new one.
+//!
+//! Invariants:
+//! - After a crash before the RENEW frame, the old group remains, and any moved files count as
+//!   damage.
+//! - After the RENEW frame, recovery ignores all earlier data of the group.
+//! - The caller must ensure that the discarded data is not needed, and that the new meta data was
+//!   never used for this id before.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,20 +33,20 @@ use crate::{Journal, LogKind, RaftGroupLog, StoreError};
 /// The files of one group, to be moved out of its directory.
 pub(crate) struct SetAside {
     pub(crate) id: RaftGroupId,
-    /// Nothing that is there is worth keeping.
+    /// Whether the group was deleted, in which case its files are removed instead of moved.
     was_deleted: bool,
     incarnation: Incarnation,
     done: oneshot::Sender<()>,
 }
 
 impl Journal {
-    /// Ends what a damaged, lost or deleted group was and begins it anew with other `meta`, which
-    /// it never had before, and an empty log, durably. The files of a damaged one are kept under
-    /// `damaged`. Doing so again with equal `meta` changes nothing.
+    /// Durably replaces a damaged, lost or deleted group with an empty one. `meta` must differ from
+    /// all earlier meta data of this id. The files of a damaged group are kept in the `damaged`
+    /// directory. Repeating the call with the same `meta` has no effect.
     ///
     /// # Errors
-    /// The group never was, or no checkpoint image says that it is damaged; or the store failed,
-    /// and the group takes no changes until this succeeds.
+    /// Fails if the group never existed or no checkpoint image records it as damaged. If the store
+    /// fails during the call, the group accepts no changes until a renewal succeeds.
     pub async fn renew_group(
         &self,
         id: RaftGroupId,
@@ -91,7 +96,8 @@ impl Journal {
         }
     }
 
-    /// Empties the directories of groups that the store does not know: their ids may be used again.
+    /// Empties the directories of groups that the store does not know, so that their ids can be
+    /// reused.
     pub(crate) async fn set_strangers_aside(&self) -> Result<(), StoreError> {
         let node = self.node().clone();
         let list = move || stored_groups(&*node.vfs, &node.config.dir);
@@ -114,7 +120,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Has the files of a group moved away, or removed if it was deleted.
+    /// Asks the background worker to move a group's files away, or to remove them if the group was
+    /// deleted, and waits for it.
     async fn set_aside(&self, id: RaftGroupId, was_deleted: bool) -> Result<(), StoreError> {
         let (done, finished) = oneshot::channel();
         self.node().work.push_files(FileWork::SetAside(SetAside {
@@ -127,7 +134,7 @@ impl Journal {
     }
 }
 
-/// Puts the new life in the place of the old one, on the journal thread.
+/// Replaces the old group with the renewed one in the group table. Runs on the journal thread.
 fn take_over(node: &Node, newcomer: Arc<RaftGroupCore>) {
     let id = newcomer.id;
     let mut groups = node.groups.lock();
@@ -142,7 +149,7 @@ fn take_over(node: &Node, newcomer: Arc<RaftGroupCore>) {
 }
 
 impl SetAside {
-    /// Moves the files. On the thread that alone writes them.
+    /// Moves or removes the files. Runs on the background worker, which is their only writer.
     pub(crate) fn carry_out(&self, node: &Node) -> io::Result<()> {
         let (vfs, dir) = (&*node.vfs, &node.config.dir);
         if self.was_deleted {
@@ -174,12 +181,12 @@ impl SetAside {
 
     /// Tells the waiting caller that the files are moved.
     pub(crate) fn finish(self) {
-        // A caller that gave up will ask again.
+        // Ignore a dropped receiver: a cancelled caller will retry the renewal.
         let _gone = self.done.send(());
     }
 }
 
-/// Removes what was set aside of a group that is deleted.
+/// Removes a deleted group's files from the `damaged` directory.
 pub(crate) fn remove_set_aside(node: &Node, id: RaftGroupId) -> io::Result<()> {
     let above = damaged_dir(&node.config.dir);
     let kept = match node.vfs.list(&above) {

@@ -1,7 +1,10 @@
-//! How the start of a group's log moves: saved states, purges, and the reset by a snapshot.
+//! Advances the start of a Raft group's log: saves states, purges entries and installs snapshots.
 //!
-//! Invariant: nothing is purged that a durable state does not cover; the log start moves in
-//! memory first, then in the journal, and files go only after that. A log start never goes back.
+//! Invariants:
+//! - An entry is purged only if a durable state covers it.
+//! - The log start advances first in memory and then in the journal. Files are removed only after
+//!   both.
+//! - The log start never moves backwards.
 
 use std::sync::Arc;
 
@@ -67,7 +70,7 @@ impl RaftGroupCore {
         self.covered(&self.lock())
     }
 
-    /// Chooses the newest segment boundary with only offsets below `before` behind it.
+    /// Selects the newest segment boundary at or below offset `before` as the next log start.
     pub(crate) fn advance_log_start(&self, before: Offset) -> Option<LogId> {
         let mut state = self.lock();
         if self.kind != LogKind::Data || state.check_writable().is_err() {
@@ -80,9 +83,10 @@ impl RaftGroupCore {
             position.next_offset <= before
                 && position.next_index() > wanted
                 && position.id <= floor
-                // Its files are synced: those of the synced position itself may be on their way.
+                // The boundary's files must be synced. Files at the synced position itself may
+                // still be unsynced.
                 && position.next_index() < synced
-                // A log without any entry could be replicated by snapshots only.
+                // Keep at least one entry, because an empty log can be replicated only by snapshot.
                 && position.id < last
         };
         let found = state.segments.states.iter().rev().find(usable).copied()?;
@@ -90,7 +94,7 @@ impl RaftGroupCore {
         found.id
     }
 
-    /// The newest state that a restart could use. Reads one small file.
+    /// Returns the newest state that a restart could use. May read one small file.
     pub(crate) fn latest_state(&self) -> Option<(LogId, Bytes)> {
         let (in_file, recent) = {
             let state = self.lock();
@@ -109,7 +113,7 @@ impl RaftGroupCore {
         }
     }
 
-    /// What a snapshot is made of.
+    /// Returns the state to use for a Raft snapshot.
     pub(crate) fn state_at_log_start(&self) -> Option<(LogId, Bytes)> {
         match self.kind {
             LogKind::State => self.latest_state(),
@@ -136,7 +140,8 @@ impl RaftGroupCore {
                 };
                 drop(state);
                 if wanted != Some(*position) {
-                    // A newer one took its place, and it was removed before it was opened.
+                    // A newer state replaced this one, and the old file was removed before it could
+                    // be opened. Retry with the newer state.
                     return self.state_at_log_start();
                 }
                 self.set_damage(Damage::StateMissing { index });
@@ -200,7 +205,8 @@ impl RaftGroupCore {
         finished.await.unwrap_or(Err(StoreError::Closed))
     }
 
-    /// Drops the whole log in memory and queues the frame that says so.
+    /// Resets the in-memory log to start at `position` and queues the `LOG_START` frame that
+    /// records the reset.
     fn start_over(
         self: &Arc<Self>,
         node: &Arc<Node>,
@@ -296,7 +302,8 @@ impl RaftGroupCore {
         Ok(())
     }
 
-    /// The position after `id`, an entry of this log.
+    /// Returns the position after `id`, or `None` if `id` is not an entry of this log or its
+    /// position is unknown.
     fn position_of(&self, state: &LogState, id: LogId) -> Option<LogPosition> {
         if state.log_id_at(id.index) != Some(id) {
             return None;
@@ -306,15 +313,16 @@ impl RaftGroupCore {
         let mut all = known.iter().chain(&state.segments.states).chain(&from_tail);
         let exact = all.find(|position| position.id == Some(id)).copied();
         exact.or((self.kind == LogKind::State).then_some(LogPosition {
-            // Such a group has no records, and every later entry states its own log time.
+            // An approximate position is enough: `State` groups have no records, and each later
+            // entry carries its own append time.
             id: Some(id),
             ..state.applied
         }))
     }
 }
 
-/// The entries behind a snapshot that agrees with the log stay, as Raft prescribes: they may be
-/// acknowledged. Gives the log's own position there.
+/// If the snapshot matches an entry of this log, returns the log's position at that entry. Raft
+/// requires keeping the entries after a matching snapshot, because they may be acknowledged.
 fn kept_suffix(state: &LogState, position: &LogPosition) -> Option<LogPosition> {
     let id = position.id?;
     let agrees = state.log_id_at(id.index) == Some(id) && id.index >= state.start.next_index();
@@ -322,7 +330,7 @@ fn kept_suffix(state: &LogState, position: &LogPosition) -> Option<LogPosition> 
     (own.next_offset == position.next_offset).then_some(own)
 }
 
-/// What left memory.
+/// The byte counts to release from the memory budget.
 struct DroppedBytes {
     uncommitted_bytes: u64,
     unwritten_bytes: u64,
@@ -369,8 +377,8 @@ pub(crate) fn newest_state(state: &LogState) -> Option<LogPosition> {
         .copied()
 }
 
-/// Moves the log start to `position`, at or below the applied entry. Returns the bytes that
-/// need not be written any more and those that left memory.
+/// Moves the log start to `position`, which must be at or below the applied entry. Returns the
+/// bytes that no longer need to be written and the bytes freed from memory.
 pub(crate) fn move_start(state: &mut LogState, position: LogPosition) -> (u64, u64) {
     let start = position.next_index();
     state.start = position;
@@ -395,7 +403,8 @@ pub(crate) fn move_start(state: &mut LogState, position: LogPosition) -> (u64, u
         .is_some_and(|roll| roll.after.next_index() <= start);
     rolls.retain(|roll| roll.after.next_index() > start);
     if !is_written || is_next_gone {
-        // The segment writer may be writing these very entries. They are accounted for here, so its result is void.
+        // The background worker may be writing these entries right now. Their bytes are released
+        // here, so invalidate that write to avoid releasing them twice.
         state.overtaken += 1;
     }
     (unwritten_bytes, freed_bytes)

@@ -1,9 +1,16 @@
-//! The memory of one group's log. Guarded by one mutex in `RaftGroupCore`; nothing here does I/O.
+//! The in-memory state of one Raft group's log. It is guarded by a mutex in `RaftGroupCore`, and
+//! nothing in this file does I/O.
 //!
-//! Four watermarks: *appended* (end of the tail), *durable* (journal frame synced), *applied*
-//! (committed, said by the state machine), *written* (in a partition segment). Invariants:
-//! start <= written <= min(applied, durable) <= appended; everything above `written` is in the
-//! tail; what is applied is never truncated.
+//! The log has four watermarks:
+//! - *appended*: the end of the in-memory tail.
+//! - *durable*: the last entry whose journal frame is synced.
+//! - *applied*: the last entry that the state machine reported as committed and applied.
+//! - *written*: the last entry in a partition segment.
+//!
+//! Invariants:
+//! - `start <= written <= min(applied, durable) <= appended`.
+//! - Every entry above `written` is in the tail.
+//! - An applied entry is never truncated.
 
 use std::sync::Arc;
 
@@ -18,36 +25,40 @@ use crate::log::term_index::TermIndex;
 use crate::segment::list::{Roll, SegmentList};
 use crate::{AppendError, Damage, JournalConfig, LogKind};
 
-/// A state is captured at least every so many applied bytes: a bound on the replay at a restart.
+/// The default number of applied bytes between captures of the state machine. This bounds the
+/// replay after a restart.
 const STATE_EVERY_BYTES: u64 = 1 << 20;
-/// Larger states stay out of checkpoint images; the segment's own state file serves then.
+/// Larger states are left out of checkpoint images. Recovery then uses the state file at the start
+/// of the segment.
 const RECENT_STATE_BYTES_MAX: usize = 64 << 10;
 
 /// What the group's mutex guards.
 pub(crate) struct LogState {
     pub(crate) damage: Option<Damage>,
-    /// A durable checkpoint image says that it is damaged.
+    /// Whether a durable checkpoint image records the group as damaged.
     pub(crate) damage_recorded: bool,
     pub(crate) deleted: bool,
     pub(crate) vote: Option<Bytes>,
-    /// Damaged when it was opened, with all that the journal had of it in a rescue file.
+    /// Whether the group was damaged at startup and its journal entries were copied to a rescue
+    /// file.
     pub(crate) rescued: bool,
-    /// The journal segment in which it was begun anew; older ones hold nothing of it.
+    /// The journal segment that holds the group's RENEW frame. Older segments hold none of its
+    /// data.
     pub(crate) begun_seq: u64,
     /// The last purged entry.
     pub(crate) start: LogPosition,
-    /// The same as the journal has it for sure.
+    /// The log start as durably recorded in the journal.
     pub(crate) durable_start: LogPosition,
-    /// Where the log may be purged up to: the newest start that retention asked for.
+    /// The position up to which the log may be purged: the newest start that retention requested.
     pub(crate) wanted_start: LogPosition,
     pub(crate) tail: Tail,
     pub(crate) terms: TermIndex,
     pub(crate) durable: Option<LogId>,
     pub(crate) applied: LogPosition,
     pub(crate) written: LogPosition,
-    /// Up to here partition segments are synced.
+    /// The position up to which partition segments are synced.
     pub(crate) synced: LogPosition,
-    /// The growing segment as it was synced.
+    /// The state of the growing segment at its last sync.
     pub(crate) synced_growing: Option<GrowingImage>,
     /// A state captured between rolls, to go into the next checkpoint image.
     pub(crate) recent_state: Option<(LogPosition, Bytes)>,
@@ -55,11 +66,11 @@ pub(crate) struct LogState {
     pub(crate) bytes_since_state: u64,
     /// The state is captured again after this many applied bytes.
     pub(crate) state_every_bytes: u64,
-    /// Grows with each truncation and reset, so that completions of dead appends are known.
+    /// Incremented on each truncation and reset, to recognize completions of discarded appends.
     pub(crate) generation: u64,
-    /// Grows with each reset, so that file work begun before it is thrown away.
+    /// Incremented on each reset, to discard the results of file writes that started earlier.
     pub(crate) resets: u64,
-    /// How often the start of the log passed what the segment writer had still to do.
+    /// Incremented when a purge removes entries that the background worker had yet to write.
     pub(crate) overtaken: u64,
     /// Truncations, purges and resets whose frames are not durable yet.
     pub(crate) structural_in_flight: u32,
@@ -114,8 +125,8 @@ impl LogState {
         }
     }
 
-    /// Checks that `entries` continue the log and stamps them: a pure function of the log prefix
-    /// and the entries. Changes nothing else.
+    /// Checks that `entries` continue the log, and assigns their offsets and append times. The
+    /// result depends only on the existing log and the entries. Does not modify the log.
     pub(crate) fn stamp(
         &self,
         entries: Vec<Entry>,
@@ -195,7 +206,8 @@ impl LogState {
         let freed_bytes = self.tail.truncate_from(index);
         self.uncommitted_bytes -= freed_bytes;
         if next_index(self.durable) > index {
-            // Nothing at or above `index` is in the log: the last durable entry is the one before.
+            // The truncation removed durable entries, so the new last entry is the last durable
+            // one.
             self.durable = self.tail.end().id;
         }
         Ok(freed_bytes)
@@ -222,34 +234,37 @@ impl LogState {
         unwritten.map(|slot| slot.charge_bytes).sum()
     }
 
-    /// Changes whenever a write that the segment writer has in progress becomes obsolete and must not be recorded.
+    /// A value that changes whenever an in-progress segment write becomes obsolete. The background
+    /// worker compares it before and after each write.
     pub(crate) fn writer_epoch(&self) -> (u64, u64) {
         (self.resets, self.overtaken)
     }
 
-    /// Whether the segment writer has something to do.
+    /// Whether the group has entries that can be written to its partition segment.
     pub(crate) fn is_dirty(&self) -> bool {
-        // While the log's start is on its way to the journal no file may depend on it.
+        // Wait until pending truncations, purges and resets are durable, because no file may depend
+        // on them before that.
         let settled = self.structural_in_flight == 0;
         !self.deleted && settled && self.written.next_index() < self.writable_end()
     }
 
-    /// Whether the segment writer can do something now, be it only a roll.
+    /// Whether the background worker has entries to write or a segment to roll for this group.
     pub(crate) fn has_work(&self) -> bool {
         let rolls = &self.segments.rolls;
         let reached = |roll: &Roll| roll.after.next_index() <= self.written.next_index();
         !self.deleted && (self.is_dirty() || rolls.front().is_some_and(reached))
     }
 
-    /// Marks the group as queued for the segment writer; `true` if it must be pushed.
+    /// Marks the group as queued for writing. Returns `true` if the caller must add it to the
+    /// queue.
     pub(crate) fn enter_write_queue(&mut self) -> bool {
         let push = self.has_work() && !self.in_write_queue;
         self.in_write_queue |= push;
         push
     }
 
-    /// Everything up to `id` is committed and applied. Returns the bytes that became committed;
-    /// `None` when there was nothing new.
+    /// Marks all entries up to `id` as committed and applied. Returns the newly committed bytes, or
+    /// `None` if the applied position did not advance.
     pub(crate) fn apply(
         &mut self,
         id: LogId,
@@ -293,8 +308,8 @@ impl LogState {
         Some(committed_bytes)
     }
 
-    /// Closes the segment that grows behind `id`, the last applied entry, if there are records in
-    /// it. Returns whether it did.
+    /// Closes the growing segment after `id`, the last applied entry, if the segment has records.
+    /// Returns whether the segment was closed.
     pub(crate) fn close_segment(&mut self, id: LogId, state: &mut dyn FnMut() -> Bytes) -> bool {
         let is_last = self.applied.id == Some(id);
         if !is_last || self.growing_from() >= self.applied.next_offset {
@@ -306,22 +321,23 @@ impl LogState {
         true
     }
 
-    /// The first offset of the segment that takes what is applied next.
+    /// The base offset of the segment that will receive the next applied entry.
     pub(crate) fn growing_from(&self) -> Offset {
         let boundary = self.segments.last_boundary().unwrap_or(&self.start);
         boundary.next_offset
     }
 
-    /// Takes the state right behind the last applied entry.
+    /// Records a state that was captured at the last applied entry.
     fn note_state(&mut self, captured: &Bytes) {
         self.bytes_since_state = 0;
-        // Capturing costs its size: keep that a small share of what is applied.
+        // Capture large states less often, so that capturing stays cheap relative to the applied
+        // bytes.
         self.state_every_bytes = STATE_EVERY_BYTES.max(16 * captured.len() as u64);
         let small = captured.len() <= RECENT_STATE_BYTES_MAX;
         self.recent_state = small.then(|| (self.applied, captured.clone()));
     }
 
-    /// Decides that a segment ends behind the last applied entry.
+    /// Schedules a segment roll after the last applied entry.
     fn roll(&mut self, state: Option<Bytes>) {
         self.segments.planned_bytes = 0;
         self.segments.planned_first_ms = None;
@@ -331,8 +347,8 @@ impl LogState {
         });
     }
 
-    /// What a checkpoint image says of this group. Its vote and state may be newer than the
-    /// journal's; its start is not.
+    /// Builds this group's part of a checkpoint image. The vote and state may be newer than those
+    /// in the journal, but the log start is always the durable one.
     pub(crate) fn image(&self, id: RaftGroupId, kind: LogKind, meta: Bytes) -> RaftGroupImage {
         let floor = self.applied_floor();
         let recent = self.recent_state.as_ref();
@@ -350,8 +366,8 @@ impl LogState {
         }
     }
 
-    /// Whether journal segment `seg_seq`, where this group's highest index is `highest`, holds
-    /// something that is nowhere else.
+    /// Whether journal segment `seg_seq` holds the only durable copy of any of this group's data.
+    /// `highest` is the group's highest entry index in that segment.
     pub(crate) fn pins(&self, seg_seq: u64, highest: LogIndex) -> bool {
         if self.deleted || self.rescued || seg_seq < self.begun_seq {
             return false;
@@ -366,7 +382,8 @@ impl LogState {
         if highest < kept {
             return false;
         }
-        // What is written and not synced may have left memory: ask the next checkpoint.
+        // Entries that are written but not synced may have been evicted from memory, so their
+        // journal location is unknown. Assume that they pin the segment.
         self.written.next_index() > kept
             || self
                 .tail

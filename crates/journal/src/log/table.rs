@@ -1,8 +1,9 @@
-//! Which groups a store has: making, finding and deleting them.
+//! The store's table of Raft groups: creation, lookup and deletion.
 //!
-//! Invariant: an id that was deleted or lost is made again by a renewal only. A group joins and
-//! leaves the table on the journal thread, right after its frame is on disk, so that a checkpoint
-//! image never disagrees with the frames it makes unnecessary.
+//! Invariants:
+//! - The id of a deleted or lost group can be reused only through a renewal.
+//! - The journal thread adds or removes a group immediately after its frame becomes durable, so a
+//!   checkpoint image always agrees with the frames that it replaces.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use crate::{Damage, Journal, LogKind, RaftGroupLog, StoreError, SyncReceipt};
 pub(crate) struct RaftGroupTable {
     pub(crate) live: BTreeMap<RaftGroupId, Arc<RaftGroupCore>>,
     pub(crate) deleted: BTreeSet<RaftGroupId>,
-    /// Groups that the journal lost, their creation perhaps included.
+    /// Groups that lost journal frames, possibly including their CREATE frame.
     pub(crate) lost: BTreeMap<RaftGroupId, Damage>,
 }
 
@@ -35,12 +36,13 @@ impl Journal {
         self.node().groups.lock().live.keys().copied().collect()
     }
 
-    /// The groups whose data here is damaged or lost, ascending, and whether the next start will
-    /// know that for sure.
+    /// Lists the damaged and lost groups in ascending order. The flag tells whether the damage is
+    /// durably recorded, so that it is still known after a restart.
     #[must_use]
     pub fn damaged_groups(&self) -> Vec<(RaftGroupId, bool)> {
         let groups = self.node().groups.lock();
-        // A lost group is always on record: the next start finds the loss in the journal or in the image.
+        // A lost group always counts as recorded, because the next startup finds the loss in the
+        // journal or in the checkpoint image.
         let lost = groups.lost.keys().map(|id| (*id, true));
         let damaged = groups.live.values().filter_map(|group| {
             let state = group.lock();
@@ -50,8 +52,8 @@ impl Journal {
         all.into_iter().collect()
     }
 
-    /// Groups of which the journal lost frames and does not even know that they exist. Their ids
-    /// cannot be created again here, only renewed.
+    /// Lists groups that have frames in the journal but whose creation was lost. Their ids can be
+    /// renewed but not created again.
     #[must_use]
     pub fn lost_groups(&self) -> Vec<(RaftGroupId, Damage)> {
         let groups = self.node().groups.lock();
@@ -69,10 +71,11 @@ impl Journal {
         groups.live.get(&id).cloned().map(RaftGroupLog::new)
     }
 
-    /// Makes a group durably. Doing so again with equal arguments changes nothing.
+    /// Durably creates a group. Repeating the call with the same arguments has no effect.
     ///
     /// # Errors
-    /// The id was deleted once, exists with other arguments, or the store failed.
+    /// Fails if the id was deleted or lost, if the group exists with different arguments, or if the
+    /// store has failed.
     pub async fn create_group(
         &self,
         id: RaftGroupId,
@@ -103,8 +106,8 @@ impl Journal {
             kind,
             meta: meta.clone(),
         };
-        // The group joins the table on the journal thread: no checkpoint image taken after its
-        // frame was written misses it.
+        // Add the group to the table on the journal thread, so that every checkpoint image taken
+        // after the CREATE frame includes it.
         let (table, newcomer) = (Arc::downgrade(node), made.clone());
         let join = move || {
             if let Some(node) = table.upgrade() {
@@ -122,19 +125,19 @@ impl Journal {
         }
     }
 
-    /// Whether a group was deleted, and not begun anew since.
+    /// Whether the group was deleted and has not been renewed since.
     #[must_use]
     pub fn is_deleted(&self, id: RaftGroupId) -> bool {
         self.node().groups.lock().deleted.contains(&id)
     }
 
-    /// Deletes a group durably; its files go later.
+    /// Durably deletes a group. Its files are removed in the background.
     ///
     /// # Errors
     /// The group does not exist, or the store failed.
     pub async fn delete_group(&self, id: RaftGroupId) -> Result<(), StoreError> {
         let node = self.node();
-        // Side by side with others, and never in the middle of a renewal.
+        // Deletions may run concurrently with each other, but not with a renewal.
         let _no_renewal = node.renewals.read().await;
         let group = {
             let groups = node.groups.lock();
@@ -162,7 +165,7 @@ impl Journal {
     }
 }
 
-/// Refuses meta data that would make too large a frame.
+/// Returns an error if the meta data is too large for a frame.
 pub(crate) fn check_meta(node: &Node, meta: &Bytes) -> Result<(), StoreError> {
     let (size_bytes, limit_bytes) = (meta.len() as u64, node.frame_bytes_max() / 2);
     if size_bytes > limit_bytes {
@@ -186,7 +189,7 @@ pub(crate) fn same_group(
     }
 }
 
-/// Queues a frame and waits until it is on disk; `effect` happens on the journal thread then.
+/// Queues a frame and waits until it is durable. On success, `effect` runs on the journal thread.
 pub(crate) async fn durable(
     node: &Node,
     group: &Arc<RaftGroupCore>,

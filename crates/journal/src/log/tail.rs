@@ -1,8 +1,10 @@
-//! The newest entries of a group, in memory.
+//! The tail: the newest entries of a Raft group, kept in memory.
 //!
-//! Invariant: contiguous indexes; every entry that is not yet in a partition segment is here.
-//! `front` is the log position before the first slot, so that a truncation down to it knows the
-//! offset and log time to go on with.
+//! Invariants:
+//! - The entries have consecutive indexes.
+//! - Every entry that is not yet in a partition segment is in the tail.
+//! - `front` is the log position before the first entry, so the next offset and append time are
+//!   known even when the tail is empty.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,15 +14,16 @@ use floe_record::Entry;
 
 use crate::log::position::LogPosition;
 
-/// What a slot costs beside the entry's bytes: the slot, the entry, its vector of batches.
+/// The estimated memory overhead per entry: the slot, the `Entry` struct and its vector of batches.
 const SLOT_OVERHEAD_BYTES: u64 = 256;
 
 /// One entry in memory.
 pub(crate) struct TailSlot {
     pub(crate) entry: Arc<Entry>,
-    /// Tells apart two appends of the same index, one of which was truncated.
+    /// Distinguishes this append from an earlier, truncated append at the same index.
     pub(crate) generation: u64,
-    /// The journal segment with its newest durable frame; `None` until that frame is durable.
+    /// The journal segment that holds the entry's newest durable frame, or `None` if the entry is
+    /// not durable yet.
     pub(crate) journal_seq: Option<u64>,
     /// Encoded length and overhead.
     pub(crate) charge_bytes: u64,
@@ -37,8 +40,9 @@ impl TailSlot {
     }
 }
 
-/// What an entry in memory costs: its parts, and all of each buffer that they keep alive. Of
-/// several batches in one buffer each answers for all of it, since any may be the last.
+/// The memory charged for an entry, including the full size of each buffer that it keeps alive.
+/// Batches that share a buffer are each charged for all of it, because any of them may be dropped
+/// last.
 pub(crate) fn charge_bytes(entry: &Entry) -> u64 {
     let batches = entry.batches().iter();
     let beside = batches.map(|batch| batch.held_bytes().saturating_sub(batch.body().len()));
@@ -86,7 +90,7 @@ impl Tail {
         self.slots.get_mut(place)
     }
 
-    /// The position after `index`, if it is here or just before.
+    /// The position after entry `index`, if that entry is in the tail or immediately precedes it.
     pub(crate) fn position_after(&self, index: LogIndex) -> Option<LogPosition> {
         if self.front.id.is_some_and(|id| id.index == index) {
             return Some(self.front);
@@ -104,13 +108,13 @@ impl Tail {
         )
     }
 
-    /// The slots of entries whose offsets may reach beyond `offset`.
+    /// Iterates over the slots, starting with the first entry that ends after `offset`.
     pub(crate) fn reaching_beyond(&self, offset: Offset) -> impl Iterator<Item = &TailSlot> {
         let below = |slot: &TailSlot| slot.entry.next_offset() <= offset;
         self.slots.range(self.slots.partition_point(below)..)
     }
 
-    /// Drops the entries from `index` on and gives the bytes freed.
+    /// Drops the entries from `index` on and returns the bytes freed.
     pub(crate) fn truncate_from(&mut self, index: LogIndex) -> u64 {
         let keep = index.0.saturating_sub(self.front.next_index().0);
         let keep = usize::try_from(keep).unwrap_or(usize::MAX);
@@ -121,7 +125,8 @@ impl Tail {
         freed
     }
 
-    /// Drops entries up to and including `index`, at most about `max_bytes`, oldest first.
+    /// Drops the oldest entries up to and including `index`, stopping after about `max_bytes`.
+    /// Returns the bytes freed.
     pub(crate) fn drop_front(&mut self, index: LogIndex, max_bytes: u64) -> u64 {
         let mut freed = 0;
         while freed < max_bytes
@@ -141,7 +146,7 @@ impl Tail {
         freed
     }
 
-    /// Forgets everything and starts over at `front`; gives the bytes freed.
+    /// Drops all entries and restarts the tail at `front`. Returns the bytes freed.
     pub(crate) fn reset(&mut self, front: LogPosition) -> u64 {
         let freed = self.slots.iter().map(|slot| slot.charge_bytes).sum();
         self.slots = VecDeque::new();

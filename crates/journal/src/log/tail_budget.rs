@@ -1,10 +1,14 @@
-//! How many bytes of entries the node keeps in memory.
+//! The node-wide memory budget for log entries.
 //!
-//! Committed entries gather here until they are worth a write to their partition segments.
-//! Entries that are not in one cannot be dropped: they count as *unwritten*, and at the limit
-//! appends are refused. The others are for those who read the newest: they are dropped when the
-//! whole exceeds a quarter of the limit, since the page cache has them too. Groups stand in a queue
-//! from their first written entry on and give up a share at their turn. Nothing scans all groups.
+//! Committed entries accumulate in memory until they are worth writing to partition segments. After
+//! that they serve as a cache for consumers that read the end of the log.
+//!
+//! Invariants:
+//! - *Unwritten* entries, which are not in a partition segment yet, are never evicted. Appends are
+//!   refused when they reach the limit.
+//! - Written entries are evicted when total usage exceeds a quarter of the limit, because the page
+//!   cache also holds them.
+//! - Eviction visits the groups that have written entries round robin and never scans all groups.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,32 +18,34 @@ use parking_lot::Mutex;
 
 use crate::log::core::RaftGroupCore;
 
-/// Least that a group gives up at its turn.
+/// The number of bytes that eviction tries to free from a group before moving to the next.
 const SHARE_BYTES_MIN: u64 = 256 << 10;
-/// A piece of a partition segment ends with the entry that reaches so many bytes.
+/// The smaller of the two chunk sizes for segment writes. A chunk ends with the entry that reaches
+/// the size.
 const PIECE_BYTES_MIN: u64 = 256 << 10;
 pub(crate) const PIECE_BYTES_MAX: u64 = 1 << 20;
 
 /// The budget of one node.
 pub(crate) struct TailBudget {
     limit_bytes: u64,
-    /// Committed entries may gather up to this before they are written to partition segments.
+    /// The committed bytes that may accumulate before they are written to partition segments.
     gathered_bytes_max: u64,
-    /// Beyond this entries are dropped once they are written.
+    /// Written entries are evicted while total usage exceeds this value.
     kept_bytes_max: u64,
     tail_bytes: AtomicU64,
     unwritten_bytes: AtomicU64,
     uncommitted_bytes: AtomicU64,
-    /// Groups with entries that may be dropped, each at most once. Held for one push or pop.
+    /// The eviction queue. It holds each group with evictable entries at most once.
     turns: Mutex<VecDeque<Weak<RaftGroupCore>>>,
 }
 
 impl TailBudget {
-    /// At most `limit_bytes` of entries, of which a journal of `journal_bytes` has the newest.
+    /// Creates a budget of `limit_bytes` for a store whose journal has a size of `journal_bytes`.
     pub(crate) fn new(limit_bytes: u64, journal_bytes: u64) -> Self {
         Self {
             limit_bytes,
-            // Unwritten entries pin journal segments, and a restart has to read them from there.
+            // Also scale with the journal size, because unwritten entries pin journal segments and
+            // must be replayed after a restart.
             gathered_bytes_max: limit_bytes.min(journal_bytes) / 8,
             kept_bytes_max: limit_bytes / 4,
             tail_bytes: AtomicU64::new(0),
@@ -57,38 +63,42 @@ impl TailBudget {
         self.unwritten_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether the unwritten entries leave no room for `bytes` more.
+    /// Whether adding `bytes` to the unwritten entries would exceed the limit.
     pub(crate) fn is_full(&self, bytes: u64) -> bool {
         let unwritten = self.unwritten_bytes();
         unwritten > 0 && unwritten + bytes > self.limit_bytes
     }
 
-    /// Whether `bytes` more must wait for the segment writer. Nothing waits for memory that the writer is not
-    /// about to free: uncommitted entries are freed only by a commit, which may need exactly these bytes.
+    /// Whether an append of `bytes` must wait for segment writes to free memory. It waits only if
+    /// such a write is due. Uncommitted entries are freed only by a commit, and blocking this
+    /// append could prevent that commit.
     pub(crate) fn is_writer_behind(&self, bytes: u64) -> bool {
         self.is_full(bytes) && self.is_write_due()
     }
 
-    /// The same at twice the limit, for entries that another node's leader has already accepted.
+    /// Like `is_writer_behind` with twice the limit. Used for entries that a leader has already
+    /// admitted.
     pub(crate) fn is_writer_far_behind(&self, bytes: u64) -> bool {
         self.unwritten_bytes() + bytes > self.limit_bytes * 2 && self.is_write_due()
     }
 
-    /// Whether a recovering replica with `group_bytes` of unwritten entries must wait for the segment writer.
-    /// Recovery leaves half of the memory to producers, but each replica gets a small share so that it progresses.
+    /// Whether a recovering replica with `group_bytes` of unwritten entries must wait for segment
+    /// writes. Recovery leaves half of the memory to producers, but each replica gets a small share
+    /// so that it makes progress.
     pub(crate) fn is_recovery_ahead(&self, group_bytes: impl FnOnce() -> u64) -> bool {
         self.unwritten_bytes() > self.limit_bytes / 2
             && self.is_write_due()
             && group_bytes() > self.limit_bytes / 256
     }
 
-    /// Whether more committed entries have gathered than should: the oldest are to be written.
+    /// Whether enough committed entries have accumulated that the oldest should be written now.
     pub(crate) fn is_write_due(&self) -> bool {
         self.gathered_bytes() > self.gathered_bytes_max
     }
 
-    /// How much of a partition segment is written and synced at once. The journal's writes wait behind all
-    /// that the disk was given, so it is little, unless the node is at its limit and more syncs would lower that.
+    /// The number of bytes to write and sync to a partition segment at a time. Small chunks keep
+    /// journal latency low, because journal writes queue behind them at the disk. Under heavy load,
+    /// larger chunks give better throughput.
     pub(crate) fn piece_bytes(&self) -> u64 {
         let is_behind =
             self.gathered_bytes() > self.gathered_bytes_max + self.gathered_bytes_max / 8;
@@ -103,7 +113,7 @@ impl TailBudget {
         self.unwritten_bytes().saturating_sub(uncommitted)
     }
 
-    /// Whether uncommitted entries take their share of the budget, a quarter, with `bytes` more.
+    /// Whether adding `bytes` would take uncommitted entries above a quarter of the budget.
     pub(crate) fn is_uncommitted_full(&self, bytes: u64) -> bool {
         let uncommitted = self.uncommitted_bytes.load(Ordering::Relaxed);
         uncommitted > 0 && uncommitted + bytes > self.limit_bytes / 4
@@ -116,12 +126,12 @@ impl TailBudget {
         self.uncommitted_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Entries were applied, or truncated before that.
+    /// Accounts for entries that were applied, or truncated before being applied.
     pub(crate) fn committed(&self, bytes: u64) {
         self.uncommitted_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Entries may be dropped from now on, or are gone.
+    /// Accounts for entries that were written to a segment or no longer need to be written.
     pub(crate) fn written(&self, bytes: u64) {
         self.unwritten_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -131,12 +141,13 @@ impl TailBudget {
         self.tail_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Queues a group that has written entries in memory and is not queued yet.
+    /// Adds a group with written entries to the eviction queue. The group must not be in the queue
+    /// already.
     pub(crate) fn queue(&self, group: &Arc<RaftGroupCore>) {
         self.turns.lock().push_back(Arc::downgrade(group));
     }
 
-    /// Drops written entries until few enough are kept or nothing can be dropped.
+    /// Evicts written entries until usage is within the cache limit or nothing can be evicted.
     pub(crate) fn enforce(&self) {
         let mut turns_left = self.turns.lock().len().saturating_mul(4);
         while self.tail_bytes() > self.kept_bytes_max && turns_left > 0 {

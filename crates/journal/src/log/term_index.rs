@@ -1,7 +1,8 @@
-//! Which term each index of a log has, without keeping the entries.
+//! Maps log indexes to Raft terms without keeping the entries in memory.
 //!
-//! Terms only grow along a log, so the index is the list of places where they change: a few
-//! words per leader that ever wrote. Invariant: strictly ascending in both columns.
+//! Terms never decrease along a log, so it is enough to store the first index of each term.
+//!
+//! Invariant: the list is strictly ascending in both index and term.
 
 use floe_model::{LogIndex, Term};
 
@@ -12,7 +13,7 @@ pub(crate) struct TermIndex {
 }
 
 impl TermIndex {
-    /// Notes that the entry at `index`, the next of the log, has `term`.
+    /// Records the term of a newly appended entry.
     pub(crate) fn push(&mut self, index: LogIndex, term: Term) {
         if self.starts.last().is_none_or(|(_, last)| *last < term) {
             self.starts.push((index, term));
@@ -29,7 +30,7 @@ impl TermIndex {
     /// Forgets entries below `index`.
     pub(crate) fn purge_before(&mut self, index: LogIndex) {
         let gone = self.starts.partition_point(|(start, _)| *start <= index);
-        // The term that covers `index` itself stays, from there on.
+        // Keep the term that contains `index`.
         if gone > 1 {
             self.starts.drain(..gone - 1);
         }
@@ -47,7 +48,7 @@ impl TermIndex {
         Some(*term)
     }
 
-    /// The places where the term changes within `from..to`, the start included.
+    /// Returns the first index of each term within `from..to`, starting with the term at `from`.
     pub(crate) fn between(&self, from: LogIndex, to: LogIndex) -> Vec<(LogIndex, Term)> {
         let mut starts = Vec::new();
         if let Some(term) = self.term_at(from).filter(|_| from < to) {

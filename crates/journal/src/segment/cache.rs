@@ -1,8 +1,10 @@
-//! Open partition segments, least recently used first out.
+//! An LRU cache of open partition segment files.
 //!
-//! One descriptor per segment serves readers and the writer; the index of a sealed segment is
-//! loaded on first use and lives as long as the descriptor. Invariant: at most `capacity` files
-//! are kept; those in use live on until their last user drops them.
+//! Readers and the writer share one file descriptor per segment. A sealed segment's index is loaded
+//! on first use and cached with the descriptor.
+//!
+//! Invariant: the cache holds at most `capacity` files. An evicted file stays open until its last
+//! user drops it.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,8 +30,8 @@ pub(crate) struct CachedSegment {
 }
 
 impl CachedSegment {
-    /// The index of a sealed segment of `len_bytes`. Made again by one pass over the segment when
-    /// its file is missing or damaged; `None` when the segment is damaged too.
+    /// Returns the sparse index of a sealed segment of `len_bytes`. If the index file is missing or
+    /// corrupt, rebuilds the index by scanning the segment. Returns `None` if that also fails.
     pub(crate) fn index(
         &self,
         vfs: &dyn Vfs,
@@ -62,7 +64,7 @@ type Key = (RaftGroupId, LogIndex);
 /// The cache of one node.
 pub(crate) struct SegmentCache {
     capacity: usize,
-    /// Held for one look-up; files are opened outside.
+    /// Held only for lookups and updates, never while a file is being opened.
     inner: Mutex<Inner>,
 }
 
@@ -98,7 +100,8 @@ impl SegmentCache {
         }
     }
 
-    /// The segment of `group` that starts at `first`, in `dir`; made when `create` says so.
+    /// Returns the open segment for `key` (the group and the first index). Creates the file in
+    /// `dir` if `create` is set.
     pub(crate) fn open(
         &self,
         vfs: &dyn Vfs,
@@ -135,7 +138,7 @@ impl SegmentCache {
         Ok(segment)
     }
 
-    /// Forgets one segment: it is sealed, removed or replaced.
+    /// Evicts a segment that was sealed, removed or replaced.
     pub(crate) fn forget(&self, key: Key) {
         self.inner.lock().remove(key);
     }

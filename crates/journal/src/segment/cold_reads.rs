@@ -1,15 +1,18 @@
-//! How many reads of partition segments the disk sees at once.
+//! Limits the number of concurrent partition segment reads.
 //!
-//! Invariant: readers far behind queue here, first come first served, instead of at the disk,
-//! where they would stand in front of the journal's own writes. A turn belongs to the blocking
-//! work and not to whoever waits for it: a reader that gives up does not let another one in
-//! before its work is done.
+//! Without a limit, lagging consumers would fill the disk's queue and delay journal writes.
+//!
+//! Invariants:
+//! - Readers acquire permits in FIFO order.
+//! - The blocking task holds the permit, so a cancelled reader does not release it until the disk
+//!   read has finished.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Random reads gain little beyond this depth, and a journal write waits behind each of them.
+/// The maximum number of concurrent reads. More would add little throughput and would delay journal
+/// writes.
 const AT_ONCE_MAX: usize = 4;
 
 /// The turns of one store.
@@ -24,7 +27,7 @@ impl ColdReads {
         }
     }
 
-    /// Waits for a turn, which ends when the permit is dropped.
+    /// Waits for a read permit, which is released when it is dropped.
     pub(crate) async fn turn(&self) -> OwnedSemaphorePermit {
         let turn = self.turns.clone().acquire_owned().await;
         turn.expect("the semaphore is never closed")

@@ -1,12 +1,15 @@
-//! The header of a partition segment, and the names of a group's files.
+//! The partition segment header format and the names of a Raft group's files.
 //!
-//! A segment holds committed entries of one group in the entry encoding, contiguous in index from
-//! `first_index` on, so it *is* that stretch of the Raft log. Little-endian, 64 bytes: magic
-//! "FSEG" u32 | version u16 | header_len u16 | group u64 | first_index u64 | base_offset i64 |
-//! prev_term u64 | prev_appended_at_ms i64 | has_prev u8 | reserved 11 | crc32c u32 of bytes 0..60.
+//! A segment holds a contiguous range of one group's committed Raft entries, starting at
+//! `first_index`. There is no separate copy of the Raft log.
 //!
-//! Files are named by the first index, 20 digits: base offsets repeat when a segment holds no
-//! records. `.log` is the segment, `.idx` its index, `.state` the state before that index.
+//! Header layout, little-endian, 64 bytes: magic "FSEG" u32 | version u16 | header_len u16 | group
+//! u64 | first_index u64 | base_offset i64 | prev_term u64 | prev_appended_at_ms i64 | has_prev u8
+//! | reserved 11 | crc32c u32 of bytes 0..60.
+//!
+//! Files are named after their first log index (20 digits) rather than their base offset, because a
+//! segment without records has the same base offset as its successor. `.log` is the segment, `.idx`
+//! is its index, and `.state` is the state machine's state before the first entry.
 
 use bytes::{Buf as _, BufMut as _};
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId, Term};
@@ -21,7 +24,7 @@ pub const SEGMENT_VERSION: u16 = 1;
 const MAGIC: u32 = u32::from_le_bytes(*b"FSEG");
 const HEADER_LEN: usize = SEGMENT_HEADER_BYTES as usize;
 
-/// The header of the segment of `group` whose entries follow `first`.
+/// Encodes the header for a segment of `group` that starts at position `first`.
 pub(crate) fn encode_header(group: RaftGroupId, first: &LogPosition) -> [u8; HEADER_LEN] {
     let mut bytes = [0; HEADER_LEN];
     let mut out = &mut bytes[..];
@@ -39,7 +42,8 @@ pub(crate) fn encode_header(group: RaftGroupId, first: &LogPosition) -> [u8; HEA
     bytes
 }
 
-/// The group and the position before the first entry; `None` for anything damaged.
+/// Decodes a header into the group id and the position before the first entry. Returns `None` if
+/// the header is corrupt.
 pub(crate) fn decode_header(bytes: &[u8]) -> Option<(RaftGroupId, LogPosition)> {
     let mut fields = bytes.get(..HEADER_LEN)?;
     let crc = crc32c::crc32c(&fields[..HEADER_LEN - 4]);
@@ -72,7 +76,7 @@ pub(crate) fn decode_header(bytes: &[u8]) -> Option<(RaftGroupId, LogPosition)> 
     Some((group, position))
 }
 
-/// What a file in a group's directory is.
+/// The type of a file in a group's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FileKind {
     Log,

@@ -1,4 +1,4 @@
-//! The index file of a sealed partition segment: a summary, then the points of its sparse index.
+//! The index file format of a sealed partition segment: a summary followed by the sparse index.
 //!
 //! Little-endian: magic "FIDX" u32 | version u16 | reserved u16 | group u64 | first_index u64 |
 //! log_len u64 | last_term u64 | last_index u64 | next_offset i64 | last_appended_at_ms i64 |
@@ -6,7 +6,8 @@
 //! u64, term u64}, crc32c u32 of all that, then `point_count` x {base_offset i64, index u64,
 //! max_timestamp_ms i64, position u64}, crc32c u32 of the points.
 //!
-//! Opening a group reads only the summary. A missing or damaged index is made again by a scan.
+//! Crash recovery decodes only the summary. A missing or corrupt index is rebuilt by scanning the
+//! segment.
 
 use bytes::{Buf as _, BufMut as _};
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId, Term};
@@ -20,7 +21,7 @@ const FIXED_BYTES: usize = 80;
 const TERM_BYTES: usize = 16;
 const POINT_BYTES: usize = 32;
 
-/// What is known of a segment without reading it.
+/// The facts about a segment that recovery needs, available without scanning the segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentSummary {
     pub(crate) first_index: LogIndex,
@@ -67,7 +68,8 @@ pub(crate) fn encode(group: RaftGroupId, summary: &SegmentSummary, index: &Spars
     out
 }
 
-/// The summary and where the points are; `None` for anything damaged.
+/// Decodes the summary and returns it with the byte range of the index points. Returns `None` if
+/// the summary is corrupt.
 pub(crate) fn decode_summary(
     group: RaftGroupId,
     bytes: &[u8],

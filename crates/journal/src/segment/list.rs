@@ -1,8 +1,11 @@
-//! The partition segments and state files of one group, as its memory knows them.
+//! The in-memory list of one Raft group's partition segments and state files.
 //!
-//! Invariant: segments are contiguous in index from the first one on, only the last one grows,
-//! and nothing beyond `end` of a segment is read. A roll is decided when an entry is applied and
-//! carried out when the writer gets there; until then its state waits in `rolls`.
+//! A roll is scheduled when an entry is applied, and performed later when the background worker has
+//! written that entry. Until then, the captured state waits in `rolls`.
+//!
+//! Invariants:
+//! - The segments cover a contiguous range of log indexes, and only the last segment grows.
+//! - Reads never go beyond a segment's `end`.
 
 use std::collections::VecDeque;
 
@@ -27,8 +30,8 @@ pub(crate) struct SegmentMeta {
     pub(crate) max_timestamp_ms: i64,
     /// Full: it never grows again.
     pub(crate) sealed: bool,
-    /// The points of a growing segment, or of one whose index file is missing. A sealed segment
-    /// has them in its index file.
+    /// The in-memory sparse index of a growing segment, or of a segment whose index file is
+    /// missing. Other sealed segments keep their index on disk.
     pub(crate) index: Option<SparseIndex>,
 }
 
@@ -49,16 +52,18 @@ impl SegmentMeta {
 /// A decision to roll after an entry.
 pub(crate) struct Roll {
     pub(crate) after: LogPosition,
-    /// The group's state right there; none for groups that save their state themselves.
+    /// The state machine's state at the roll position. It is `None` for `State` groups, which save
+    /// their state explicitly.
     pub(crate) state: Option<Bytes>,
 }
 
 /// All segments of a group.
 #[derive(Default)]
 pub(crate) struct SegmentList {
-    /// Size at which a segment of this group is closed, if not at the node's.
+    /// The segment size at which this group rolls, overriding the node's default.
     pub(crate) roll_bytes: Option<u64>,
-    /// Time that a segment of this group may span, if not the node's, milliseconds.
+    /// The segment time span in milliseconds at which this group rolls, overriding the node's
+    /// default.
     pub(crate) roll_ms: Option<i64>,
     pub(crate) list: Vec<SegmentMeta>,
     pub(crate) rolls: VecDeque<Roll>,
@@ -66,7 +71,7 @@ pub(crate) struct SegmentList {
     pub(crate) states: Vec<LogPosition>,
     /// Applied bytes since the last roll decision.
     pub(crate) planned_bytes: u64,
-    /// Log time of the first entry since then.
+    /// The append time of the first entry after the last scheduled roll.
     pub(crate) planned_first_ms: Option<i64>,
 }
 
@@ -97,8 +102,8 @@ impl SegmentList {
             .find(|segment| segment.first.next_offset <= offset && offset < segment.end.next_offset)
     }
 
-    /// Where the last segment ends that is closed, or will be once it is written; where the first
-    /// one begins while there is no such end.
+    /// The newest segment boundary, including scheduled rolls: the position at which the segment
+    /// for newly applied entries starts.
     pub(crate) fn last_boundary(&self) -> Option<&LogPosition> {
         let written = self.list.last().map(|last| match last.sealed {
             true => &last.end,
@@ -107,7 +112,7 @@ impl SegmentList {
         self.rolls.back().map(|roll| &roll.after).or(written)
     }
 
-    /// Takes index points that a read of the segment from `first_index` on brought along.
+    /// Adds the index points that a read collected to the segment that starts at `first_index`.
     pub(crate) fn fill_gap(&mut self, first_index: LogIndex, walk: IndexWalk) {
         let mut list = self.list.iter_mut();
         let segment = list.find(|segment| segment.first.next_index() == first_index);
@@ -137,8 +142,8 @@ impl SegmentList {
         }
     }
 
-    /// Notes an applied entry of `size_bytes` and says whether the segment rolls after it, by the
-    /// group's own limits or, where it has none, by the node's.
+    /// Accounts for an applied entry of `size_bytes`. Returns whether the segment must roll after
+    /// it, using the group's limits if set and the node's defaults otherwise.
     pub(crate) fn plan(
         &mut self,
         size_bytes: u64,
@@ -148,7 +153,8 @@ impl SegmentList {
         let max_bytes = self.roll_bytes.unwrap_or(config.partition_segment_bytes);
         let max_ms = self.roll_ms.unwrap_or(config.partition_segment_ms);
         self.planned_bytes += size_bytes;
-        // A group's log begins with membership entries that have no log time; they must not start the clock.
+        // A log begins with membership entries that have no append time. They must not start the
+        // timer for time-based rolls.
         if appended_at_ms > 0 {
             self.planned_first_ms.get_or_insert(appended_at_ms);
         }

@@ -1,7 +1,10 @@
-//! Reads entries from a partition segment. Blocking: runs on the blocking pool.
+//! Reads entries from a partition segment file. The functions block, so they run on the blocking
+//! pool.
 //!
-//! Invariant: never reads beyond the length that was written when the read was planned, and
-//! every byte that is handed out passed its checksum. A bad checksum is damage, not an end.
+//! Invariants:
+//! - A scan never goes beyond the length that was written when the read was planned.
+//! - Every returned entry has passed its checksum.
+//! - A bad checksum is reported as damage and is never treated as the end of the segment.
 
 use std::ops::ControlFlow;
 
@@ -11,7 +14,8 @@ use floe_record::{Entry, EntryError};
 
 use crate::Damage;
 
-/// Read at once, unless an entry is larger. What is read keeps all of it in memory.
+/// The size of one read, unless an entry is larger. Any entry decoded from a chunk keeps the whole
+/// chunk in memory.
 pub(crate) const CHUNK_BYTES: u64 = 256 << 10;
 
 /// Why a scan stopped early.
@@ -20,8 +24,8 @@ pub(crate) enum ScanError {
     Damage(Damage),
 }
 
-/// Visits the entries in `range` of the file in order until `visit` breaks. Returns where the
-/// next entry would start.
+/// Calls `visit` for each entry in the byte `range` of the file until it breaks. Returns the
+/// position after the last visited entry.
 pub(crate) fn scan(
     file: &dyn VfsFile,
     range: std::ops::Range<u64>,

@@ -1,12 +1,15 @@
-//! Finds a place in a partition segment without reading it from the start.
+//! A sparse index that maps log indexes, offsets and timestamps to positions in a partition
+//! segment. It has one point per 64 KiB of entries.
 //!
-//! One point per 64 KiB of entries. Invariant: all columns are non-decreasing, so each is one
-//! binary search; a point's `max_timestamp_ms` covers everything *before* it, so a search by
-//! timestamp may start at the last point below it. A missing stretch only makes reads longer.
+//! Crash recovery scans only the unsynced part of a growing segment, so after a restart the older
+//! part has no points. That range is the *gap*. Reads that pass through the gap fill it from the
+//! front, so each byte is scanned unnecessarily at most once.
 //!
-//! A restart reads of a growing segment only what was not synced, so the points of the older
-//! part are missing then: the *gap*. Reads that pass through it bring points along, from its
-//! start on, so that each byte of it is read in vain once at most.
+//! Invariants:
+//! - All fields of the points are non-decreasing, so every lookup is a binary search.
+//! - A point's `max_timestamp_ms` covers all entries before the point, so a timestamp search can
+//!   start at the last point below the target.
+//! - A gap makes reads slower but never incorrect.
 
 use std::ops::Range;
 
@@ -41,7 +44,7 @@ struct IndexGap {
 }
 
 impl SparseIndex {
-    /// The index of a segment whose entries at `bytes` were not looked at.
+    /// Creates an index with no points, whose gap is the unscanned range `bytes`.
     pub(crate) fn with_gap(bytes: Range<u64>) -> Self {
         Self {
             points: Vec::new(),
@@ -62,7 +65,8 @@ impl SparseIndex {
         self.gap = None;
     }
 
-    /// Collects the missing points of a read that begins at or before the gap.
+    /// Returns a collector for the points in the gap, or `None` if there is no gap. The read that
+    /// feeds it must start at or before the gap.
     pub(crate) fn walk(&self) -> Option<IndexWalk> {
         let gap = self.gap.as_ref()?;
         let before = |point: &IndexPoint| point.position < gap.bytes.start;
@@ -76,7 +80,8 @@ impl SparseIndex {
         })
     }
 
-    /// Takes the points that `walk` met. Others may have walked the same way meanwhile.
+    /// Inserts the points that `walk` collected. Skips any that a concurrent read has already
+    /// inserted.
     pub(crate) fn fill(&mut self, walk: IndexWalk) {
         let Some(gap) = &mut self.gap else { return };
         if walk.from > gap.bytes.start || walk.end <= gap.bytes.start {
@@ -96,7 +101,7 @@ impl SparseIndex {
         }
     }
 
-    /// Takes points that a file held; `None` when they are out of order.
+    /// Builds an index from the points of an index file. Returns `None` if they are out of order.
     pub(crate) fn from_points(points: Vec<IndexPoint>) -> Option<Self> {
         let ordered = points.windows(2).all(|pair| {
             pair[0].position < pair[1].position
@@ -111,7 +116,7 @@ impl SparseIndex {
         &self.points
     }
 
-    /// Offers the next entry; it becomes a point when the last one is a step behind.
+    /// Adds `point` if it is at least `INDEX_STEP_BYTES` after the previous point.
     pub(crate) fn offer(&mut self, point: IndexPoint) {
         let due = self
             .points
@@ -144,7 +149,7 @@ impl SparseIndex {
     }
 }
 
-/// What a read in file order learns about the gap of an index.
+/// Collects the missing index points while a sequential read passes through the gap.
 pub(crate) struct IndexWalk {
     last_point: Option<u64>,
     from: u64,
@@ -154,7 +159,7 @@ pub(crate) struct IndexWalk {
 }
 
 impl IndexWalk {
-    /// Takes note of the entry at `position`. Those before the gap do not count.
+    /// Processes the entry at `position`. Entries before the gap are ignored.
     pub(crate) fn note(&mut self, entry: &Entry, position: u64) {
         if position != self.end {
             return;

@@ -1,9 +1,11 @@
-//! A state file: the state of a group's state machine right after one entry.
+//! The state file format: a snapshot of a Raft group's state machine after one entry.
 //!
-//! Little-endian, 64 bytes then the state: magic "FSTA" u32 | version u16 | reserved u16 | group
-//! u64 | term u64 | index u64 | next_offset i64 | appended_at_ms i64 | len u64 | reserved u32 |
-//! crc32c u32 of bytes 0..60 and of the state. Written under a temporary name, synced and renamed
-//! where its durability is answered for; at a segment roll it is synced by the checkpoint instead.
+//! Layout, little-endian, a 64-byte header followed by the state: magic "FSTA" u32 | version u16 |
+//! reserved u16 | group u64 | term u64 | index u64 | next_offset i64 | appended_at_ms i64 | len u64
+//! | reserved u32 | crc32c u32 of bytes 0..60 and of the state.
+//!
+//! An explicitly saved state is written to a temporary file, synced and renamed before it is
+//! acknowledged. A state written at a segment roll is synced by the next checkpoint.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +20,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"FSTA");
 const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 64;
 
-/// The bytes of the file for `state` after `position.id`.
+/// Encodes a state file for `state` as of entry `position.id`.
 pub(crate) fn encode(group: RaftGroupId, position: &LogPosition, state: &[u8]) -> Vec<u8> {
     let id = position.id.unwrap_or_default();
     let mut out = Vec::with_capacity(HEADER_BYTES + state.len());
@@ -38,7 +40,7 @@ pub(crate) fn encode(group: RaftGroupId, position: &LogPosition, state: &[u8]) -
     out
 }
 
-/// The position and state in a file; `None` for anything damaged.
+/// Decodes a state file into its position and state. Returns `None` if the file is corrupt.
 pub(crate) fn decode(group: RaftGroupId, bytes: &Bytes) -> Option<(LogPosition, Bytes)> {
     let mut fields = bytes.get(..HEADER_BYTES)?;
     let state = bytes.slice(HEADER_BYTES..);

@@ -1,8 +1,9 @@
-//! Measures the store alone: appends, acknowledged when durable, then applied at once.
+//! Benchmarks the store in isolation, without Raft or a network.
 //!
-//! One generator goes round robin over the groups and keeps a fixed number of batches
-//! outstanding. Latency is taken on the journal thread when the entry is durable, never at
-//! enqueue, and told apart by whether a checkpoint was running then. CPU time is that of the whole process, so run it in a process of its own.
+//! One generator appends to the groups round robin and keeps a fixed number of batches in flight.
+//! Each entry is applied as soon as it is durable. Latency is measured from the append until the
+//! entry is durable, and is reported separately for periods with a running checkpoint. CPU time is
+//! measured for the whole process, so run the benchmark in its own process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +25,7 @@ use crate::{
     StoreError,
 };
 
-/// Clock ticks of /proc/self/stat: fixed at 100 per second on every Linux.
+/// The unit of the times in `/proc/self/stat`, which is 100 ticks per second on Linux.
 const TICKS_PER_SECOND: f64 = 100.0;
 const LATENCY_MAX_US: u64 = 60_000_000;
 
@@ -37,11 +38,11 @@ pub struct BenchConfig {
     pub groups: u32,
     /// Bytes of one batch.
     pub batch_bytes: usize,
-    /// Batches that are appended and not durable at any time.
+    /// The number of batches in flight, meaning appended but not yet durable.
     pub outstanding: u32,
     /// How long to append.
     pub duration: Duration,
-    /// Ends that sooner.
+    /// Stops the benchmark early when cancelled.
     pub stop: CancellationToken,
 }
 
@@ -66,21 +67,21 @@ pub struct BenchReport {
     pub mb_per_s: f64,
     /// Median latency from append to durable.
     pub p50_us: u64,
-    /// 99 of 100 are at most this.
+    /// The 99th percentile latency.
     pub p99_us: u64,
     /// The slowest.
     pub max_us: u64,
     /// Batches acknowledged while a checkpoint was running.
     pub checkpoint_batches: u64,
-    /// 99 of 100 of them are at most this.
+    /// The 99th percentile latency of batches acknowledged during a checkpoint.
     pub checkpoint_p99_us: u64,
-    /// The same for all others.
+    /// The 99th percentile latency of batches acknowledged outside checkpoints.
     pub quiet_p99_us: u64,
     /// CPU time of the process.
     pub cpu_s: f64,
     /// CPU seconds per 10^9 bytes.
     pub cpu_s_per_gb: f64,
-    /// Bytes written to files per byte accepted, checkpoints included.
+    /// Write amplification: bytes written to files, including checkpoints, per accepted byte.
     pub bytes_per_byte: f64,
     /// Synced journal writes.
     pub syncs: u64,
@@ -88,7 +89,7 @@ pub struct BenchReport {
     pub batches_per_sync: f64,
     /// Finished checkpoints.
     pub checkpoints: u64,
-    /// Appends refused because a bound was reached, and tried again.
+    /// The number of appends that hit a capacity limit and were retried.
     pub refused: u64,
 }
 
@@ -129,16 +130,16 @@ impl Tally {
     }
 }
 
-/// Latencies of batches, by whether a checkpoint was running when they were acknowledged.
+/// Batch latencies, split by whether a checkpoint was running at acknowledgement.
 struct Latencies {
     quiet: Histogram<u64>,
     checkpoint: Histogram<u64>,
 }
 
-/// Measures.
+/// Runs the benchmark.
 ///
 /// # Errors
-/// The store could not be opened, or failed on the way.
+/// Fails if the store cannot be opened or fails during the run.
 pub fn run_bench(config: BenchConfig, env: &Env) -> BoxFuture<'_, Result<BenchReport, BenchError>> {
     Box::pin(async move {
         let batch_bytes = config.batch_bytes;
@@ -240,7 +241,8 @@ fn report(
     }
 }
 
-/// Appends until the time is over and everything is answered. Says how often it was refused.
+/// Appends for the configured duration and waits for all acknowledgements. Returns the number of
+/// refused appends.
 async fn generate(
     config: &BenchConfig,
     env: &Env,
@@ -323,7 +325,7 @@ fn batch_of(batch_bytes: usize) -> Option<StampedBatch> {
     build(batch_bytes.checked_sub(overhead)?)
 }
 
-/// User and system time of this process; 0 where the system does not say.
+/// The user and system CPU time of this process in seconds, or 0 if it is unavailable.
 fn cpu_seconds(env: &Env) -> f64 {
     let read = || {
         let file = env

@@ -1,8 +1,11 @@
-//! Looks into the data directory of a stopped node without changing a byte of it.
+//! Read-only inspection of a stopped node's data directory.
 //!
-//! The directory is locked while it is looked at, and read the way a start would read it, but
-//! nothing is cut, removed or rewritten. `verify` also reads what a start trusts unread: sealed
-//! segments and state files.
+//! The directory is read with the crash recovery code. In addition, `read_group` verifies the
+//! sealed segments and state files that a normal startup trusts without reading.
+//!
+//! Invariants:
+//! - The directory is locked during the inspection.
+//! - No file is truncated, removed or rewritten.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -23,7 +26,7 @@ use crate::segment::state_file;
 use crate::shared::group_dir;
 use crate::{Damage, LogKind, NodeIdentity, OpenError, node_meta};
 
-/// A data directory that no node has open.
+/// A read-only view of a stopped node's data directory.
 pub struct OfflineStore {
     vfs: Arc<dyn Vfs>,
     dir: PathBuf,
@@ -45,7 +48,7 @@ pub struct OfflineRaftGroup {
     pub records: u64,
     /// Bytes of partition segments and state files.
     pub file_bytes: u64,
-    /// What was durable once and cannot be read, with the file where that shows.
+    /// The first damage found in the group, with the affected file.
     pub damage: Option<(PathBuf, Damage)>,
 }
 
@@ -59,10 +62,11 @@ pub enum EntryLocation {
 }
 
 impl OfflineStore {
-    /// Takes the directory and reads the journal.
+    /// Locks the directory and reads the journal.
     ///
     /// # Errors
-    /// There is no node's data, it is in use, of a later version, or damaged as a whole.
+    /// Fails if the directory contains no node data, is in use, has a newer format, or has damage
+    /// that affects the whole store.
     pub fn open(vfs: Arc<dyn Vfs>, dir: &Path) -> Result<Self, OpenError> {
         let lock = vfs.lock(dir).map_err(|source| match source.kind() {
             io::ErrorKind::WouldBlock => OpenError::InUse {
@@ -93,7 +97,7 @@ impl OfflineStore {
         self.identity
     }
 
-    /// What the journal as a whole lacks; a node does not start without it.
+    /// Returns the damage if a journal segment is missing. A node cannot start in that state.
     #[must_use]
     pub fn journal_damage(&self) -> Option<Damage> {
         let missing = self.journal.missing;
@@ -112,7 +116,7 @@ impl OfflineStore {
         headers.map(|header| u64::from(header.segment_bytes)).max()
     }
 
-    /// The groups that a start would find damaged.
+    /// Lists the lost and damaged groups by reading every group completely.
     pub(crate) fn damages(&self) -> Result<Vec<(RaftGroupId, Damage)>, OpenError> {
         let mut damages: Vec<_> = self
             .journal
@@ -129,10 +133,11 @@ impl OfflineStore {
         Ok(damages)
     }
 
-    /// Visits the entries of one group in order until `visit` breaks, and says what was read.
+    /// Calls `visit` for each entry of a group in order until it breaks, and returns a summary of
+    /// what was read.
     ///
     /// # Errors
-    /// The operating system failed. Damage is part of the answer.
+    /// Fails on an I/O error. Damage is reported in the summary and is not an error.
     pub fn read_group(
         &self,
         id: RaftGroupId,

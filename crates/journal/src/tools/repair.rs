@@ -1,10 +1,12 @@
-//! Makes a damaged data directory usable again by giving up what cannot be read.
+//! Repairs a damaged data directory by discarding the data that cannot be read.
 //!
-//! For the last replica of a partition only: any other is replaced from its peers. Each group is
-//! cut to its readable prefix, which its rescue file may continue; what no partition segment holds
-//! of it is written to the journal again, behind the damage; the last checkpoint then frees
-//! everything before. Groups that only the lost part of the journal knew leave their files under
-//! `damaged`. Stopped halfway, the directory is as damaged as before and repair starts over.
+//! Repair is meant for the last replica of a partition; any other replica should be restored from
+//! its peers. Each Raft group is truncated to its readable prefix, extended from its rescue file if
+//! possible. Entries that are not in a partition segment are appended to the journal again, and a
+//! final checkpoint frees the damaged journal segments. The files of groups that were known only to
+//! the lost part of the journal are moved to the `damaged` directory.
+//!
+//! Invariant: an interrupted repair leaves the directory as damaged as before, and can be rerun.
 
 use std::path::Path;
 
@@ -16,7 +18,7 @@ use crate::durable::on_durable;
 use crate::tools::offline::OfflineStore;
 use crate::{Damage, Journal, JournalConfig, OpenError, StoreError};
 
-/// What was given up of one group.
+/// Describes the data that a repair discarded from one group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GivenUp {
     /// The group.
@@ -25,14 +27,14 @@ pub struct GivenUp {
     pub damage: Damage,
     /// The readable prefix ended before this index.
     pub from_index: LogIndex,
-    /// The group is damaged still: its log start has no state to begin with.
+    /// Whether the group is still damaged because the state for its log start is missing.
     pub is_beyond_repair: bool,
 }
 
 /// Why a repair did not finish.
 #[derive(Debug, thiserror::Error)]
 pub enum RepairError {
-    /// The directory could not be read or taken.
+    /// The directory could not be read or locked.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// Writing failed.
@@ -40,10 +42,10 @@ pub enum RepairError {
     Store(#[from] StoreError),
 }
 
-/// Repairs the directory of a stopped node, accepting the loss of what is damaged.
+/// Repairs the data directory of a stopped node by discarding damaged data.
 ///
 /// # Errors
-/// The directory is in use or unreadable as a whole, or writing failed.
+/// Fails if the directory is in use or entirely unreadable, or if a write fails.
 pub async fn repair(dir: &Path, env: &Env) -> Result<Vec<GivenUp>, RepairError> {
     let StoppedStore {
         config,
@@ -84,16 +86,16 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Vec<GivenUp>, RepairError> 
     Ok(given_up)
 }
 
-/// Opens the store of a stopped node as it was configured, to change what its groups hold.
+/// Opens a stopped node's store for modification, using the journal segment size found on disk.
 ///
 /// # Errors
-/// The directory is in use, damaged as a whole, or cannot be read.
+/// Fails if the directory is in use, is unreadable, or has damage that affects the whole store.
 pub async fn open_stopped(dir: &Path, env: &Env) -> Result<Journal, OpenError> {
     let stopped = look(dir, env).await?;
     Journal::open(stopped.config, stopped.node_id, env).await
 }
 
-/// The store of a stopped node as a start of it would find it.
+/// The result of inspecting a stopped node's store.
 struct StoppedStore {
     config: JournalConfig,
     node_id: NodeId,
@@ -125,7 +127,8 @@ async fn look(dir: &Path, env: &Env) -> Result<StoppedStore, OpenError> {
     })
 }
 
-/// A journal that is lost as a whole is begun anew, and without room for that repair would wait.
+/// Checks that the disk has space for one journal segment. If the whole journal was lost, repair
+/// creates a new one and would otherwise wait for space forever.
 fn check_room(env: &Env, config: &JournalConfig) -> Result<(), OpenError> {
     let (dir, needed_bytes) = (&config.dir, config.journal_segment_bytes);
     match env.vfs.available_bytes(dir) {
@@ -134,7 +137,7 @@ fn check_room(env: &Env, config: &JournalConfig) -> Result<(), OpenError> {
             available_bytes,
             needed_bytes,
         }),
-        // Unknown free space is no reason to stop.
+        // Continue if the free space cannot be determined.
         Ok(_) | Err(_) => Ok(()),
     }
 }

@@ -1,12 +1,14 @@
-//! A byte buffer whose start is aligned for direct writes.
+//! A byte buffer that is aligned to 4096 bytes, as direct I/O requires.
 //!
-//! Direct writes need memory aligned to 4096. The buffer over-allocates once and starts at the
-//! first aligned byte; `prepare` gives room for everything that follows, because growing later
-//! would move the bytes off their alignment.
+//! The buffer over-allocates and starts at the first aligned byte.
+//!
+//! Invariant: `prepare` reserves the full capacity in advance, because a later reallocation would
+//! break the alignment.
 
 use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
 
-/// Kept between bundles; a larger bundle gives its surplus back afterwards.
+/// The capacity retained between bundles. A larger allocation is released when the next small
+/// bundle is written.
 const KEPT_BYTES: usize = 4 << 20;
 
 /// The write buffer of the journal.
@@ -17,7 +19,7 @@ pub(crate) struct AlignedBuffer {
 }
 
 impl AlignedBuffer {
-    /// Empties the buffer and makes room for `len` bytes from an aligned start.
+    /// Clears the buffer and reserves `len` bytes at an aligned address.
     pub(crate) fn prepare(&mut self, len: usize) {
         self.bytes.clear();
         let too_large = self.bytes.capacity() > KEPT_BYTES + JOURNAL_BLOCK_BYTES;
@@ -34,7 +36,7 @@ impl AlignedBuffer {
         self.bytes.len() - self.start
     }
 
-    /// Where to append. Only the room asked for may be used.
+    /// The vector to append to. The caller must stay within the length passed to `prepare`.
     pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }

@@ -1,12 +1,12 @@
-//! A bundle: the frames of one synced journal write.
+//! The bundle format. A bundle holds the frames that the journal writes with one sync.
 //!
 //! Little-endian header of 48 bytes: magic "JGRP" u32 | crc32c u32 | seg_seq u64 | first_lsn u64 |
 //! body_len u32 | padded_len u32 | frame_count u32 | flags u32 | prev_bundle_crc u32 | reserved
 //! u32. `crc32c` covers bytes 8..48 and every frame header; a payload has its own CRC in its
 //! frame header. `padded_len` counts header, body and zeros up to the next 4096.
 //!
-//! `seg_seq`, `first_lsn` and the chain `prev_bundle_crc` stand under the CRC, so bytes of a
-//! segment's earlier life can never look current.
+//! Invariant: the CRC covers `seg_seq`, `first_lsn` and the `prev_bundle_crc` chain, so stale
+//! bundles in a reused file are never mistaken for current ones.
 
 use bytes::{Buf as _, BufMut as _};
 
@@ -19,7 +19,7 @@ pub(crate) const BUNDLE_HEADER_BYTES: usize = 48;
 const MAGIC: u32 = u32::from_le_bytes(*b"JGRP");
 const CRC_FROM: usize = 8;
 
-/// The header of a bundle, but its own CRC.
+/// The fields of a bundle header, except for the bundle's own CRC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BundleHeader {
     pub(crate) seg_seq: u64,
@@ -31,12 +31,12 @@ pub(crate) struct BundleHeader {
 }
 
 impl BundleHeader {
-    /// Bytes of a bundle whose frames take `body_len`, padding included.
+    /// The total size of a bundle with `body_len` bytes of frames, including header and padding.
     pub(crate) fn padded(body_len: usize) -> usize {
         (BUNDLE_HEADER_BYTES + body_len).next_multiple_of(JOURNAL_BLOCK_BYTES)
     }
 
-    /// Writes the header over the start of `bundle`, which holds the frames already, and returns
+    /// Writes the header at the start of `bundle`, which must already contain the frames. Returns
     /// the bundle's CRC.
     pub(crate) fn write(&self, bundle: &mut [u8]) -> u32 {
         let mut out = &mut bundle[..BUNDLE_HEADER_BYTES];
@@ -56,7 +56,8 @@ impl BundleHeader {
         crc
     }
 
-    /// Reads the fixed fields and the stated CRC, unchecked; `None` without the magic.
+    /// Decodes the header fields and the stored CRC without verifying the CRC. Returns `None` if
+    /// the magic number or the lengths are invalid.
     pub(crate) fn peek(bytes: &[u8]) -> Option<(Self, u32)> {
         let mut fields = bytes.get(..BUNDLE_HEADER_BYTES)?;
         if fields.get_u32_le() != MAGIC {
@@ -82,7 +83,7 @@ impl BundleHeader {
     }
 }
 
-/// The frames of a bundle whose headers are sound.
+/// A decoded bundle whose bundle header and frame headers passed the CRC check.
 pub(crate) struct BundleView {
     pub(crate) header: BundleHeader,
     pub(crate) crc: u32,
@@ -91,8 +92,8 @@ pub(crate) struct BundleView {
 }
 
 impl BundleView {
-    /// Reads the bundle at the start of `bytes`, checking the CRC over all headers. Payloads
-    /// are unchecked. Allocates at most what the frames in `bytes` need.
+    /// Decodes the bundle at the start of `bytes` and verifies the CRC of its headers, but not of
+    /// its payloads. The allocation is bounded by the length of `bytes`.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let (header, crc) = BundleHeader::peek(bytes)?;
         let bundle = bytes.get(..BUNDLE_HEADER_BYTES + header.body_len as usize)?;
@@ -115,8 +116,8 @@ impl BundleView {
     }
 }
 
-/// The CRC of bytes 8..48 of `bundle` and of every frame header; `None` when the frames do not
-/// end where the bundle does.
+/// Computes the CRC of bytes 8..48 of `bundle` and of every frame header. Returns `None` if the
+/// frame lengths do not add up to the length of the bundle.
 fn headers_crc(bundle: &[u8]) -> Option<u32> {
     let mut crc = crc32c::crc32c(&bundle[CRC_FROM..BUNDLE_HEADER_BYTES]);
     let mut at = BUNDLE_HEADER_BYTES;

@@ -1,7 +1,7 @@
-//! Turns queued frames into the bytes of one bundle.
+//! Encodes queued frames as one bundle.
 //!
-//! The body of a batch is copied exactly once, here, into the aligned write buffer. Payload CRCs
-//! are taken from the copy while it is warm in the cache.
+//! This is the only place where the body of a batch is copied on its way to the journal. Payload
+//! CRCs are computed from the copy while it is still in the CPU cache.
 
 use bytes::BufMut as _;
 use floe_model::{LogId, LogIndex, RaftGroupId, Term};
@@ -16,14 +16,14 @@ use crate::wal::queue::{FrameBody, QueuedFrame};
 
 /// Where in the journal a bundle goes.
 pub(crate) struct BundlePlace {
-    /// Written before the bundle when it opens a segment.
+    /// The segment header to write first, if this is the segment's first bundle.
     pub(crate) segment_header: Option<SegmentHeader>,
     pub(crate) seg_seq: u64,
     pub(crate) first_lsn: u64,
     pub(crate) prev_bundle_crc: u32,
 }
 
-/// Bytes of a bundle of these frames, padding included, without a segment header.
+/// The size of a bundle of these frames, including padding and excluding any segment header.
 pub(crate) fn padded_bytes(frames: &[QueuedFrame]) -> usize {
     let body: u64 = frames
         .iter()
@@ -33,7 +33,8 @@ pub(crate) fn padded_bytes(frames: &[QueuedFrame]) -> usize {
     BundleHeader::padded(usize::try_from(body).unwrap_or(usize::MAX / 2))
 }
 
-/// Fills `buffer` with everything to write at `place` and returns the bundle's CRC.
+/// Encodes the bundle, preceded by a segment header if needed, into `buffer`. Returns the bundle's
+/// CRC.
 pub(crate) fn encode_bundle(
     frames: &[QueuedFrame],
     place: &BundlePlace,
@@ -100,7 +101,8 @@ fn put_frame(header: &Header, body: &FrameBody, buffer: &mut AlignedBuffer) {
     frame.write(buffer.bytes_from(at));
 }
 
-/// Kind, flags, index and term of a frame; `None` for what is no frame.
+/// Returns the kind, flags and log id for a frame's header, or `None` for a barrier, which is not
+/// written.
 fn describe(body: &FrameBody) -> Option<(FrameKind, u8, LogId)> {
     let none = LogId::default();
     let described = match body {

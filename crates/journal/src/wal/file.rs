@@ -1,4 +1,5 @@
-//! How journal files are opened: direct and synchronous, or buffered where that is refused.
+//! Opens journal files for direct, synchronous I/O, or for buffered I/O if the file system does not
+//! support that.
 
 use std::io;
 use std::path::Path;
@@ -9,21 +10,22 @@ use floe_env::{OpenMode, Vfs, VfsFile};
 /// How journal writes reach the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JournalWrites {
-    /// Past the page cache, durable when the write returns.
+    /// Writes bypass the page cache and are durable when they return.
     Direct,
-    /// Through the page cache with a sync behind each write: the file system refuses the other.
+    /// Writes go through the page cache and are each followed by a sync, because the file system
+    /// does not support direct I/O.
     Buffered,
 }
 
-/// Which way the store writes, known with its first journal file. All of them lie in one
-/// directory and go the same way.
+/// The store's write mode, determined when the first journal file is opened. All journal files are
+/// in one directory and use the same mode.
 #[derive(Default)]
 pub(crate) struct WriteMode {
     writes: OnceLock<JournalWrites>,
 }
 
 impl WriteMode {
-    /// Notes how a file was opened; the first one is logged.
+    /// Records and logs the write mode of the first file. Later calls have no effect.
     pub(crate) fn note(&self, path: &Path, direct: bool) {
         let writes = if direct {
             JournalWrites::Direct
@@ -48,7 +50,8 @@ impl WriteMode {
     }
 }
 
-/// Opens or makes a journal file for writing; `true` when each write is durable by itself.
+/// Opens or creates a journal file for writing. The flag is `true` if writes are durable without a
+/// separate sync.
 pub(crate) fn open_for_writing(vfs: &dyn Vfs, path: &Path) -> io::Result<(Arc<dyn VfsFile>, bool)> {
     let direct = OpenMode {
         direct_sync: true,

@@ -1,25 +1,25 @@
-//! The first 4096 bytes of a journal segment.
+//! The header format of a journal segment, which occupies the file's first 4096 bytes.
 //!
 //! Little-endian: magic "JSEG" u32 | version u16 | header_len u16 | node_uuid 16 | seg_seq u64 |
 //! first_lsn u64 | segment_bytes u32 | crc32c u32 of bytes 0..44, then zeros to 4096.
 //!
-//! `first_lsn` is where the journal stood when the segment was begun. Recovery compares it with
-//! where the segment before ends: equal means that nothing between them is missing, whatever
-//! bytes a torn write left behind.
+//! `first_lsn` is the log sequence number (the byte position in the whole journal) at which the
+//! segment starts. Recovery compares it with the end of the previous segment. If they are equal, no
+//! data is missing, regardless of any bytes that a torn write left behind.
 
 use bytes::{Buf as _, BufMut as _};
 use floe_model::NodeUuid;
 
 /// Bytes before the first bundle; also the alignment of every journal write.
 pub(crate) const JOURNAL_BLOCK_BYTES: usize = 4096;
-/// Version of segment header, bundle and frames together.
+/// The format version of segment headers, bundles and frames.
 pub const JOURNAL_VERSION: u16 = 1;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"JSEG");
 const FIELDS_BYTES: usize = 48;
 const CRC_AT: usize = 44;
 
-/// Which part of the endless journal a segment file holds.
+/// Identifies the range of the journal that a segment file holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     pub(crate) node_uuid: NodeUuid,
@@ -28,14 +28,14 @@ pub(crate) struct SegmentHeader {
     pub(crate) segment_bytes: u32,
 }
 
-/// What the first block of a segment file is.
+/// The result of decoding the first block of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeaderReading {
-    /// Ours and whole.
+    /// A valid header of the current version.
     Valid(SegmentHeader),
     /// Written by a later version of Floe.
     Newer(u16),
-    /// Never used, torn or rotten.
+    /// The block is unused, torn or corrupt.
     Unreadable,
 }
 

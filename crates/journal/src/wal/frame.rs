@@ -1,12 +1,16 @@
-//! One frame of the journal: a change of one group.
+//! The frame format. A frame records one change to one Raft group in the journal.
 //!
 //! Little-endian header of 48 bytes: group u64 | index u64 | term u64 | applied u64 | kind u8 |
 //! flags u8 | reserved u16 | len u32 | payload_crc u32 | reserved u32, then `len` payload bytes.
 //!
-//! `applied` is one more than the highest index that the group had applied when the frame was
-//! queued, 0 for none: the commit hint. It never runs ahead of the log, because the frames of
-//! the entries it covers stand before it. No frame removes entries but TRUNCATE_FROM, LOG_START
-//! and RENEW; APPEND at an index asserts only that this entry is in the log there.
+//! `applied` is a commit hint for recovery: the group's highest applied index plus one at the time
+//! the frame was queued, or 0 if nothing was applied.
+//!
+//! Invariants:
+//! - The commit hint never exceeds the recovered log, because the entries that it covers are
+//!   earlier in the journal.
+//! - An APPEND frame never truncates the log. Only `TRUNCATE_FROM`, `LOG_START` and RENEW frames
+//!   remove entries from a live group.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use floe_model::{LogId, LogIndex, Offset, RaftGroupId, Term};
@@ -16,9 +20,10 @@ use crate::log::position::LogPosition;
 
 /// Bytes before the payload.
 pub(crate) const FRAME_HEADER_BYTES: usize = 48;
-/// APPEND: the same entry stands in an older segment that is about to be recycled.
+/// Marks an APPEND frame that repeats an entry from an older journal segment, so that the older
+/// segment can be reused.
 pub(crate) const FLAG_REAPPEND: u8 = 1;
-/// LOG_START: the whole log before this frame is gone, not only its start.
+/// Marks a `LOG_START` frame that discards the entire log, including entries after the new start.
 pub(crate) const FLAG_RESET: u8 = 2;
 
 /// What a frame says.
@@ -31,14 +36,14 @@ pub(crate) enum FrameKind {
     TruncateFrom = 2,
     /// The group's vote, opaque.
     Vote = 3,
-    /// Entries up to (term, index) are gone; payload: next_offset i64, appended_at_ms i64.
+    /// Purges the entries up to (term, index). Payload: `next_offset` i64, `appended_at_ms` i64.
     LogStart = 4,
     /// The group exists; payload: kind u8, meta.
     Create = 5,
-    /// The group is gone, and only a RENEW uses its id again.
+    /// Deletes the group. Only a RENEW frame can reuse its id.
     Delete = 6,
-    /// What the group was is over and it begins anew, empty; payload as of CREATE, with meta data
-    /// that it never had before.
+    /// Replaces the group with an empty one. The payload has the same format as CREATE, with meta
+    /// data that this id has not used before.
     Renew = 7,
 }
 
@@ -55,7 +60,7 @@ pub(crate) struct FrameHeader {
 }
 
 impl FrameHeader {
-    /// Writes the header over the first 48 bytes of `place`.
+    /// Writes the header to the first 48 bytes of the given slice.
     pub(crate) fn write(&self, place: &mut [u8]) {
         let mut out = &mut place[..FRAME_HEADER_BYTES];
         out.put_u64_le(self.group.0);
@@ -70,7 +75,7 @@ impl FrameHeader {
         out.put_u32_le(0);
     }
 
-    /// Reads a header; `None` when `bytes` are too few or the kind is unknown.
+    /// Decodes a header. Returns `None` if `bytes` is too short or the frame kind is unknown.
     pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
         let mut fields = bytes.get(..FRAME_HEADER_BYTES)?;
         let group = RaftGroupId(fields.get_u64_le());
@@ -122,7 +127,7 @@ pub(crate) fn read_log_start(id: LogId, mut payload: &[u8]) -> Option<LogPositio
 /// Reads the payload of a CREATE or RENEW frame.
 pub(crate) fn read_create(payload: &Bytes) -> Option<(LogKind, Bytes)> {
     let kind = LogKind::from_code(*payload.first()?)?;
-    // The payload is a slice of a whole read chunk; the meta data outlives it.
+    // Copy the meta data, so that it does not keep the much larger read buffer alive.
     Some((kind, Bytes::copy_from_slice(&payload[1..])))
 }
 

@@ -1,9 +1,11 @@
-//! Keeps journal files ready: overwriting blocks that were written before is twice as fast as
-//! growing a file, and needs no file system transaction.
+//! Preallocates journal files by filling them with zeros.
 //!
-//! Zeros go past the page cache, whose pages nobody would read. Each chunk is synced and followed by a
-//! pause, so that the journal's own writes find the disk free. Lack of space is no failure here: the
-//! half-made file is removed and tried again later.
+//! Overwriting existing blocks is twice as fast as growing a file and needs no file system
+//! transaction. The zeros are written with direct I/O, so they do not pollute the page cache. Each
+//! chunk is synced and followed by a pause, which keeps the disk available for journal writes.
+//!
+//! Invariant: running out of space is not fatal here. The partial file is removed, and the
+//! prewriter retries later.
 
 use std::io;
 use std::path::Path;
@@ -20,10 +22,10 @@ use crate::wal::space::FreeSegment;
 
 /// Segments kept ready.
 const AHEAD: usize = 2;
-/// Written at once: while a file is ready, and while none is.
+/// The size of one write. The larger, urgent size applies when no free journal file is left.
 const CHUNK_BYTES: u64 = 256 << 10;
 const URGENT_CHUNK_BYTES: u64 = 1 << 20;
-/// Rest between two chunks, for the journal's own writes.
+/// The pause between chunks, which leaves the disk free for journal writes.
 const PAUSE: Duration = Duration::from_millis(10);
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -87,7 +89,7 @@ impl Prewriter {
             making
                 .file
                 .write_at(self.zeros.as_slice(), making.done_bytes)?;
-            // Little by little: a whole file at once would keep the disk from the journal for long.
+            // Sync each chunk, because syncing a whole file at once would stall journal writes.
             making.file.sync_data()?;
             making.done_bytes += chunk;
             return Ok(match is_urgent {
@@ -136,7 +138,7 @@ impl IoMachine for Prewriter {
                 let at = path.as_deref().unwrap_or(self.node.space.dir());
                 match IoFailure::write(at, source) {
                     IoFailure::Space | IoFailure::Unopened { .. } => {
-                        // The file holds nothing; if it stays, the next start removes it.
+                        // The file holds no data. If removal fails, the next startup removes it.
                         drop(path.map(|path| self.node.vfs.remove_file(&path)));
                         Step::IdleFor(RETRY)
                     }

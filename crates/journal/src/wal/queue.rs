@@ -1,8 +1,10 @@
-//! What waits for the journal writer: one FIFO of frames for all groups.
+//! The journal writer's input: one FIFO queue of frames for all Raft groups.
 //!
-//! Invariant: the frames of one group stand in the order in which they changed its memory, since
-//! they are pushed under the group's lock. Bounded in bytes by the appends that feed it: an
-//! append that would exceed the bound is refused before it changes anything.
+//! Invariants:
+//! - A group's frames are queued in the order in which they changed its in-memory state, because
+//!   they are pushed under the group's lock.
+//! - The queue is bounded in bytes. An append that would exceed the bound is refused before it
+//!   changes any state.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,14 +20,15 @@ use crate::log::core::RaftGroupCore;
 use crate::log::position::LogPosition;
 use crate::{LogKind, OnDurable};
 
-/// Bytes that may wait; a single larger frame is let in when nothing else waits.
+/// The queue's capacity in bytes. An empty queue also accepts a single larger append.
 pub(crate) const QUEUE_BYTES_MAX: u64 = 64 << 20;
 
-/// A change of one group on its way to disk.
+/// A change to one group that is waiting to be written to the journal.
 pub(crate) struct QueuedFrame {
     pub(crate) group: Arc<RaftGroupCore>,
     pub(crate) body: FrameBody,
-    /// One more than the highest applied index when this was queued; 0 for none.
+    /// The group's highest applied index plus one when the frame was queued, or 0 if nothing was
+    /// applied.
     pub(crate) applied: u64,
     /// Bytes of the frame in the journal.
     pub(crate) size_bytes: u64,
@@ -54,7 +57,7 @@ pub(crate) enum FrameBody {
         kind: LogKind,
         meta: Bytes,
     },
-    /// No frame at all: only a place in the order.
+    /// A barrier that writes no frame. Its callback runs once all earlier frames are durable.
     Nothing,
 }
 
@@ -69,7 +72,7 @@ pub(crate) struct JournalQueue {
 struct Inner {
     frames: VecDeque<QueuedFrame>,
     bytes: u64,
-    /// Since when frames have waited without the writer coming back for more; `None` while it has no work.
+    /// The time at which the writer started on its current work, or `None` while it is idle.
     busy_since: Option<Duration>,
     closing: bool,
     closed: bool,
@@ -90,7 +93,7 @@ impl JournalQueue {
         }
     }
 
-    /// Whether `bytes` more may wait. Frames that are not appends do not ask.
+    /// Whether the queue can accept `bytes` more. Only appends are subject to this limit.
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
         let inner = self.inner.lock();
         inner.bytes == 0 || inner.bytes + bytes <= QUEUE_BYTES_MAX
@@ -113,7 +116,7 @@ impl JournalQueue {
         })
     }
 
-    /// Adds frames in order. After the writer ended they come back.
+    /// Queues frames in order. If the writer has stopped, returns the frames to the caller instead.
     pub(crate) fn push(&self, frames: impl IntoIterator<Item = QueuedFrame>) -> Vec<QueuedFrame> {
         let mut inner = self.inner.lock();
         if inner.closed {
@@ -134,8 +137,8 @@ impl JournalQueue {
         Vec::new()
     }
 
-    /// Moves frames to `into` until the next would exceed `max_bytes` or `max_frames`; one always
-    /// fits. `true` when nothing more will come.
+    /// Moves frames to `into`, up to `max_bytes` and `max_frames` but at least one if any is
+    /// queued. Returns `true` if the queue is closing and is now empty.
     pub(crate) fn take(
         &self,
         into: &mut Vec<QueuedFrame>,

@@ -1,9 +1,13 @@
-//! The journal's files: free ones, sealed ones, and how many there may be.
+//! Manages the pool of journal files and limits its size.
 //!
-//! A file is in exactly one place: the free pool, the writer's hands, or the sealed queue (oldest
-//! first). `seg_seq` orders segments; a file's name is only a slot. The pool may run dry only
-//! when appends were stopped long before; then the writer takes an extra file rather than stall
-//! votes.
+//! Files are reused, so a file's name is only a slot number. The `seg_seq` in its header gives the
+//! order of segments.
+//!
+//! Invariants:
+//! - Each file is either in the free pool, in use by the writer, or in the sealed queue, which is
+//!   ordered oldest first.
+//! - New records are held back well before the pool is exhausted. If it is exhausted anyway, the
+//!   writer creates an extra file so that Raft votes are not blocked.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -20,16 +24,16 @@ pub(crate) struct FreeSegment {
     pub(crate) file: Arc<dyn VfsFile>,
     /// Opened for direct synchronous writes; otherwise each write needs a sync.
     pub(crate) direct: bool,
-    /// All blocks were written once.
+    /// Whether the file was preallocated by writing all of its blocks.
     pub(crate) prewritten: bool,
 }
 
-/// A journal segment that is full or was left behind by a former process.
+/// A journal segment that is no longer written: it is full or was written by a previous process.
 pub(crate) struct SealedSegment {
     pub(crate) seg_seq: u64,
     /// The file, to be recycled.
     pub(crate) segment: FreeSegment,
-    /// For each group with entries in it the highest of their indexes.
+    /// The highest entry index of each group that has entries in this segment.
     pub(crate) entries: Arc<BTreeMap<RaftGroupId, LogIndex>>,
 }
 
@@ -48,7 +52,7 @@ pub(crate) struct JournalSpace {
 struct Inner {
     free: VecDeque<FreeSegment>,
     sealed: VecDeque<SealedSegment>,
-    /// Files in existence, the writer's and the prewriter's included.
+    /// The number of journal files, including those held by the writer and the prewriter.
     total: usize,
     next_slot: u32,
     closing: bool,
@@ -58,7 +62,7 @@ struct Inner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct JournalUse {
     pub(crate) free: usize,
-    /// With live frames, the writer's included.
+    /// The number of segments with live frames, including the one being written.
     pub(crate) used: usize,
     pub(crate) sealed: usize,
     pub(crate) max: usize,
@@ -93,7 +97,8 @@ impl JournalSpace {
         }
     }
 
-    /// Notes that a bundle in `seg_seq`, the newest segment, is on disk; whether it is the first.
+    /// Records that a bundle in segment `seg_seq` is durable. Returns whether it is the segment's
+    /// first bundle.
     pub(crate) fn set_begun(&self, seg_seq: u64) -> bool {
         self.begun_seq.swap(seg_seq, Ordering::AcqRel) != seg_seq
     }
@@ -124,7 +129,8 @@ impl JournalSpace {
         }
     }
 
-    /// A file for the writer; `Err` gives the slot of a file it must make.
+    /// Takes a free file for the writer. If there is none, returns `Err` with the slot in which the
+    /// writer must create one.
     pub(crate) fn take(&self) -> Result<FreeSegment, u32> {
         let mut inner = self.inner.lock();
         let taken = inner.free.pop_front();
@@ -140,7 +146,8 @@ impl JournalSpace {
         inner.next_slot - 1
     }
 
-    /// The slot of a file that should be made ahead of need, if there is one.
+    /// Allocates a slot for the prewriter if fewer than `ahead` files are free and the pool may
+    /// grow.
     pub(crate) fn slot_to_prewrite(&self, ahead: usize) -> Option<u32> {
         let inner = self.inner.lock();
         let wanted = inner.free.len() < ahead && inner.total < self.segments_max;
@@ -148,7 +155,7 @@ impl JournalSpace {
         wanted.then(|| self.new_slot())
     }
 
-    /// Gives up a slot whose file could not be made.
+    /// Releases a slot whose file could not be created.
     pub(crate) fn abandon(&self) {
         self.inner.lock().total -= 1;
     }
@@ -168,8 +175,8 @@ impl JournalSpace {
         inner.sealed.iter().map(describe).collect()
     }
 
-    /// Frees the sealed segments up to `seg_seq`. Files that are not worth keeping come back,
-    /// to be removed.
+    /// Frees the sealed segments up to `seg_seq`. Returns the files that will not be reused, which
+    /// the caller must remove.
     pub(crate) fn free_up_to(&self, seg_seq: u64) -> Vec<FreeSegment> {
         let mut surplus = Vec::new();
         let mut inner = self.inner.lock();

@@ -1,10 +1,16 @@
-//! The journal writer: takes all that waits, writes it as one bundle, answers everybody.
+//! The journal writer, which implements group commit across all Raft groups.
 //!
-//! Invariant: one bundle is in flight, ever, and its waiters are answered in the step after
-//! the write returned. There is no linger: while a bundle is written the next one fills. A failed
-//! write or sync poisons the store; nothing is retried. Only a write that found no room is: nobody was
-//! told of it, and the same bytes go to the same place. Votes, truncations and appends of all
-//! groups share the one queue, so their order on disk is their order in memory.
+//! It takes the queued frames, writes them as one bundle with one sync, and then runs their
+//! callbacks. It never waits for more frames: the next bundle fills while the current one is
+//! written.
+//!
+//! Invariants:
+//! - At most one bundle is in flight, and its callbacks run only after the write is durable.
+//! - Votes, truncations and appends share one queue, so they reach the disk in the order in which
+//!   they changed memory.
+//! - A write that fails for lack of space is retried with the same bytes at the same position,
+//!   which is safe because it was not acknowledged.
+//! - Any other failed write or sync poisons the store and is never retried.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,11 +35,13 @@ use crate::{StoreError, SyncReceipt};
 /// Largest bundle, unless one frame is larger.
 const BUNDLE_BYTES_MAX: u64 = 4 << 20;
 const BUNDLE_FRAMES_MAX: usize = 4096;
-/// After this long without work an empty bundle vouches for the last one.
+/// After this much idle time the writer appends an empty bundle. Recovery can then recognize
+/// corruption of the preceding bundle as damage rather than a torn write.
 const CLOSING_BUNDLE_AFTER: Duration = Duration::from_millis(100);
-/// What the file system and others may take between a look at the free space and a write.
+/// A safety margin for disk space that others may consume between the free space check and the
+/// write.
 const GROWTH_MARGIN_BYTES: u64 = 1 << 20;
-/// Pause before looking for disk space again.
+/// The pause before a write is retried on a full disk.
 const SPACE_RETRY: Duration = Duration::from_millis(200);
 
 /// Where the next bundle goes.
@@ -45,7 +53,7 @@ pub(crate) struct JournalEnd {
     pub(crate) prev_bundle_crc: u32,
 }
 
-/// The machine. It alone writes journal files.
+/// The state of the journal writer, which is the only code that appends to journal files.
 pub(crate) struct JournalWriter {
     node: Arc<Node>,
     current: Option<CurrentSegment>,
@@ -53,9 +61,9 @@ pub(crate) struct JournalWriter {
     buffer: AlignedBuffer,
     /// Taken from the queue and not written yet.
     taken: Vec<QueuedFrame>,
-    /// Written and not answered yet; the segment it is in.
+    /// The segment of a bundle that is durable but whose callbacks have not run yet.
     written: Option<u64>,
-    /// When the writer ran out of work with its last bundle not vouched for.
+    /// The time of the last data bundle, if no empty closing bundle follows it yet.
     open_since: Option<Duration>,
 }
 
@@ -82,7 +90,7 @@ impl JournalWriter {
 
     fn answer(&mut self, seg_seq: u64) {
         if self.node.space.set_begun(seg_seq) {
-            // Wake the segment machine, which records the new segment in `node.meta`.
+            // Wake the background worker, which records the new segment in `node.meta`.
             self.node.work.wake();
         }
         let durable = SyncReceipt::synced_to(self.end.lsn);
@@ -106,7 +114,7 @@ impl JournalWriter {
         }
     }
 
-    /// Writes what was taken as one bundle.
+    /// Writes the frames in `taken` as one bundle.
     fn write_taken(&mut self) -> Step {
         let padded = padded_bytes(&self.taken) as u64;
         if let Err(wait) = self.make_room(padded) {
@@ -135,8 +143,8 @@ impl JournalWriter {
         let written = write_synced(&current.segment, &path, bytes, current.used_bytes);
         match written {
             Ok(()) => {}
-            // Some file systems write changed blocks elsewhere: then a file that was written ahead needs
-            // room, too.
+            // On a copy-on-write file system, even overwriting a preallocated file can run out of
+            // space.
             Err(IoFailure::Space) => {
                 self.node.health.refuse_write();
                 self.node.work.wake();
@@ -167,9 +175,9 @@ impl JournalWriter {
         Step::Again
     }
 
-    /// Keeps what was taken until there is room; `wait` says how long to wait before the next try.
+    /// Handles a lack of space by keeping the frames for a retry after `wait`.
     fn without_room(&mut self, wait: Step) -> Step {
-        // Where the disk has no room for another file, a checkpoint may free one of ours.
+        // The disk has no space for a new journal file, but a checkpoint may free an existing one.
         if self.node.space.usage().sealed > 0 {
             self.node.work.want_checkpoint();
         }
@@ -181,7 +189,8 @@ impl JournalWriter {
         wait
     }
 
-    /// Makes sure that the current segment takes `padded` bytes.
+    /// Ensures that the current segment has space for `padded` bytes, switching to a new segment if
+    /// necessary.
     fn make_room(&mut self, padded: u64) -> Result<(), Step> {
         let segment_bytes = self.node.config.journal_segment_bytes;
         if let Some(current) = &self.current
@@ -190,7 +199,8 @@ impl JournalWriter {
             if self.can_grow(current, padded) {
                 return Ok(());
             }
-            // Votes go on in a file that was written ahead.
+            // The current file cannot grow. Switch to a preallocated file if one is free, so that
+            // votes can still be written.
             if self.node.space.usage().free == 0 {
                 self.node.health.refuse_write();
                 self.node.work.wake();
@@ -226,17 +236,19 @@ impl JournalWriter {
         Ok(())
     }
 
-    /// Whether the disk has room for the next bundle. Only a file that was not written ahead has to grow for it.
+    /// Whether the disk has space for the next bundle. A preallocated file needs no additional
+    /// space.
     fn can_grow(&self, current: &CurrentSegment, padded: u64) -> bool {
         if current.segment.prewritten {
             return true;
         }
-        // Unknown free space is no reason to stop.
+        // Continue if the free space cannot be determined.
         let free = self.node.vfs.available_bytes(self.node.space.dir());
         free.map_or(true, |free| free >= padded + GROWTH_MARGIN_BYTES)
     }
 
-    /// Makes a file that grows as it is written: at the first start, or when the pool ran dry.
+    /// Creates a journal file without preallocating it. This happens at the first startup and when
+    /// the free pool is empty.
     fn make_segment(&self, slot: u32) -> Result<FreeSegment, Step> {
         let node = &self.node;
         let path = node.space.path(slot);
@@ -257,7 +269,7 @@ impl JournalWriter {
             }),
             Err(source) => {
                 node.space.abandon();
-                // Nothing was written yet, so waiting for space is no retry of a failed write.
+                // No data was written yet, so it is safe to wait for space and retry.
                 match node.fail(IoFailure::write(&path, source)) {
                     StoreError::Full => Err(Step::IdleFor(SPACE_RETRY)),
                     _ => Err(Step::Again),
@@ -266,7 +278,7 @@ impl JournalWriter {
         }
     }
 
-    /// Nothing waits: vouch for the last bundle once, then sleep.
+    /// Handles an empty queue: writes one empty closing bundle after a delay, then sleeps.
     fn idle(&mut self) -> Step {
         let Some(since) = self.open_since else {
             return Step::Idle;

@@ -1,9 +1,9 @@
-//! The LZ4 frame format, walked frame by frame before anything is decompressed.
+//! LZ4 frame compression, with a structural check of each frame before it is decompressed.
 //!
-//! The walk makes sure that every frame runs to its end mark inside the bytes given: the decoder
-//! takes a frame cut at a block boundary, or with an empty block inside, for a complete one. Each
-//! frame gets a fresh decoder, since the decoder cannot reuse buffers for smaller blocks.
-//! Legacy and skippable frames are refused; no Kafka client writes or reads them.
+//! The check verifies that the frame is complete up to its end mark. The decoder alone would accept
+//! a frame that is cut at a block boundary, and would stop early at an empty block. Each frame gets
+//! a new decoder, because a decoder cannot reuse its buffers for smaller blocks. Legacy and
+//! skippable frames are rejected, because no Kafka client uses them.
 
 use std::io::Write;
 
@@ -12,17 +12,17 @@ use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInf
 use super::{Fault, read_up_to};
 
 const MAGIC: [u8; 4] = 0x184D_2204_u32.to_le_bytes();
-/// Blocks do not refer to those before them.
+/// The flag for blocks that do not refer to earlier blocks.
 const FLAG_INDEPENDENT: u8 = 1 << 5;
 const FLAG_BLOCK_CHECKSUMS: u8 = 1 << 4;
 const FLAG_CONTENT_SIZE: u8 = 1 << 3;
 const FLAG_CONTENT_CHECKSUM: u8 = 1 << 2;
 const FLAG_DICTIONARY: u8 = 1;
-/// The bit of a block's length that says the block is stored as it is.
+/// The bit in a block's length field that marks the block as uncompressed.
 const STORED_BIT: u32 = 1 << 31;
 const CHECKSUM_BYTES: usize = 4;
 
-/// One frame of independent 64 KiB blocks: Kafka's Java reader knows nothing else.
+/// Compresses into one frame of independent 64 KiB blocks, which Kafka's Java client can read.
 pub(super) fn compress(plain: &[u8]) -> Vec<u8> {
     let frame = FrameInfo::new()
         .block_size(BlockSize::Max64KB)
@@ -48,20 +48,21 @@ pub(super) fn decompress(packed: &[u8], limit_bytes: usize) -> Result<Vec<u8>, F
     Ok(plain)
 }
 
-/// Whether Kafka's Java clients read these records: they know one frame of independent blocks, and
-/// no dictionary.
+/// Whether Kafka's Java client can read this data. It supports only a single frame with independent
+/// blocks and no dictionary.
 pub(super) fn is_for_everybody(packed: &[u8]) -> bool {
     let flags = packed.get(MAGIC.len()).copied().unwrap_or(0);
     let is_one = split_frame(packed).is_some_and(|(_, behind)| behind.is_empty());
     is_one && flags & (FLAG_INDEPENDENT | FLAG_DICTIONARY) == FLAG_INDEPENDENT
 }
 
-/// The frame at the start of `bytes` and what is behind it; none if no whole frame is there.
+/// Splits `bytes` after the first frame. Returns `None` if they do not start with a complete frame.
 fn split_frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let mut rest = bytes.strip_prefix(&MAGIC)?;
     let flags = *rest.first()?;
     let has = |flag| flags & flag != 0;
-    // Flags and block size, then what the flags announce, then the checksum of all that.
+    // Skip the frame descriptor: two bytes of flags and block size, the optional fields, and a
+    // checksum byte.
     let content_size = if has(FLAG_CONTENT_SIZE) { 8 } else { 0 };
     let dictionary = if has(FLAG_DICTIONARY) { 4 } else { 0 };
     rest = rest.get(2 + content_size + dictionary + 1..)?;

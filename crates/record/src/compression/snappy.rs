@@ -7,9 +7,9 @@ use bytes::Buf;
 use super::Fault;
 
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\x00";
-/// Bytes of the magic, the version and the oldest version that can read it.
+/// The size of the frame header: the magic, the version and the minimum compatible version.
 const FRAME_HEADER_BYTES: usize = 16;
-/// Plain bytes of one chunk, the default of xerial's writer.
+/// The uncompressed size of one chunk, which matches the xerial default.
 const CHUNK_BYTES: usize = 32 << 10;
 
 pub(super) fn compress(plain: &[u8]) -> Vec<u8> {
@@ -48,7 +48,7 @@ pub(super) fn decompress(packed: &[u8], limit_bytes: usize) -> Result<Vec<u8>, F
 
 fn append_block(block: &[u8], plain: &mut Vec<u8>, limit_bytes: usize) -> Result<(), Fault> {
     let claimed = snap::raw::decompress_len(block).map_err(|_| Fault::Invalid)?;
-    // Three bytes yield at most 64, so that a larger claim is a lie.
+    // Three input bytes expand to at most 64 output bytes, so a larger declared size is invalid.
     if claimed > block.len().saturating_mul(64) {
         return Err(Fault::Invalid);
     }

@@ -1,8 +1,9 @@
-//! Zstandard, always in one shot into a bounded buffer.
+//! Zstandard compression, with single-pass decompression into a bounded buffer.
 //!
-//! A streaming decoder would allocate the window a frame header asks for, up to 128 MiB; one shot
-//! needs no window. A frame need not state its size, so a buffer that proves too small is grown
-//! and the work repeated, at most for a third more in total since it grows fourfold.
+//! A streaming decoder would allocate the window size that the frame header requests, up to 128
+//! MiB, while single-pass decompression needs no window. A frame does not have to declare its size,
+//! so decompression is retried with a buffer four times as large if necessary. The retries add at
+//! most a third to the total work.
 
 use ::zstd::zstd_safe::{self, zstd_sys::ZSTD_ErrorCode};
 

@@ -1,8 +1,9 @@
-//! The fixed header of an entry as bytes; the table is in the parent module.
+//! Encodes and decodes the fixed header of an entry. The parent module documents the layout.
 //!
-//! Invariant: `read` returns only sizes and counts within the limits of `floe_model`, so that
-//! what follows may reserve by them; `into_entry` returns only entries whose header CRC, sizes
-//! and counts hold.
+//! Invariants:
+//! - `read` returns only sizes and counts within the limits of `floe_model`, so callers can use
+//!   them to allocate.
+//! - `into_entry` returns only entries whose header CRC, sizes and counts are correct.
 
 use bytes::{Buf, BufMut};
 use floe_model::{LogIndex, Offset, Term, limits};
@@ -30,14 +31,15 @@ pub(super) struct EntryHeader {
     appended_at_ms: i64,
     body_crc: u32,
     header_crc: u32,
-    /// CRC-32C of the fixed part alone; the prefixes of the batches still have to be added.
+    /// The CRC-32C of the fixed fields only. The full header CRC also covers the batch prefixes.
     fixed_crc: u32,
 }
 
 impl EntryHeader {
-    /// Reads and bounds the header at the start of `bytes`; its CRC is checked in `into_entry`.
+    /// Decodes the header at the start of `bytes` and checks its limits. `into_entry` checks the
+    /// CRC.
     pub(super) fn read(bytes: &[u8]) -> Result<Self, EntryError> {
-        // An unknown version may have another header, so it must not look incomplete.
+        // Check the version before the length, because another version may have a shorter header.
         match bytes.first() {
             None | Some(&ENTRY_VERSION) => {}
             Some(&version) => return Err(EntryError::Version { version }),
@@ -67,7 +69,7 @@ impl EntryHeader {
         Ok(header)
     }
 
-    /// The header of `entry`, its `header_crc` still 0.
+    /// Builds the header for `entry`. The CRC is computed later by `write`.
     pub(super) fn of(entry: &Entry) -> Self {
         Self {
             kind: entry.kind(),
@@ -84,8 +86,8 @@ impl EntryHeader {
         }
     }
 
-    /// The bytes of the header of an entry with these batches. Values beyond the limits are
-    /// clipped to ones that `read` refuses.
+    /// Encodes the header for an entry with these batches. Out-of-range values saturate, so `read`
+    /// rejects them.
     pub(super) fn write(&self, batches: &[StampedBatch]) -> [u8; ENTRY_HEADER_BYTES] {
         let mut bytes = [0; ENTRY_HEADER_BYTES];
         let mut fields = bytes.as_mut_slice();
@@ -104,7 +106,7 @@ impl EntryHeader {
         bytes
     }
 
-    /// The entry of this header and `body`, if they belong together.
+    /// Combines the header with `body`, verifying the checksums, sizes and counts.
     pub(super) fn into_entry(self, body: EntryBody) -> Result<Entry, EntryError> {
         let entry = Entry {
             term: self.term,
