@@ -75,7 +75,12 @@ impl Api {
         stop: &CancellationToken,
         tasks: &TaskTracker,
     ) -> Self {
-        let looker = Looker::new(options.client_addr.clone(), login, env.clone());
+        let looker = Looker::new(
+            broker.clone(),
+            options.client_addr.clone(),
+            login,
+            env.clone(),
+        );
         let looker = Arc::new(looker);
         let api = Self {
             options,

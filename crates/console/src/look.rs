@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_broker::Broker;
 use floe_client::{
-    Admin, Client, ClientBuilder, ClusterInfo, Error, ErrorKind, GroupListing, GroupName,
-    GroupPhase, GroupPositions, NodeId, NodeInfo, NodeState, Offset, PartitionKey,
+    AccessFault, Admin, Client, ClientBuilder, ClusterInfo, Error, ErrorKind, GroupListing,
+    GroupName, GroupPhase, GroupPositions, NodeId, NodeInfo, NodeState, Offset, PartitionKey,
     PositionsRequest, TopicId, TopicInfo,
 };
 use floe_env::Env;
@@ -94,6 +95,7 @@ struct LatestLook {
 /// Looks at the cluster while somebody asks for it.
 pub(crate) struct Looker {
     pub(crate) env: Env,
+    broker: Broker,
     client_addr: String,
     /// Has the viewer's credentials, if any.
     builder: ClientBuilder,
@@ -102,12 +104,21 @@ pub(crate) struct Looker {
     /// When somebody asked last, and since when a look must be newer. Held for one look at them.
     wanted: Mutex<(Duration, Duration)>,
     wake: Notify,
+    /// Whether the viewer may describe the cluster, and the version of the ACLs for which that is known.
+    permission: Mutex<Option<(bool, u64)>>,
     pub(crate) memory: Mutex<Memory>,
 }
 
 impl Looker {
-    pub(crate) fn new(client_addr: String, builder: ClientBuilder, env: Env) -> Self {
+    pub(crate) fn new(
+        broker: Broker,
+        client_addr: String,
+        builder: ClientBuilder,
+        env: Env,
+    ) -> Self {
         Self {
+            broker,
+            permission: Mutex::default(),
             client_addr,
             builder,
             client: OnceCell::new(),
@@ -196,8 +207,6 @@ impl Looker {
             .filter(|node| node.alive)
             .cloned()
             .collect();
-        let here = self.here(&cluster);
-        let states = async { admin.node_states().await.unwrap_or_default() };
         // Read positions before ends: ends only grow, so no lag comes out negative.
         let reading = async {
             let positions = ask_positions(&admin, &cluster, &alive).await;
@@ -205,12 +214,8 @@ impl Looker {
             let ends = ask_ends(&admin, &alive, &topics).await;
             Ok::<_, Error>((positions, topics, ends))
         };
-        let (nodes, states, diagnosis, reading) = futures::join!(
-            NodeRow::ask(&admin, &cluster.nodes),
-            states,
-            Diagnosis::ask(&admin, &alive, &here),
-            reading
-        );
+        let health = self.node_health(&admin, &cluster, &alive);
+        let ((nodes, states, diagnosis), reading) = futures::join!(health, reading);
         let (positions, topics, ends) = reading?;
         self.ask_times(&admin, &alive, &topics, &ends, &positions)
             .await;
@@ -244,6 +249,46 @@ impl Looker {
             groups,
             groups_missing,
         })
+    }
+
+    /// Requests the data that requires the Describe operation on the cluster, if the viewer has it.
+    async fn node_health(
+        &self,
+        admin: &Admin,
+        cluster: &ClusterInfo,
+        alive: &[NodeInfo],
+    ) -> (Vec<NodeRow>, Vec<NodeState>, Diagnosis) {
+        if !self.may_describe_cluster(admin).await {
+            let nodes = cluster.nodes.iter().cloned();
+            let nodes = nodes.map(|node| NodeRow::new(node, None)).collect();
+            return (nodes, Vec::new(), Diagnosis::denied(alive));
+        }
+        let here = self.here(cluster);
+        futures::join!(
+            NodeRow::ask(admin, &cluster.nodes),
+            async { admin.node_states().await.unwrap_or_default() },
+            Diagnosis::ask(admin, alive, &here),
+        )
+    }
+
+    /// Nodes log every denial, so the console tests the permission with one request, and repeats the test only
+    /// after the ACLs have changed. It cannot evaluate them itself: they can depend on its source address.
+    async fn may_describe_cluster(&self, admin: &Admin) -> bool {
+        if !self.broker.seems_closed() {
+            return true;
+        }
+        let version = self.broker.access().version();
+        let known = *self.permission.lock();
+        if let Some((is_allowed, _)) = known.filter(|&(_, tested)| tested == version) {
+            return is_allowed;
+        }
+        let is_allowed = match admin.findings(&self.client_addr).await {
+            Ok(_) => true,
+            Err(error) if error.access() == Some(AccessFault::Denied) => false,
+            Err(_) => return true,
+        };
+        *self.permission.lock() = Some((is_allowed, version));
+        is_allowed
     }
 
     /// What a command needs at its end to mean this cluster.

@@ -99,6 +99,37 @@ async fn changes_through_every_protocol_are_logged_with_principal_address_and_ou
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_console_is_denied_once_and_not_at_every_refresh() {
+    let closed = ClosedNode::start(&["http.changes=true"]);
+    closed.as_root("user create eve --new-password-file -", b"hunter2");
+    closed.as_root("acl add --allow eve --operation all --topic *", b"");
+    let headers = format!("Authorization: Basic {EVE_BASIC}\r\nContent-Type: application/json\r\n");
+    // A change makes the console refresh its snapshot before it answers the next request.
+    let refreshed = async |topic: &str| {
+        closed.as_root(&format!("topic create {topic}"), b"");
+        let deletion = format!("DELETE /api/v1/topics/{topic}");
+        read_to_end(closed.send(&closed.machine(), &deletion, &headers).await).await;
+        closed.request("GET /api/v1/cluster", EVE_BASIC).await
+    };
+    for topic in ["a", "b"] {
+        let page = refreshed(topic).await;
+        assert!(page.contains(r#""reason":"denied""#), "{page}");
+    }
+    closed.as_root("acl add --allow eve --operation describe --cluster", b"");
+    let page = refreshed("c").await;
+    assert!(page.contains(r#""unknown":[]"#), "{page}");
+    // The log is written in order, so all denials precede this line.
+    closed
+        .audited("action=create_topic,resource=topic 'c'")
+        .await;
+    let log = closed.node.log();
+    let denials = log
+        .lines()
+        .filter(|line| line.contains(r#""event":"denial""#));
+    assert_eq!(denials.count(), 1, "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_authentications_and_denials_are_logged_and_suppressed_ones_are_counted() {
     let closed = ClosedNode::start(&[]);
     let connect = async |user, password| {

@@ -129,6 +129,15 @@ impl Diagnosis {
         diagnosis.has(&["waiting_for_seed"]).then_some(diagnosis)
     }
 
+    /// The result for a principal that is not authorized to check these nodes.
+    pub(crate) fn denied(nodes: &[NodeInfo]) -> Self {
+        let unchecked = nodes.iter().map(|node| SilentNode {
+            node: node.node.0,
+            reason: Reason::Denied,
+        });
+        Self::of(Vec::new(), unchecked.collect(), "")
+    }
+
     fn of(told: Vec<NodeFindings>, unknown: Vec<SilentNode>, here: &str) -> Self {
         let somebody_knows = told.iter().any(|one| one.hears_controller);
         let mut findings: Vec<FindingRow> = Vec::new();
