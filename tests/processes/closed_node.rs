@@ -122,6 +122,27 @@ impl ClosedNode {
     }
 }
 
+#[test]
+fn revoking_superuser_status_without_a_flag_prints_a_warning() {
+    let closed = ClosedNode::start(&[]);
+    closed.as_root("user create bob", b"");
+    for (flag, is_superuser, warning) in [
+        (" --superuser", true, None),
+        (" --no-superuser", false, None),
+        ("", false, Some("nothing changed")),
+        (" --superuser", true, None),
+        ("", false, Some("'bob' is no longer a superuser")),
+    ] {
+        let output = closed.as_root(&format!("user alter bob{flag}"), b"");
+        let said = String::from_utf8_lossy(&output.stderr);
+        let is_expected = warning.map_or(said.is_empty(), |text| said.contains(text));
+        assert!(is_expected, "{flag}: {said}");
+        let users = stdout(&closed.as_root("user list -o json", b""));
+        let bob = format!(r#""user":"bob","superuser":{is_superuser}"#);
+        assert!(users.contains(&bob), "{flag}: {users}");
+    }
+}
+
 async fn read_to_end(mut stream: Stream) -> String {
     let mut answer = Vec::new();
     // Servers end TLS as they like.

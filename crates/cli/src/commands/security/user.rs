@@ -16,6 +16,7 @@ use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::nearest::nearest;
 use crate::ui::output::Stdout;
+use crate::ui::program::quoted;
 use crate::ui::stderr::say;
 
 /// Subcommands of `floe user`.
@@ -29,7 +30,10 @@ pub(crate) enum UserCommand {
     ///
     /// Users can change their own password. Existing connections stay open, so that it can be rolled out.
     Passwd(PasswdArgs),
-    /// Say whether a user may do everything
+    /// Grant or revoke superuser status
+    ///
+    /// Pass --superuser or --no-superuser. For compatibility with existing scripts, passing neither
+    /// revokes the status and prints a warning.
     Alter(AlterArgs),
     /// Delete a user, end all of its sessions, and remove the ACLs that allow it something
     #[command(visible_alias = "rm")]
@@ -81,9 +85,12 @@ struct PasswordArgs {
 pub(crate) struct AlterArgs {
     /// The user
     name: String,
-    /// Whether the user may do everything
-    #[arg(long, value_name = "BOOL")]
+    /// Make the user a superuser, who bypasses all ACLs
+    #[arg(long)]
     superuser: bool,
+    /// Revoke the user's superuser status
+    #[arg(long, conflicts_with = "superuser")]
+    no_superuser: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -188,10 +195,26 @@ async fn passwd(args: PasswdArgs) -> Result<(), CommandError> {
 async fn alter(args: AlterArgs) -> Result<(), CommandError> {
     let user = user_name(&args.name)?;
     let connection = Connection::open(&args.connect).await?;
-    existing(&connection, &args.name).await?;
+    let was_superuser = existing(&connection, &args.name).await?.is_superuser;
     let is_superuser = args.superuser;
     let edit = AccessEdit::SetSuperuser { user, is_superuser };
-    change(&connection, vec![edit]).await
+    change(&connection, vec![edit]).await?;
+    // Released builds have no other way to revoke the status, so the form without a flag must keep its effect.
+    if !args.superuser && !args.no_superuser {
+        let name = &args.name;
+        say(match was_superuser {
+            true => format!(
+                "warning: user '{name}' is no longer a superuser, because no flag means --no-superuser\n  \
+                 a superuser can undo this:  floe user alter {} --superuser{}",
+                quoted(name),
+                connection.here()
+            ),
+            false => format!(
+                "warning: nothing changed: user '{name}' is not a superuser, and no flag means --no-superuser"
+            ),
+        });
+    }
+    Ok(())
 }
 
 async fn delete(args: DeleteArgs) -> Result<(), CommandError> {
