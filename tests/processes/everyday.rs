@@ -66,6 +66,41 @@ fn json_output_is_restored_exactly_by_json_input() {
 }
 
 #[test]
+fn a_restore_stops_at_a_refused_record_and_names_its_line() {
+    let cluster = Cluster::up(1);
+    let settings = [
+        "--set",
+        "max.message.bytes=2000",
+        "--set",
+        "cleanup.policy=compact",
+    ];
+    cluster.floe(
+        &[
+            &["topic", "create", "t", "--partitions", "2"],
+            &settings[..],
+        ]
+        .concat(),
+    );
+    let restore = |partition: u32, refused_fields: &str| {
+        let line = |number| match number {
+            500 => format!("{{\"partition\":{partition},{refused_fields}}}\n"),
+            _ => format!("{{\"partition\":{partition},\"key\":\"k\",\"value\":\"{number}\"}}\n"),
+        };
+        let backup: String = (1..=1000).map(line).collect();
+        let output = produce(&cluster, &["--input", "json"], backup.as_bytes());
+        let only = partition.to_string();
+        let written = stdout(&cluster.floe(&["consume", "t", "--until-end", "--partition", &only]));
+        let count = written.lines().count();
+        let prefix: String = (1..=count).map(|number| format!("{number}\n")).collect();
+        assert!(count < 500 && written == prefix, "{written}");
+        let stopped = format!("stopped at line {};", count + 1);
+        refused(&output, 5, &["line 500: ", &stopped]);
+    };
+    restore(0, &format!(r#""key":"k","value":"{}""#, "x".repeat(3000)));
+    restore(1, r#""value":"without a key""#);
+}
+
+#[test]
 fn records_have_the_key_headers_partition_and_value_that_were_asked_for() {
     let cluster = Cluster::up(1);
     cluster.floe(&["topic", "create", "t", "--partitions", "3"]);

@@ -1,5 +1,6 @@
 //! `floe produce`: records from stdin, one a line.
 
+mod failed_lines;
 mod input;
 mod json;
 mod template;
@@ -27,6 +28,7 @@ use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::progress;
 use crate::ui::stderr::say;
+use failed_lines::FailedLines;
 use input::RecordEnd;
 use template::{Separator, Template, parse_header};
 
@@ -147,6 +149,7 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
         .acks(args.acks.into())
         .compression(args.compression)
         .delivery_timeout(args.delivery_timeout)
+        .stop_partition_on_failure()
         .build();
     let producer = match building.await {
         Ok(producer) => producer,
@@ -184,6 +187,7 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
         producer,
         in_flight: FuturesOrdered::new(),
         sent: 0,
+        settled: 0,
         acked: 0,
         failure: None,
         unwritten: None,
@@ -202,9 +206,10 @@ struct ProduceRun {
     producer: Producer,
     in_flight: FuturesOrdered<BoxFuture<'static, Result<Ack, Error>>>,
     sent: u64,
+    /// Records that were acknowledged or have failed.
+    settled: u64,
     acked: u64,
-    /// The first line that was not acknowledged, and why.
-    failure: Option<(u64, Error)>,
+    failure: Option<FailedLines>,
     /// Why acknowledgements could not be printed.
     unwritten: Option<CommandError>,
     out: Stdout,
@@ -269,6 +274,7 @@ impl ProduceRun {
     }
 
     fn settle(&mut self, outcome: Result<Ack, Error>) {
+        self.settled += 1;
         match outcome {
             Ok(ack) => {
                 self.acked += 1;
@@ -287,8 +293,9 @@ impl ProduceRun {
                 }
             }
             Err(error) => {
-                let line = self.acked + 1;
-                self.failure.get_or_insert((line, error));
+                let line = self.settled;
+                let first = || FailedLines::new(line, error.clone());
+                self.failure.get_or_insert_with(first).add(line, &error);
             }
         }
     }
@@ -307,20 +314,23 @@ impl ProduceRun {
         let topic = self.producer.topic().as_str().to_owned();
         // Every delivery was awaited above: nothing can be left undelivered unnoticed.
         drop(self.producer.close().await);
-        if let Some((line, error)) = self.failure {
+        if let Some(failure) = self.failure {
+            let (line, error) = (failure.refused_line, &failure.error);
             let what = format!(
                 "{} of {} records were acknowledged; line {line}: {error}",
                 self.acked, self.sent
             );
             let unsure = error.kind() == ErrorKind::TimedOut || self.acked > 0;
-            let is_keyless = lacks_key(&error);
+            let is_keyless = lacks_key(error);
             let status = match unsure {
                 true => ExitStatus::Partial,
                 false if is_keyless => ExitStatus::Usage,
                 false => status_of(error.kind(), ExitStatus::Failed),
             };
-            let shown = connection.explain_topic(&error, &topic).await;
-            let shown = shown.replace(status, what);
+            let shown = connection.explain_topic(error, &topic).await;
+            let shown = shown
+                .replace(status, what)
+                .at(failure.written(self.acked, self.sent));
             return Err(match is_keyless {
                 true => shown.next("give every record a key:  --key KEY,  or each line its own:  --key-separator SEP"),
                 false => shown,
@@ -336,8 +346,7 @@ impl ProduceRun {
     }
 }
 
-/// Whether a topic that requires keys refused a record without one. This command's records cannot be refused
-/// individually for any other reason.
+/// Whether a topic that requires keys refused a record without one.
 fn lacks_key(error: &Error) -> bool {
     let is_of_records = matches!(error.detail(), Some(FailureDetail::Records { .. }));
     is_of_records && error.code() == Some(ErrorCode::InvalidRecord)

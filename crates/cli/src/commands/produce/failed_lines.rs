@@ -1,0 +1,54 @@
+//! Maps a failed delivery back to input lines, so that the user knows what to correct and where to resume.
+
+use floe_client::{Error, FailureDetail};
+
+/// The first failure of a run. The cluster refuses whole batches, so valid lines can fail with an invalid one.
+pub(super) struct FailedLines {
+    /// The first line that was not acknowledged.
+    first_line: u64,
+    /// The line that caused the failure if the cluster identified it, otherwise the first line.
+    pub(super) refused_line: u64,
+    pub(super) error: Error,
+    /// How many records of the same partition have failed so far.
+    failed_in_partition: u32,
+}
+
+impl FailedLines {
+    pub(super) fn new(first_line: u64, error: Error) -> Self {
+        Self {
+            first_line,
+            refused_line: first_line,
+            error,
+            failed_in_partition: 0,
+        }
+    }
+
+    /// Notes a failed line. Every failed line must be added in input order, including the first.
+    pub(super) fn add(&mut self, line: u64, error: &Error) {
+        if error.partition() != self.error.partition() {
+            return;
+        }
+        if let Some(FailureDetail::Records { places, .. }) = self.error.detail()
+            && places.as_slice().first() == Some(&self.failed_in_partition)
+        {
+            self.refused_line = line;
+        }
+        self.failed_in_partition = self.failed_in_partition.saturating_add(1);
+    }
+
+    /// Describes which lines were written, given that `acked` of the first `sent` lines were acknowledged.
+    pub(super) fn written(&self, acked: u64, sent: u64) -> String {
+        let line = self.first_line;
+        let stopped = format!("stopped at line {line}; every earlier line was written");
+        let rest = match self.error.is_outcome_unknown() {
+            true => "that line and later ones of its partition may or may not have been written",
+            false => "its partition received nothing from that line on",
+        };
+        match acked - (line - 1) {
+            0 => format!("{stopped}; {rest}"),
+            later => format!(
+                "{stopped}; {rest}; other partitions received {later} of the later lines, up to line {sent}"
+            ),
+        }
+    }
+}
