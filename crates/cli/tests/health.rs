@@ -211,7 +211,7 @@ fn the_doctor_names_a_console_where_everybody_can_change_things() {
 }
 
 #[test]
-fn readiness_and_the_doctor_name_the_seed_that_a_new_cluster_waits_for() {
+fn readiness_doctor_and_status_name_the_seed_that_a_new_cluster_waits_for() {
     let ports = [ReservedPort::any().unwrap(), ReservedPort::any().unwrap()];
     let [own, missing] = ports.each_ref().map(|port| port.addr().to_string());
     let seeds = format!("cluster.seeds=1@{own},2@{missing}");
@@ -230,6 +230,13 @@ fn readiness_and_the_doctor_name_the_seed_that_a_new_cluster_waits_for() {
         "{doctor:?}"
     );
     assert_eq!(doctor.status.code(), Some(1));
+    eventually("the error of the status names the seed", || {
+        let status = node.floe(&["cluster", "status", "--timeout", "1s"]);
+        assert_eq!(status.status.code(), Some(4), "{status:?}");
+        let said = String::from_utf8_lossy(&status.stderr);
+        let mut errors = said.lines().filter(|line| line.starts_with("error: "));
+        errors.any(|line| line.contains(&format!("seed 2 at {missing}")))
+    });
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! A connection to the cluster that `--server` names, and what its errors mean for people.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use floe_client::{
     AccessFault, Admin, CertificateFault, Client, ClientBuilder, Error, ErrorCode, ErrorKind,
     TlsError, TopicName,
 };
+use floe_console::documents::{Diagnosis, FindingRow};
 use floe_env::Env;
 use futures::future::select_ok;
 
@@ -16,6 +18,7 @@ use crate::process::real_env;
 use crate::ui::failure::{CommandError, ExitStatus, advice};
 use crate::ui::nearest::nearest;
 use crate::ui::program::quoted;
+use crate::ui::stderr::say;
 
 /// For questions, and for finding a node at all.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,6 +28,8 @@ const WORK_TIMEOUT: Duration = Duration::from_secs(30);
 const RESOLVED_TIMEOUT: Duration = Duration::from_millis(500);
 /// For what only improves an error message.
 const HINT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a command that has found no cluster yet checks whether the nodes are waiting for a seed.
+const SEED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A cluster to talk to.
 pub(crate) struct Connection {
@@ -43,6 +48,35 @@ pub(crate) struct Unconnected {
     pub(crate) server: String,
     /// Holds the client's DNS lookups.
     env: Env,
+}
+
+impl Unconnected {
+    /// The findings of the given nodes, if they are waiting for a seed before they can form a cluster.
+    pub(crate) async fn diagnose_unformed(&self) -> Option<Diagnosis> {
+        let server = &self.server;
+        let admin = self.client.clone().connect_lazily(server).ok()?.admin();
+        let addrs: Vec<&str> = server.split(',').map(str::trim).collect();
+        Diagnosis::ask_unformed(&admin, &addrs, &here(server)).await
+    }
+
+    /// Keeps `missing_seed` up to date, and reports it at once. The command continues to wait, because scripts
+    /// run it while their nodes are still starting.
+    async fn watch_seeds(
+        &self,
+        pause: Duration,
+        missing_seed: &mut Option<FindingRow>,
+    ) -> Infallible {
+        loop {
+            tokio::time::sleep(pause).await;
+            let findings = self.diagnose_unformed().await.map(|found| found.findings);
+            let mut findings = findings.into_iter().flatten();
+            let found = findings.find(|row| row.finding == "waiting_for_seed");
+            if let (Some(finding), None) = (&found, &missing_seed) {
+                say(&finding.what);
+            }
+            *missing_seed = found;
+        }
+    }
 }
 
 impl Connection {
@@ -103,18 +137,25 @@ impl Connection {
         unconnected: Unconnected,
         limit: Duration,
     ) -> Result<Self, CommandError> {
-        let Unconnected {
-            client,
-            server,
-            env,
-        } = unconnected;
+        let Unconnected { server, env, .. } = &unconnected;
         let limit = limit.min(args.timeout.unwrap_or(ANSWER_TIMEOUT));
-        let client = match tokio::time::timeout(limit, client.connect(&server)).await {
-            Ok(connected) => connected.map_err(|error| not_connected(&error, &server))?,
-            Err(_) => {
-                return Err(timed_out(&env, &server, limit).await);
-            }
+        let connecting = tokio::time::timeout(limit, unconnected.client.clone().connect(server));
+        let mut missing_seed = None;
+        let pause = SEED_POLL_INTERVAL.min(limit / 2);
+        let connected = tokio::select! {
+            connected = connecting => connected,
+            never = Box::pin(unconnected.watch_seeds(pause, &mut missing_seed)) => match never {},
         };
+        let client = match (connected, missing_seed) {
+            (Ok(Ok(client)), _) => client,
+            (Ok(Err(error)), Some(finding)) if error.is_retriable() => {
+                return Err(not_formed(finding, server));
+            }
+            (Err(_), Some(finding)) => return Err(not_formed(finding, server)),
+            (Ok(Err(error)), _) => return Err(not_connected(&error, server)),
+            (Err(_), None) => return Err(timed_out(env, server, limit).await),
+        };
+        let server = unconnected.server;
         Ok(Self {
             client,
             server,
@@ -433,6 +474,11 @@ async fn timed_out(env: &Env, server: &str, limit: Duration) -> CommandError {
     let what = format!("the DNS lookup of {server} did not succeed within {limit_s} s");
     CommandError::new(ExitStatus::Unavailable, what)
         .next("check this machine's DNS servers, or wait longer:  --timeout 60s")
+}
+
+fn not_formed(finding: FindingRow, server: &str) -> CommandError {
+    let error = CommandError::new(ExitStatus::Unavailable, finding.what);
+    error.at(format!("asked {server}")).next(finding.advice)
 }
 
 fn nobody_at(server: &str, what: String) -> CommandError {

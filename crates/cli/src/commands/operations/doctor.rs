@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use floe_console::documents::Diagnosis;
 
-use crate::arguments::{ConnectArgs, OutputArgs, OutputForm, here};
+use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
 use crate::connect::connection::{Connection, Unconnected};
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
@@ -57,9 +57,6 @@ async fn diagnose(args: &ConnectArgs, unconnected: Unconnected) -> Result<Diagno
 
 /// The findings of the named nodes, if they are waiting for a seed.
 async fn diagnose_unformed(unconnected: Unconnected) -> Option<Diagnosis> {
-    let Unconnected { client, server, .. } = unconnected;
     tokio::time::sleep(UNFORMED_AFTER).await;
-    let admin = client.connect_lazily(&server).ok()?.admin();
-    let addrs: Vec<&str> = server.split(',').map(str::trim).collect();
-    Diagnosis::ask_unformed(&admin, &addrs, &here(&server)).await
+    unconnected.diagnose_unformed().await
 }
