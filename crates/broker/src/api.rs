@@ -17,13 +17,13 @@ pub use floe_rpc::{
     ProduceReceipt, ProducerIdentity, StopVerdict, TopicInfo, Topics, TopicsRequest, Trim,
 };
 
-pub use crate::administration::{Intent, PlannedTopic, TopicPlan};
+pub use crate::cluster::lookup::{KnownNode, LogEnds};
 pub use crate::core::{ListedGroup, Readership};
 pub use crate::fetch::PartitionRead;
-pub use crate::group_members::{GroupFailure, JoinOutcome};
-pub use crate::group_offsets::Claimant;
-pub use crate::lookup::{KnownNode, LogEnds};
-pub use crate::moves::PartitionMove;
-pub use crate::offset_search::{FoundOffset, OffsetSought};
+pub use crate::groups::members::{GroupFailure, JoinOutcome};
+pub use crate::groups::offsets::Claimant;
+pub use crate::list_offsets::epochs::{EpochEnd, HostedReplica};
+pub use crate::list_offsets::search::{FoundOffset, OffsetSought};
+pub use crate::operations::reassignment::PartitionMove;
 pub use crate::partition::ActiveProducer;
-pub use crate::partition_facts::{EpochEnd, HostedReplica};
+pub use crate::topics::plan::{Intent, PlannedTopic, TopicPlan};

@@ -8,9 +8,11 @@ use floe_raft::RaftGroup;
 use floe_rpc::{Failure, LeaderHint, PartitionKey, StoreHealth};
 
 use crate::core::{Core, METADATA_TIMEOUT};
-use crate::failure_facts::not_leader;
+use crate::error::not_leader;
+use crate::lifecycle::seeds;
 use crate::partition::Partition;
-use crate::{NodeStatus, NotReadyReason, PartitionStatus, membership, seeds};
+use crate::replicas::reconfiguration;
+use crate::{NodeStatus, NotReadyReason, PartitionStatus};
 
 /// A node's services. Clones share the node. Calls after the node stopped answer `ShuttingDown`.
 #[derive(Clone)]
@@ -62,7 +64,7 @@ impl Broker {
             None if reasons.is_empty() => state.hosted_by(core.config.node_id).count(),
             None => 0,
         };
-        match recovering.max(membership::not_voting_yet(&state, core.config.node_id)) {
+        match recovering.max(reconfiguration::not_voting_yet(&state, core.config.node_id)) {
             0 => {}
             remaining => reasons.push(NotReadyReason::CatchingUp { remaining }),
         }
@@ -94,7 +96,7 @@ impl Broker {
     /// All metrics of the node, OpenMetrics text.
     #[must_use]
     pub fn metrics_text(&self) -> String {
-        crate::metrics::render(&self.core)
+        crate::health::metrics::render(&self.core)
     }
 
     /// Whether the node's store works and the node has not failed. That the answer comes shows

@@ -10,7 +10,7 @@ use std::time::Duration;
 use floe_env::Clock;
 use parking_lot::Mutex;
 
-use super::peer_facts::PeerFacts;
+use super::PeerFacts;
 
 /// Clocks closer than this count as equal: a few seconds do no harm, and messages take time to arrive.
 const TOLERANCE_MS: u64 = 10_000;

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::coordinator_request::{CoordinatorRequest, ListedGroup, Readership};
-use crate::failure_facts::{offsets_refusal, proposal_refusal};
+use crate::error::{offsets_refusal, proposal_refusal};
 use crate::metadata::METADATA_TIMEOUT;
 
 /// Requests that wait for one coordinator; more are answered `Busy`.

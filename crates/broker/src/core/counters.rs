@@ -1,4 +1,4 @@
-//! What a node counts as things happen. The rest of its [metrics](crate::metrics) is read when somebody
+//! What a node counts as things happen. The rest of its [metrics](crate::health::metrics) is read when somebody
 //! asks.
 
 use std::sync::atomic::AtomicU64;

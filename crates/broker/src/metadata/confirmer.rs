@@ -12,7 +12,7 @@ use floe_model::ErrorCode;
 use floe_rpc::Failure;
 use tokio::sync::{Notify, watch};
 
-use super::controller::Controller;
+use super::controller_client::Controller;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// A round that takes longer has failed, and its callers may ask again.

@@ -1,0 +1,266 @@
+//! What a node says of the cluster and of itself.
+
+use floe_journal::StoreStatus;
+use floe_metadata::{LeaderReport, Replica, ReplicaSet, State};
+use floe_model::limits::OFFSETS_PARTITIONS;
+use floe_model::{ErrorCode, LeaderEpoch, NodeId, RaftGroupId};
+use floe_raft::{Role, RoleState};
+use floe_rpc::{ClusterInfo, Failure, MetadataGroup, NodeInfo, NodeStats, StoreHealth};
+use futures::StreamExt as _;
+use futures::stream;
+
+use crate::Broker;
+use crate::core::Core;
+use crate::health::process_usage::{cpu_us, rss_bytes};
+
+/// Leaders handed over at once.
+const TRANSFERS: usize = 64;
+
+impl Broker {
+    /// The cluster as this node sees it.
+    ///
+    /// # Errors
+    /// The node belongs to no cluster yet, or is stopping.
+    pub async fn describe_cluster(&self) -> Result<ClusterInfo, Failure> {
+        self.check_serving()?;
+        let state = self.core.metadata.state();
+        let formation = state.formation().ok_or(ErrorCode::NotController)?;
+        Ok(ClusterInfo {
+            cluster_id: formation.cluster_id,
+            name: formation.name.clone(),
+            controller: self.core.running_controller(),
+            answered_by: self.core.config.node_id,
+            nodes: self.node_infos(&state),
+            metadata_version: state.version(),
+            coordinators: (0..OFFSETS_PARTITIONS)
+                .map(|index| self.leader_of(&state, RaftGroupId::offsets(index)))
+                .map(|leader| leader.map(|(node, _)| node))
+                .collect(),
+        })
+    }
+
+    /// The metadata group as its leader sees it, which is asked.
+    ///
+    /// # Errors
+    /// The leader is not known or did not answer.
+    pub async fn metadata_group(&self) -> Result<MetadataGroup, Failure> {
+        self.check_serving()?;
+        self.core.controller.describe().await
+    }
+
+    /// Counters of this node, for benchmarks and status.
+    ///
+    /// # Errors
+    /// None at present.
+    pub async fn node_stats(&self) -> Result<NodeStats, Failure> {
+        let core = &self.core;
+        let journal = core.journal.metrics();
+        let replicas = core.partitions.all().len();
+        let vfs = &*core.env.vfs;
+        Ok(NodeStats {
+            node: core.config.node_id,
+            cpu_us: cpu_us(vfs).unwrap_or(0),
+            rss_bytes: rss_bytes(vfs).unwrap_or(0),
+            journal_syncs: journal.syncs,
+            bytes_written: journal.journal_bytes_written + journal.segment_bytes_written,
+            leaders: u32::try_from(core.led_partitions()).unwrap_or(u32::MAX),
+            replicas: u32::try_from(replicas).unwrap_or(u32::MAX),
+            store: core.store_health(),
+        })
+    }
+
+    pub(crate) fn node_infos(&self, state: &State) -> Vec<NodeInfo> {
+        let leaders = self.core.leader_counts(state);
+        let count = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
+        let info = |node: &floe_metadata::NodeRecord| {
+            let registration = &node.registration;
+            let node_id = registration.node_id;
+            NodeInfo {
+                node: node_id,
+                client_addr: registration.client_addr.clone(),
+                kafka_addr: registration.kafka_addr.clone(),
+                http_addr: registration.http_addr.clone(),
+                rack: registration.rack.clone(),
+                alive: self.core.is_running(node_id),
+                leaders: count(leaders.get(&node_id).copied().unwrap_or(0)),
+                replicas: count(state.load_of(node_id).replicas),
+            }
+        };
+        state.nodes().map(info).collect()
+    }
+}
+
+impl Core {
+    pub(crate) fn is_alive(&self, node: NodeId) -> bool {
+        node == self.config.node_id || !self.raft.suspects(node)
+    }
+
+    pub(crate) fn store_health(&self) -> StoreHealth {
+        health_of(&self.journal.status().borrow())
+    }
+
+    /// How many partitions this node serves as their leader.
+    pub(crate) fn led_partitions(&self) -> usize {
+        let partitions = self.partitions.all().into_iter();
+        let led = partitions.filter(|one| one.role().serving_epoch().is_some());
+        led.count()
+    }
+
+    /// Whether a replica that is to vote does, undamaged and on a node that is running. It may lag.
+    pub(crate) fn counts(&self, set: &ReplicaSet, replica: &Replica) -> bool {
+        let id = replica.replica_id;
+        let votes = match &set.membership {
+            Some(reported) => reported.voters.contains(&id),
+            None => set.founding.contains(replica),
+        };
+        votes && self.is_running(replica.node_id) && !self.metadata.state().is_damaged(id)
+    }
+
+    /// The leader of a group as its replica here or, if newer, metadata knows it. It may be dead.
+    pub(crate) fn newest_leader(&self, set: &ReplicaSet) -> (Option<NodeId>, LeaderEpoch) {
+        let role = self.raft.group(set.raft_group).map(|group| group.role());
+        let role = role.map(|role| unless_cut_off(self.config.node_id, role));
+        let may_lead = |node| node != self.config.node_id && self.is_running(node);
+        newest(role.as_ref(), set.leader, may_lead)
+    }
+
+    /// The leader of a group, if it is running. This node may be unable to reach it.
+    pub(crate) fn live_leader(&self, set: &ReplicaSet) -> Option<NodeId> {
+        let (leader, _) = self.newest_leader(set);
+        leader.filter(|&leader| self.is_running(leader))
+    }
+
+    /// The leader of the metadata group, if this node receives its heartbeats.
+    pub(crate) fn live_controller(&self) -> Option<NodeId> {
+        let controller = self.running_controller();
+        controller.filter(|&controller| self.is_alive(controller))
+    }
+
+    /// The leader of the metadata group, if it is running. This node may be unable to reach it.
+    pub(crate) fn running_controller(&self) -> Option<NodeId> {
+        let role = self.controller.group()?.role();
+        let role = unless_cut_off(self.config.node_id, role);
+        role.leader.filter(|&leader| self.is_running(leader))
+    }
+
+    /// Hands groups led here to other nodes that are alive; tells how many went.
+    pub(crate) async fn transfer_leaders(&self, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
+        let moves = moves.into_iter().filter(|(_, node)| self.is_alive(*node));
+        let transfers = stream::iter(moves).map(|(group, node)| async move {
+            let Some(raft) = self.raft.group(group) else {
+                return 0;
+            };
+            self.chosen_groups.lock().remove(&group);
+            match raft.transfer_to(node).await {
+                Ok(()) => 1,
+                Err(error) => {
+                    tracing::debug!(%group, %node, %error, "leader not moved");
+                    0
+                }
+            }
+        });
+        transfers
+            .buffer_unordered(TRANSFERS)
+            .fold(0, async |moved, one: u32| moved + one)
+            .await
+    }
+}
+
+/// A full journal makes room for itself, however full the disk is: nobody has to free any.
+fn health_of(status: &StoreStatus) -> StoreHealth {
+    match status {
+        StoreStatus::Healthy | StoreStatus::Full { disk: false, .. } => StoreHealth::Healthy,
+        StoreStatus::Full { disk: true, .. } => StoreHealth::Full,
+        StoreStatus::Poisoned { .. } => StoreHealth::Failed,
+    }
+}
+
+/// A replica that lost its majority or stopped names itself as the leader still.
+fn unless_cut_off(me: NodeId, role: Role) -> Role {
+    let leads = matches!(role.state, RoleState::Leader { .. });
+    let leader = role.leader.filter(|&leader| leads || leader != me);
+    Role { leader, ..role }
+}
+
+/// The newer of the leader that the replica knows and the leader that was reported. A replica that lost an
+/// election knows the newest epoch but no leader; the leader reported for that epoch then counts, if it
+/// `may_lead`.
+fn newest(
+    role: Option<&Role>,
+    reported: Option<LeaderReport>,
+    may_lead: impl Fn(NodeId) -> bool,
+) -> (Option<NodeId>, LeaderEpoch) {
+    let Some(role) = role else {
+        let epoch = reported.map_or(LeaderEpoch(0), |reported| reported.epoch);
+        return (reported.map(|reported| reported.node_id), epoch);
+    };
+    let is_newer = |reported: &LeaderReport| {
+        role.epoch < reported.epoch
+            || (role.epoch == reported.epoch && role.leader.is_none() && may_lead(reported.node_id))
+    };
+    reported
+        .filter(is_newer)
+        .map_or((role.leader, role.epoch), |reported| {
+            (Some(reported.node_id), reported.epoch)
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_whose_journal_is_full_has_a_healthy_store() {
+        let full = |disk, journal| health_of(&StoreStatus::Full { disk, journal });
+        assert_eq!(full(false, true), StoreHealth::Healthy);
+        assert_eq!(full(true, true), StoreHealth::Full);
+        assert_eq!(full(true, false), StoreHealth::Full);
+    }
+
+    #[test]
+    fn a_leader_without_its_majority_leads_no_more() {
+        let me = NodeId(1);
+        let named = |leader, state| {
+            let (leader, epoch) = (Some(NodeId(leader)), LeaderEpoch(3));
+            let role = Role {
+                leader,
+                epoch,
+                state,
+            };
+            unless_cut_off(me, role).leader
+        };
+        assert_eq!(named(1, RoleState::Leader { ready: false }), Some(me));
+        assert_eq!(named(1, RoleState::Fenced), None);
+        assert_eq!(named(1, RoleState::Stopped), None);
+        assert_eq!(named(2, RoleState::Follower), Some(NodeId(2)));
+    }
+
+    #[test]
+    fn a_replica_that_stood_in_vain_names_the_reported_leader_of_its_epoch() {
+        let role = |leader: Option<u32>, epoch| Role {
+            leader: leader.map(NodeId),
+            epoch: LeaderEpoch(epoch),
+            state: RoleState::Follower,
+        };
+        let reported = |epoch| {
+            let (node_id, epoch) = (NodeId(2), LeaderEpoch(epoch));
+            Some(LeaderReport { node_id, epoch })
+        };
+        let newest = |role: Role, reported, alive: bool| newest(Some(&role), reported, |_| alive);
+        let of_epoch = |leader: Option<u32>, epoch| (leader.map(NodeId), LeaderEpoch(epoch));
+        assert_eq!(
+            newest(role(None, 3), reported(3), true),
+            of_epoch(Some(2), 3)
+        );
+        assert_eq!(newest(role(None, 3), reported(3), false), of_epoch(None, 3));
+        assert_eq!(newest(role(None, 4), reported(3), true), of_epoch(None, 4));
+        assert_eq!(
+            newest(role(Some(1), 3), reported(4), false),
+            of_epoch(Some(2), 4)
+        );
+        assert_eq!(
+            newest(role(Some(1), 4), reported(3), true),
+            of_epoch(Some(1), 4)
+        );
+    }
+}

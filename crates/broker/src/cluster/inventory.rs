@@ -1,0 +1,143 @@
+//! What is on the nodes: their disks, and the size of each replica.
+//!
+//! Each node is asked, since only it knows. Disk and replicas come in one answer: a replica that was
+//! deleted since is still counted in both, so that nothing is planned on half of a change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::State;
+use floe_metadata::plan::{Facts, NodeCondition, Sizes};
+use floe_model::{ErrorCode, NodeId, RaftGroupId};
+use floe_rpc::{ClusterReply, ClusterRequest, Failure, StoredReplicas};
+use futures::future::join_all;
+
+use crate::cluster::node_facts;
+use crate::core::{Core, Inventory};
+
+/// An inventory younger than this is reused.
+const FRESH: Duration = Duration::from_secs(2);
+/// How long one node may take to answer.
+const ANSWER: Duration = Duration::from_secs(2);
+/// Replicas in one answer: about half of what a message may have.
+const PART: usize = 32_768;
+
+/// Plans with what is on the nodes now. Apart from the node's tasks, which must not wait: a large cluster
+/// takes a while.
+pub(crate) async fn plan<T: Send + 'static>(
+    core: &Core,
+    state: &Arc<State>,
+    plan: fn(&State, &Facts, &Sizes) -> T,
+) -> Result<T, Failure> {
+    let inventory = take(core, state).await;
+    let mut facts = facts(core, state);
+    for (node, &(size_bytes, free_bytes)) in &inventory.disks {
+        if let Some(condition) = facts.nodes.get_mut(node) {
+            (condition.disk_size_bytes, condition.disk_free_bytes) = (size_bytes, free_bytes);
+        }
+    }
+    let state = Arc::clone(state);
+    let planned = move || plan(&state, &facts, &inventory.sizes);
+    let planned = core.env.spawn.blocking(planned).await;
+    planned.map_err(|_| ErrorCode::ShuttingDown.into())
+}
+
+/// What is known of the nodes without asking them. One that said nothing yet is not there.
+pub(crate) fn facts(core: &Core, state: &State) -> Facts {
+    let (now, timings) = (core.env.clock.now(), core.config.steward);
+    let condition = |node: &floe_metadata::NodeRecord| {
+        let node_id = node.registration.node_id;
+        let is_here = node_id == core.config.node_id;
+        let said = match is_here {
+            true => Some(node_facts::own(core)),
+            false => core.peer_facts.get(node_id).map(|heard| heard.facts),
+        };
+        let condition = NodeCondition {
+            is_there: said.is_some() && core.is_alive(node_id),
+            silent_for: match is_here {
+                true => Duration::ZERO,
+                false => core.peer_facts.silence(node_id, now),
+            },
+            disk_size_bytes: said.as_ref().map_or(0, |said| said.disk_size_bytes),
+            disk_free_bytes: said.as_ref().map_or(0, |said| said.disk_free_bytes),
+        };
+        (node_id, condition)
+    };
+    Facts {
+        nodes: state.nodes().map(condition).collect(),
+        gone_after: timings.gone_after,
+        succeeded_after: timings.succeeded_after,
+    }
+}
+
+/// Asks all nodes that are alive, unless that was done just now.
+async fn take(core: &Core, state: &State) -> Arc<Inventory> {
+    let now = core.env.clock.now();
+    let last = core.last_inventory.lock().clone();
+    if let Some((at, inventory)) = last
+        && now.saturating_sub(at) < FRESH
+    {
+        return inventory;
+    }
+    let nodes = state.nodes().map(|node| node.registration.node_id);
+    let alive = nodes.filter(|&node| core.is_alive(node));
+    let asked = alive.map(|node| async move { (node, ask(core, node).await) });
+    let mut inventory = Inventory::default();
+    for (node, stored) in join_all(asked).await {
+        let Some(stored) = stored else { continue };
+        let disk = (stored.disk_size_bytes, stored.disk_free_bytes);
+        inventory.disks.insert(node, disk);
+        for (group, bytes) in stored.replicas {
+            inventory
+                .sizes
+                .entry(group)
+                .or_default()
+                .insert(node, bytes);
+        }
+    }
+    let inventory = Arc::new(inventory);
+    *core.last_inventory.lock() = Some((now, Arc::clone(&inventory)));
+    inventory
+}
+
+/// Everything on one node; nothing when it does not answer.
+async fn ask(core: &Core, node: NodeId) -> Option<StoredReplicas> {
+    let mut all = StoredReplicas::default();
+    let mut from = Some(RaftGroupId::METADATA);
+    while let Some(first) = from {
+        let request = ClusterRequest::ListReplicas { from: first };
+        let part = match core.raft.cluster_call(node, request, ANSWER).await {
+            Ok(ClusterReply::Replicas(part)) => part,
+            Ok(_) => return None,
+            Err(error) => {
+                tracing::debug!(%node, %error, "replicas not listed");
+                return None;
+            }
+        };
+        // Whatever the node says, the next part begins later.
+        from = part.next.filter(|&next| next > first);
+        (all.disk_size_bytes, all.disk_free_bytes) = (part.disk_size_bytes, part.disk_free_bytes);
+        all.replicas.extend(part.replicas);
+    }
+    Some(all)
+}
+
+/// Answers another node's question.
+pub(crate) fn stored_here(core: &Core, from: RaftGroupId) -> StoredReplicas {
+    let mut groups = core.journal.groups();
+    groups.retain(|&group| group >= from && group != RaftGroupId::METADATA);
+    groups.sort();
+    let next = groups.get(PART).copied();
+    groups.truncate(PART);
+    let size = |group| {
+        let log = core.journal.group(group)?;
+        Some((group, log.size_bytes()))
+    };
+    let disk = node_facts::own(core);
+    StoredReplicas {
+        disk_size_bytes: disk.disk_size_bytes,
+        disk_free_bytes: disk.disk_free_bytes,
+        replicas: groups.into_iter().filter_map(size).collect(),
+        next,
+    }
+}

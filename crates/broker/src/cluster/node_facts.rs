@@ -1,0 +1,109 @@
+//! What this node says of itself: levels, clock, disk, fitness to lead.
+//!
+//! Two nodes exchange their facts and health reports every few seconds, and at once when a peer returns or a
+//! report changes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_model::{Level, NodeId};
+use floe_rpc::{ClusterReply, ClusterRequest, HealthReport, NodeFacts, Payload};
+use futures::future::join_all;
+
+use crate::core::Core;
+use crate::leadership::fitness;
+
+/// Between two exchanges with one node.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The same while a peer is unreachable, because the reports of the others tell whether it is still running.
+const INTERVAL_DEGRADED: Duration = Duration::from_secs(1);
+/// A node that said something so recently is not asked again: the other side did.
+const RECENT: Duration = Duration::from_secs(4);
+/// How long one node may take to answer.
+const ANSWER: Duration = Duration::from_secs(2);
+
+/// Exchanges facts with all peers. Runs until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    let mut healths = core.raft.watch_nodes();
+    let mut has_news = false;
+    loop {
+        let peers: Vec<NodeId> = healths.borrow_and_update().keys().copied().collect();
+        let dead = peers.iter().copied().filter(|&peer| !core.is_alive(peer));
+        let dead: Vec<NodeId> = dead.collect();
+        let now = core.env.clock.now();
+        core.peer_facts.note_silent(&dead, now);
+        let is_urgent = has_news || !dead.is_empty();
+        let recent = |peer: &NodeId| {
+            let last = core.peer_facts.get(*peer);
+            last.is_some_and(|last| now.saturating_sub(last.heard_at) < RECENT)
+        };
+        let due = peers.into_iter().filter(|peer| !dead.contains(peer));
+        let due = due.filter(|peer| is_urgent || !recent(peer));
+        join_all(due.map(|peer| exchange(&core, peer))).await;
+        let interval = match dead.is_empty() {
+            true => INTERVAL,
+            false => INTERVAL_DEGRADED,
+        };
+        has_news = tokio::select! {
+            biased;
+            () = core.health.own_report_changed.notified() => true,
+            _ = tokio::time::timeout(interval, healths.changed()) => false,
+        };
+    }
+}
+
+/// Tells all peers at once what has changed here.
+pub(crate) async fn tell(core: &Core) {
+    let peers: Vec<NodeId> = core.raft.watch_nodes().borrow().keys().copied().collect();
+    join_all(peers.into_iter().map(|peer| exchange(core, peer))).await;
+}
+
+async fn exchange(core: &Core, peer: NodeId) {
+    let process = core.raft.process_at(peer);
+    if process.is_none_or(|process| process.levels.newest < Level::OPERATIONS) {
+        return;
+    }
+    let facts = encoded(core);
+    let request = ClusterRequest::ExchangeFacts { facts };
+    match core.raft.cluster_call(peer, request, ANSWER).await {
+        Ok(ClusterReply::Facts { facts }) => note(core, peer, &facts),
+        Ok(_) => {}
+        Err(error) => tracing::debug!(%peer, %error, "no facts"),
+    }
+}
+
+/// Takes in what a node says of itself.
+pub(crate) fn note(core: &Core, peer: NodeId, facts: &Payload) {
+    let clock = &core.env.clock;
+    let report = HealthReport::decode(facts);
+    core.health.store(peer, report, clock.now());
+    let facts = NodeFacts::decode(facts);
+    core.peer_facts
+        .note(peer, facts, clock.now(), clock.wall_ms());
+}
+
+/// This node's facts and health report, as they are sent.
+pub(crate) fn encoded(core: &Core) -> Payload {
+    core.health_report().append_to(&own(core).encode())
+}
+
+/// What this node says of itself.
+pub(crate) fn own(core: &Core) -> NodeFacts {
+    let (vfs, dir) = (&core.env.vfs, &core.config.data_dir);
+    let clock = &core.env.clock;
+    let running = clock.now().saturating_sub(core.started_at);
+    NodeFacts {
+        level_newest: core.config.level_newest,
+        level_sealed: core.journal.level(),
+        build: core.config.commit.to_owned(),
+        wall_ms: clock.wall_ms(),
+        // Zero is told as unknown.
+        disk_size_bytes: vfs.size_bytes(dir).unwrap_or(0),
+        disk_free_bytes: vfs.available_bytes(dir).unwrap_or(0),
+        is_fit: fitness::is_fit(core),
+        running_ms: u64::try_from(running.as_millis()).unwrap_or(u64::MAX),
+        is_upgrade_manual: core.config.is_upgrade_manual,
+        peer_guard: core.peer_guard(),
+        console_record: core.logins.console.get().map(|(_, record)| record.clone()),
+    }
+}

@@ -1,0 +1,50 @@
+//! Who votes on metadata follows the nodes that are there.
+
+use floe_metadata::{Command, NodeWish, State, voters};
+use floe_model::Level;
+
+use crate::core::{Core, METADATA_TIMEOUT};
+use crate::replicas::reconfiguration::is_metadata_settled;
+
+pub(super) async fn step(core: &Core, state: &State) {
+    if state.level() < Level::OPERATIONS || !is_metadata_settled(core, state) {
+        return;
+    }
+    // With fewer than three voters one failure stops the metadata, so new nodes may vote at once. Otherwise
+    // they must prove stable first, unless an operator is waiting for a voter to leave and no stable node can
+    // replace it.
+    let next = |skips_probation| voters::next(state, &candidates(core, state, skips_probation));
+    let mut nodes = state.nodes().map(|node| node.registration.node_id);
+    let is_voter_leaving =
+        nodes.any(|node| state.wish(node) != NodeWish::Stay && state.votes_on_metadata(node));
+    let nodes = next(state.metadata_votes() < 3);
+    let Some(nodes) = nodes.or_else(|| is_voter_leaving.then(|| next(true))?) else {
+        return;
+    };
+    tracing::info!(?nodes, "other nodes are to vote on metadata");
+    let command = Command::SetVoters { nodes };
+    if let Err(error) = core.controller.propose(&command, METADATA_TIMEOUT).await {
+        tracing::info!(%error, "metadata voters not changed yet");
+    }
+}
+
+fn candidates(core: &Core, state: &State, skips_probation: bool) -> Vec<voters::Candidate> {
+    let (now, patience) = (core.env.clock.now(), core.config.steward.succeeded_after);
+    let candidate = |node: &floe_metadata::NodeRecord| {
+        let node_id = node.registration.node_id;
+        let has_settled = skips_probation
+            || node_id == core.config.node_id
+            || core
+                .peer_facts
+                .get(node_id)
+                .is_some_and(|said| u128::from(said.facts.running_ms) >= patience.as_millis());
+        voters::Candidate {
+            node_id,
+            rack: node.registration.rack.clone(),
+            stays: state.wish(node_id) == NodeWish::Stay,
+            is_lost: core.peer_facts.silence(node_id, now) >= patience,
+            is_settled: core.is_alive(node_id) && has_settled,
+        }
+    };
+    state.nodes().map(candidate).collect()
+}

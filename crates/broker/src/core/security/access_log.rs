@@ -1,0 +1,114 @@
+//! What the rules did not allow: a few lines in the log, and a short list for whoever is about to close the
+//! cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use floe_access::{Asker, Need, Operation};
+use parking_lot::Mutex;
+
+use super::super::WarningPace;
+
+/// Most entries in the list; further ones are dropped.
+const LISTED_MAX: usize = 100;
+
+/// Ends the resource of an entry that reports a connection without TLS instead of a missing ACL. The operation of
+/// such an entry has no meaning: released clients cannot decode any other kind of entry.
+pub const WITHOUT_TLS: &str = " without TLS";
+
+/// What a closed cluster would have refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LetThroughRequest {
+    /// Who did it, as rules name him.
+    pub asker: String,
+    /// What he did.
+    pub operation: Operation,
+    /// With what.
+    pub resource: String,
+    /// How often.
+    pub count: u64,
+    /// When last, ms since 1970.
+    pub last_ms: i64,
+}
+
+/// By asker, operation and resource: how often, and when last.
+type LetThroughCounts = BTreeMap<(String, Operation, String), (u64, i64)>;
+
+/// Remembers what was not allowed.
+#[derive(Debug, Default)]
+pub(crate) struct AccessLog {
+    pace: WarningPace,
+    /// Held for one look or entry.
+    let_through: Mutex<LetThroughCounts>,
+    /// A separate list, so that missing ACLs cannot crowd these entries out.
+    plaintext: Mutex<LetThroughCounts>,
+}
+
+impl AccessLog {
+    /// What was let through until now, for nobody refuses it yet.
+    pub(crate) fn let_through(&self) -> Vec<LetThroughRequest> {
+        let (listed, plaintext) = (self.let_through.lock(), self.plaintext.lock());
+        let entries = listed.iter().chain(plaintext.iter());
+        let entry =
+            |(key, &(count, last_ms)): (&(String, Operation, String), _)| LetThroughRequest {
+                asker: key.0.clone(),
+                operation: key.1,
+                resource: key.2.clone(),
+                count,
+                last_ms,
+            };
+        entries.map(entry).collect()
+    }
+
+    pub(crate) fn let_pass(&self, asker: &Asker, need: Need<'_>, now: Duration, wall_ms: i64) {
+        let (name, resource) = (asker.to_string(), need.resource());
+        let key = (name, need.operation(), resource);
+        count(&mut self.let_through.lock(), key, wall_ms);
+        if let Some(left_out) = self.pace.allow(now) {
+            let (user, address) = (asker.name(), asker.address);
+            let need = need.to_string();
+            tracing::warn!(?user, %address, ?need, left_out, "a closed cluster would refuse this");
+        }
+    }
+
+    /// Notes a client that closing the cluster would lock out because it does not use TLS.
+    pub(crate) fn note_plaintext(&self, asker: &Asker, wall_ms: i64) {
+        let port = format!("the {} port{WITHOUT_TLS}", asker.protocol.name());
+        let key = (asker.to_string(), Operation::Describe, port);
+        count(&mut self.plaintext.lock(), key, wall_ms);
+    }
+}
+
+fn count(listed: &mut LetThroughCounts, key: (String, Operation, String), wall_ms: i64) {
+    let is_full = listed.len() >= LISTED_MAX;
+    match listed.get_mut(&key) {
+        Some((count, last_ms)) => (*count, *last_ms) = (*count + 1, wall_ms),
+        None if is_full => {}
+        None => drop(listed.insert(key, (1, wall_ms))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_access::Resource;
+
+    use super::*;
+
+    #[test]
+    fn what_was_let_through_is_listed_once_and_not_without_bound() {
+        let log = AccessLog::default();
+        let asker = Asker::stranger([10, 0, 0, 1].into());
+        for number in 0..2 * LISTED_MAX {
+            let topic = format!("t{number:03}");
+            let need = Need::With(Operation::Read, Resource::Topic(&topic));
+            for at_ms in 1..=2 {
+                log.let_pass(&asker, need, Duration::ZERO, at_ms);
+            }
+        }
+        let listed = log.let_through();
+        assert_eq!(listed.len(), LISTED_MAX);
+        assert_eq!((listed[0].count, listed[0].last_ms), (2, 2));
+        assert_eq!(listed[0].asker, "User:ANONYMOUS");
+        assert_eq!(listed[0].resource, "topic 't000'");
+    }
+}

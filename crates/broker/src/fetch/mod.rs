@@ -1,0 +1,187 @@
+//! Fetch: record batches out, up to the high watermark.
+//!
+//! Only a leader that may serve answers. A long poll waits for a high watermark or a role to
+//! change, never on a timer but its own end. A group member's fetch is served only when metadata
+//! confirmed after the fetch arrived still has it as the owner. Nothing is read without room for it
+//! among the answers that have not left the node.
+
+mod read_pass;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_journal::ReadError;
+use floe_model::{ErrorCode, LeaderEpoch, Offset};
+use floe_record::StampedBatch;
+use floe_rpc::{Failure, Fetch, FetchPart, PartitionKey};
+use futures::StreamExt as _;
+use futures::future::Either;
+use futures::stream::FuturesUnordered;
+
+use crate::Broker;
+use crate::error::fenced_token;
+use crate::partition::Partition;
+use read_pass::Look;
+
+/// Longest wait that a request may ask for.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long to wait for the controller to confirm an owner.
+const CONFIRM: Duration = Duration::from_secs(1);
+
+/// What one partition of a [`Fetch`] gave.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionRead {
+    /// The partition.
+    pub key: PartitionKey,
+    /// First readable offset.
+    pub log_start_offset: Offset,
+    /// First uncommitted offset.
+    pub high_watermark: Offset,
+    /// The leader's epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// Whole batches in order; the first may begin below the wanted offset.
+    pub outcome: Result<Vec<StampedBatch>, Failure>,
+}
+
+impl Broker {
+    /// Reads record batches, waiting for `min_bytes` up to `wait_ms_max`.
+    ///
+    /// # Errors
+    /// The whole request was refused.
+    pub async fn fetch(&self, request: Fetch) -> Result<Vec<PartitionRead>, Failure> {
+        self.check_serving()?;
+        let mut found = Vec::with_capacity(request.parts.len());
+        for part in &request.parts {
+            let partition = match self.check_owner(part) {
+                Ok(()) => self.resolve(part.key).await,
+                Err(failure) => Err(failure),
+            };
+            found.push(partition);
+        }
+        let wait = Duration::from_millis(request.wait_ms_max.into()).min(WAIT_MAX);
+        let end = tokio::time::sleep(wait);
+        tokio::pin!(end);
+        let (mut expired, mut room) = (wait.is_zero(), None);
+        let look = loop {
+            let changes = watch_changes(&found);
+            let look = Look::at(&self.core, &request, &found, room.take(), expired).await;
+            if look.is_enough() || expired {
+                break look;
+            }
+            let lacking_bytes = look.lacking_bytes;
+            // These records are read again after the wait, so other fetches can use their room meanwhile.
+            drop(look);
+            let lacking_room = async {
+                match lacking_bytes {
+                    Some(bytes) => self.core.answer_room.wait(bytes).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                found_room = lacking_room => room = Some(found_room),
+                // A fetch that waits for room keeps its place in the queue.
+                () = changes, if lacking_bytes.is_none() => {}
+                () = &mut end => expired = true,
+                () = self.core.draining.cancelled() => expired = true,
+            }
+        };
+        self.core.metrics.fetch_bytes.inc_by(look.bytes as u64);
+        let replies = self.confirm_owners(&request, look).await;
+        for failure in replies
+            .iter()
+            .filter_map(|reply| reply.outcome.as_ref().err())
+        {
+            self.core.metrics.failed("fetch", failure);
+        }
+        Ok(replies)
+    }
+
+    /// Refuses a member that is known here to own the partition no more. Tokens only grow, so
+    /// metadata that is behind never refuses an owner.
+    fn check_owner(&self, part: &FetchPart) -> Result<(), Failure> {
+        let Some(owner) = &part.owner else {
+            return Ok(());
+        };
+        let state = self.core.metadata.state();
+        match state.token(&owner.group, &part.key) {
+            Some(token) if token > owner.token => Err(fenced_token(owner.token, Some(token))),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Takes records back out of the answer where the member is not the owner for certain.
+    async fn confirm_owners(&self, request: &Fetch, look: Look) -> Vec<PartitionRead> {
+        let mut replies = look.replies;
+        let owned = |reply: &PartitionRead| reply.outcome.as_ref().is_ok_and(|b| !b.is_empty());
+        let asked = request.parts.iter().zip(&replies);
+        if !asked
+            .into_iter()
+            .any(|(part, reply)| part.owner.is_some() && owned(reply))
+        {
+            return replies;
+        }
+        let confirmed = self.core.confirmer.confirm(CONFIRM).await;
+        for (part, reply) in request.parts.iter().zip(&mut replies) {
+            let Some(owner) = part.owner.as_ref().filter(|_| owned(reply)) else {
+                continue;
+            };
+            let token = confirmed
+                .as_ref()
+                .map(|state| state.token(&owner.group, &part.key));
+            match token {
+                Ok(Some(token)) if token == owner.token => {}
+                Ok(current) => reply.outcome = Err(fenced_token(owner.token, current)),
+                Err(failure) => reply.outcome = Err((*failure).clone()),
+            }
+        }
+        replies
+    }
+}
+
+/// Resolves when one of the partitions may answer differently than now.
+fn watch_changes(
+    found: &[Result<Arc<Partition>, Failure>],
+) -> impl Future<Output = ()> + Send + use<> {
+    let changes: FuturesUnordered<_> = found
+        .iter()
+        .flatten()
+        .flat_map(|partition| {
+            let mut high_watermark = partition.log().watch_high_watermark();
+            let mut role = partition.raft().watch_role();
+            high_watermark.mark_unchanged();
+            role.mark_unchanged();
+            // An error means that the replica closed, which is a change as well.
+            [
+                Either::Left(async move { drop(high_watermark.changed().await) }),
+                Either::Right(async move { drop(role.changed().await) }),
+            ]
+        })
+        .collect();
+    async move {
+        let mut changes = changes;
+        if changes.next().await.is_none() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// A failed read in the words of the client protocol.
+pub(crate) fn read_failure(partition: &Partition, error: &ReadError) -> Failure {
+    match error {
+        ReadError::OffsetOutOfRange { .. } | ReadError::Purged { .. } => {
+            ErrorCode::OffsetOutOfRange.into()
+        }
+        ReadError::Gap { .. } => ErrorCode::OffsetNotAvailable.into(),
+        ReadError::Damaged(_) | ReadError::Io { .. } => {
+            let (topic, index) = (&partition.topic, partition.key.partition);
+            tracing::error!(%topic, partition = %index, %error, "read failed");
+            let raft = partition.raft();
+            // Other replicas have what this disk lost, and one of them will take over as leader.
+            if raft.withdraw_damaged() && raft.voters().len() > 1 {
+                return ErrorCode::NotLeader.into();
+            }
+            ErrorCode::StorageFailed.into()
+        }
+    }
+}

@@ -1,0 +1,411 @@
+//! One coordinator's tenure: from gaining the leadership of an offsets partition to losing it.
+//!
+//! The coordinator first commits its epoch to metadata, so that no earlier coordinator can change anything.
+//! Only then does it read the groups, and it fences each before it answers a member. The membership in memory
+//! is lost with the leadership; the next coordinator restores it from metadata.
+
+mod loaded_groups;
+mod members;
+mod proposal;
+mod report;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_group::{Action, Event, StandaloneCommits, Ticket, TopicShape, Topics, offsets};
+use floe_metadata::{Command, LayoutChanges, LayoutCursor, Refusal, State, offsets_partition_of};
+use floe_model::{ErrorCode, GroupName, LeaderEpoch, MembershipKind, TopicId, TopicName};
+use floe_rpc::Failure;
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::mpsc;
+
+use self::loaded_groups::LoadedGroups;
+use self::members::Occupancy;
+use crate::core::{CoordinatorRequest, Core, METADATA_TIMEOUT, MemberReply, OffsetsReplica, Reply};
+use crate::metadata::ProposalError;
+
+/// Runs one tenure after the other. Runs until it is dropped.
+pub(crate) async fn run(
+    core: Arc<Core>,
+    replica: Arc<OffsetsReplica>,
+    mut asks: mpsc::Receiver<CoordinatorRequest>,
+) {
+    let mut role = replica.raft.watch_role();
+    loop {
+        let serving = role.borrow_and_update().serving_epoch();
+        let Some(epoch) = serving else {
+            tokio::select! {
+                changed = role.changed() => if changed.is_err() { return },
+                Some(ask) = asks.recv() => ask.refuse(ErrorCode::NotCoordinator),
+            }
+            continue;
+        };
+        let over = async {
+            // An error means that the replica closed.
+            drop(
+                role.wait_for(|role| role.serving_epoch() != Some(epoch))
+                    .await,
+            );
+        };
+        tokio::select! {
+            () = over => {}
+            end = serve(&core, &replica, epoch, &mut asks) => match end {
+                // Wait until this replica learns that it no longer leads.
+                End::Fenced => {
+                    let over = role.wait_for(|role| role.serving_epoch() != Some(epoch));
+                    refuse_until(over, &mut asks).await;
+                }
+                End::Again => {}
+                End::Closed => return,
+            }
+        }
+    }
+}
+
+async fn refuse_until<T>(
+    over: impl Future<Output = T>,
+    asks: &mut mpsc::Receiver<CoordinatorRequest>,
+) {
+    tokio::pin!(over);
+    loop {
+        tokio::select! {
+            _ = &mut over => return,
+            Some(ask) = asks.recv() => ask.refuse(ErrorCode::NotCoordinator),
+        }
+    }
+}
+
+/// Why a tenure ended while the replica still leads.
+enum End {
+    /// Metadata knows a newer coordinator.
+    Fenced,
+    /// A proposal was superseded. Committing the epoch again shows whether the whole tenure was.
+    Again,
+    /// The mailbox is closed.
+    Closed,
+}
+
+/// Commits this coordinator's epoch, then coordinates until it learns that another node may have taken over.
+async fn serve(
+    core: &Arc<Core>,
+    replica: &Arc<OffsetsReplica>,
+    epoch: LeaderEpoch,
+    asks: &mut mpsc::Receiver<CoordinatorRequest>,
+) -> End {
+    if !commit_epoch(core, replica.index, epoch, asks).await {
+        return End::Fenced;
+    }
+    let mut tenure = Tenure::begin(core, replica, epoch);
+    let mut metadata = core.metadata.clone();
+    loop {
+        let deadline = tenure.groups.next_deadline_ms();
+        tokio::select! {
+            biased;
+            Some((group, event)) = tenure.proposals.next() => tenure.tell(&group, event),
+            ask = asks.recv() => match ask {
+                Some(ask) => tenure.ask(ask),
+                None => return End::Closed,
+            },
+            state = metadata.changed() => tenure.metadata_changed(&state),
+            () = sleep_until(core, deadline) => tenure.tick(),
+        }
+        if tenure.is_over {
+            return End::Again;
+        }
+    }
+}
+
+/// Commits the coordinator's epoch to metadata, and returns whether metadata accepted it.
+async fn commit_epoch(
+    core: &Core,
+    offsets_partition: u32,
+    epoch: LeaderEpoch,
+    asks: &mut mpsc::Receiver<CoordinatorRequest>,
+) -> bool {
+    let command = Command::CoordinatorEpoch {
+        offsets_partition,
+        epoch,
+    };
+    loop {
+        let proposed = core.controller.propose(&command, METADATA_TIMEOUT);
+        tokio::pin!(proposed);
+        let outcome = loop {
+            tokio::select! {
+                outcome = &mut proposed => break outcome,
+                Some(ask) = asks.recv() => ask.refuse(ErrorCode::CoordinatorLoading),
+            }
+        };
+        match outcome {
+            Ok(_) => return true,
+            Err(ProposalError::Refused(Refusal::CoordinatorFenced { .. })) => return false,
+            Err(error) => {
+                tracing::warn!(offsets_partition, %error, "the coordinator's epoch is not committed yet");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+}
+
+async fn sleep_until(core: &Core, deadline_ms: Option<u64>) {
+    match deadline_ms {
+        Some(deadline_ms) => {
+            let left_ms = deadline_ms.saturating_sub(now_ms(core));
+            tokio::time::sleep(Duration::from_millis(left_ms)).await;
+        }
+        None => std::future::pending().await,
+    }
+}
+
+fn now_ms(core: &Core) -> u64 {
+    u64::try_from(core.env.clock.now().as_millis()).unwrap_or(u64::MAX)
+}
+
+struct Tenure {
+    core: Arc<Core>,
+    replica: Arc<OffsetsReplica>,
+    epoch: LeaderEpoch,
+    groups: LoadedGroups,
+    layout: LayoutCursor,
+    /// What was asked of metadata and the offsets log, by group.
+    proposals: FuturesUnordered<BoxFuture<'static, (GroupName, Event)>>,
+    /// Commits from non-members, which wait until their group is certainly empty.
+    standalone: BTreeMap<GroupName, Vec<Reply<()>>>,
+    /// Questions of members that are not answered yet.
+    waiting: BTreeMap<Ticket, MemberReply>,
+    next_ticket: u64,
+    is_over: bool,
+}
+
+impl Tenure {
+    /// Reads what the former coordinator left. Groups with members are loaded at once, so that members that
+    /// died with it time out; the other groups are loaded on first use.
+    fn begin(core: &Arc<Core>, replica: &Arc<OffsetsReplica>, epoch: LeaderEpoch) -> Self {
+        let state = core.metadata.state();
+        let mut tenure = Self {
+            core: Arc::clone(core),
+            replica: Arc::clone(replica),
+            epoch,
+            groups: LoadedGroups::default(),
+            layout: LayoutCursor::default(),
+            proposals: FuturesUnordered::new(),
+            standalone: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            next_ticket: 0,
+            is_over: false,
+        };
+        tenure.follow_topics(&state);
+        let mine = |name: &GroupName| offsets_partition_of(name) == replica.index;
+        for (name, record) in state.groups().filter(|(name, _)| mine(name)) {
+            if !record.members.is_empty() {
+                tenure.take_up(name, record.kind, &state);
+            }
+        }
+        tenure.forget_topics(replica.topics_gone_from(&state));
+        tenure
+    }
+
+    /// Drops the offsets of deleted topics. A client that committed for a topic saw it created, so metadata
+    /// had it before this tenure began: a topic that is missing here will not appear later.
+    fn forget_topics(&self, topic_ids: BTreeSet<TopicId>) {
+        if topic_ids.is_empty() {
+            return;
+        }
+        let (replica, epoch) = (Arc::clone(&self.replica), self.epoch);
+        self.core.spawn_until_stop(async move {
+            let command = offsets::Command::ForgetTopics { topic_ids };
+            if let Err(failure) = replica.command(epoch, &command).await {
+                // The next coordinator does it.
+                tracing::debug!(%failure, "offsets of deleted topics are kept for now");
+            }
+        });
+    }
+
+    fn tick(&mut self) {
+        for name in self.groups.due(now_ms(&self.core)) {
+            self.tell(&name, Event::Tick);
+            self.let_go(&name);
+        }
+    }
+
+    /// Passes an event to a group and carries out its actions. The group may have been forgotten meanwhile.
+    fn tell(&mut self, name: &GroupName, event: Event) {
+        let Some(actions) = self.groups.on_event(name, now_ms(&self.core), event) else {
+            return;
+        };
+        self.act(name, actions);
+        self.answer_standalone(name);
+    }
+
+    fn act(&mut self, name: &GroupName, actions: Vec<Action>) {
+        for action in actions {
+            let (core, replica) = (Arc::clone(&self.core), Arc::clone(&self.replica));
+            let (name, epoch) = (name.clone(), self.epoch);
+            match action {
+                Action::Answer(ticket, answer) => {
+                    if let Some(reply) = self.waiting.remove(&ticket) {
+                        // The member may have stopped waiting.
+                        drop(reply.send(Ok(answer)));
+                    }
+                }
+                Action::Propose(proposed) => self.proposals.push(Box::pin(async move {
+                    let event = proposal::propose(&core, name.clone(), epoch, proposed).await;
+                    (name, event)
+                })),
+                Action::Fence(fence) => self.proposals.push(Box::pin(async move {
+                    (name, proposal::fence(&replica, epoch, fence).await)
+                })),
+                Action::ReadRecord => self.proposals.push(Box::pin(async move {
+                    let event = proposal::read(&core, &name).await;
+                    (name, event)
+                })),
+                Action::Close => self.is_over = true,
+            }
+        }
+    }
+
+    fn metadata_changed(&mut self, state: &State) {
+        let index = self.replica.index;
+        let newest = state
+            .offsets_partition(index)
+            .map(|one| one.coordinator_epoch);
+        if newest.is_some_and(|newest| newest > self.epoch) {
+            self.is_over = true;
+            return;
+        }
+        if !self.layout.is_at(state) {
+            self.follow_topics(state);
+        }
+    }
+
+    /// Applies the topics that were created, grown or deleted since the last call.
+    fn follow_topics(&mut self, state: &State) {
+        let mut topics = Topics::clone(self.groups.topics());
+        let mut names: Vec<TopicName> = match self.layout.advance(state) {
+            LayoutChanges::Unknown => {
+                let present = state.topics().map(|topic| &topic.name);
+                topics.keys().chain(present).cloned().collect()
+            }
+            LayoutChanges::Only { topics, .. } => topics.into_values().collect(),
+        };
+        self.core.count_examined(names.len());
+        let mut deleted = BTreeSet::new();
+        names.retain(|name| {
+            let (former, shape) = (topics.get(name).copied(), shape_of(state, name));
+            let former_id = former.map(|former| former.topic_id);
+            deleted.extend(former_id.filter(|id| state.topic(id).is_none()));
+            if let Some(shape) = shape {
+                topics.insert_mut(name.clone(), shape);
+            } else {
+                topics.remove_mut(name);
+            }
+            former != shape
+        });
+        self.forget_topics(deleted);
+        if names.is_empty() {
+            return;
+        }
+        let affected = self.groups.set_topics(topics, &names);
+        self.core.count_examined(affected.len());
+        for name in affected {
+            self.tell(&name, Event::Tick);
+        }
+    }
+
+    fn ask(&mut self, ask: CoordinatorRequest) {
+        match ask {
+            CoordinatorRequest::Member {
+                group,
+                question,
+                reply,
+            } => self.ask_group(&group, *question, reply),
+            CoordinatorRequest::Standalone { group, reply } => self.standalone(&group, reply),
+            CoordinatorRequest::Describe { group, reply } => {
+                drop(reply.send(self.describe(&group)))
+            }
+            CoordinatorRequest::Readership {
+                group,
+                topics,
+                reply,
+            } => drop(reply.send(self.readership(&group, &topics))),
+            CoordinatorRequest::List { reply } => drop(reply.send(Ok(self.list()))),
+            CoordinatorRequest::Forget { group } => {
+                // A member that joined meanwhile learns the new generation when it is refused.
+                if self.is_vacant(&group) {
+                    self.groups.remove(&group);
+                }
+            }
+        }
+    }
+
+    fn is_vacant(&self, name: &GroupName) -> bool {
+        let group = self.groups.get(name);
+        group.is_some_and(|group| group.is_vacant())
+    }
+
+    /// Forgets an empty group that only this tenure knows, so that a refused join
+    /// leaves nothing behind.
+    fn let_go(&mut self, name: &GroupName) {
+        if self.is_vacant(name) && !self.standalone.contains_key(name) && !self.is_recorded(name) {
+            self.groups.remove(name);
+        }
+    }
+
+    /// Whether metadata, the offsets log or this tenure knows the group.
+    fn is_known(&self, name: &GroupName) -> bool {
+        self.groups.contains(name) || self.is_recorded(name)
+    }
+
+    fn is_recorded(&self, name: &GroupName) -> bool {
+        self.core.metadata.state().group(name).is_some()
+            || self.replica.state.lock().fenced(name).is_some()
+    }
+
+    /// Loads the group with the kind that it had last, unless it is loaded already.
+    fn find_as_it_is(&mut self, name: &GroupName) -> Result<(), Failure> {
+        if self.groups.contains(name) {
+            return Ok(());
+        }
+        let state = self.core.metadata.state();
+        // Kafka treats a group that only stores offsets as a classic group without a type.
+        let kind = state
+            .group(name)
+            .map_or(MembershipKind::Classic, |record| record.kind);
+        self.find(name, kind).map_err(|occupancy| match occupancy {
+            Occupancy::Members => ErrorCode::InvalidRequest.into(),
+            Occupancy::Settling => ErrorCode::CoordinatorLoading.into(),
+        })
+    }
+
+    fn standalone(&mut self, name: &GroupName, reply: Reply<()>) {
+        // A deletion whose caller stopped waiting leaves a membership whose fence is gone, so drop it first.
+        self.let_go(name);
+        if let Err(failure) = self.find_as_it_is(name) {
+            return drop(reply.send(Err(failure)));
+        }
+        self.standalone.entry(name.clone()).or_default().push(reply);
+        self.tell(name, Event::PrepareStandalone);
+    }
+
+    fn answer_standalone(&mut self, name: &GroupName) {
+        let Some(group) = self.groups.get(name) else {
+            return;
+        };
+        let outcome = match group.standalone_commits() {
+            StandaloneCommits::Pending => return,
+            StandaloneCommits::Ready => Ok(()),
+            StandaloneCommits::HasMembers => Err(Failure::from(ErrorCode::GroupNotEmpty)),
+        };
+        for reply in self.standalone.remove(name).into_iter().flatten() {
+            drop(reply.send(outcome.clone()));
+        }
+    }
+}
+
+fn shape_of(state: &State, name: &TopicName) -> Option<TopicShape> {
+    state.topic_named(name).map(|topic| TopicShape {
+        topic_id: topic.topic_id,
+        partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
+    })
+}

@@ -1,0 +1,77 @@
+//! How far groups are behind, for tools that look at many at once.
+//!
+//! Positions are what this coordinator has applied, without asking a majority: a look every few seconds
+//! must cost little.
+
+use floe_model::GroupName;
+use floe_rpc::{Failure, GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
+
+use crate::Broker;
+use crate::groups::offsets::committed;
+use crate::groups::wire_phase;
+use crate::list_offsets::search::time_of;
+
+/// Positions in one page, but for those of its last group: they must fit a frame.
+const POSITIONS_MAX: usize = 50_000;
+
+impl Broker {
+    /// Positions of the groups that this node coordinates and that `is_shown` allows. Hidden groups are
+    /// filtered out before paging, so they cause no empty page.
+    ///
+    /// # Errors
+    /// The node is stopping or takes a coordinator over.
+    pub async fn group_positions(
+        &self,
+        request: PositionsRequest,
+        is_shown: impl Fn(&GroupName) -> bool + Send + Sync,
+    ) -> Result<PositionsPage, Failure> {
+        let PositionsRequest { groups, after } = request;
+        let is_wanted = |group: &GroupName| {
+            let is_behind = after.as_ref().is_none_or(|after| group > after);
+            is_behind
+                && groups.as_ref().is_none_or(|groups| groups.contains(group))
+                && is_shown(group)
+        };
+        let listed = self.listed_groups().await?;
+        let mut wanted = listed.into_iter().filter(|one| is_wanted(&one.group));
+        let mut page = PositionsPage {
+            groups: Vec::new(),
+            has_more: false,
+        };
+        let mut positions = 0;
+        while positions < POSITIONS_MAX
+            && let Some(one) = wanted.next()
+        {
+            let (replica, _) = self.core.coordinators.of(&one.group)?;
+            let active_at_ms = replica.state.lock().aging_since_ms(&one.group);
+            let offsets = committed(&replica, &one.group);
+            positions += 1 + offsets.len();
+            page.groups.push(GroupPositions {
+                phase: wire_phase(one.state),
+                members: u32::try_from(one.members).unwrap_or(u32::MAX),
+                active_at_ms,
+                offsets,
+                group: one.group,
+            });
+        }
+        page.has_more = wanted.next().is_some();
+        Ok(page)
+    }
+
+    /// When records of partitions that this node leads were made.
+    ///
+    /// # Errors
+    /// The whole request was refused.
+    pub async fn record_times(&self, request: RecordTimes) -> Result<Vec<RecordTime>, Failure> {
+        self.check_serving()?;
+        let mut times = Vec::with_capacity(request.places.len());
+        for (key, offset) in request.places {
+            let outcome = match self.led(key).await {
+                Ok((partition, _)) => time_of(&partition, offset).await,
+                Err(failure) => Err(failure),
+            };
+            times.push(RecordTime { key, outcome });
+        }
+        Ok(times)
+    }
+}

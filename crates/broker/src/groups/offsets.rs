@@ -1,0 +1,266 @@
+//! Offsets that groups committed. All kinds of groups share them: whoever passes the fence of the group
+//! stores them, and anybody reads them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use floe_group::offsets::{self, CommittedOffset, Committer, OffsetCommit};
+use floe_group::{Answer, Claim, Question, Refusal};
+use floe_model::{ErrorCode, GroupName, LeaderEpoch, Offset, TopicIdPartition};
+use floe_rpc::{CommitOffsets, Failure, FetchOffsets};
+
+use crate::Broker;
+use crate::core::{OffsetsReplica, Readership};
+use crate::groups::check_known;
+use crate::groups::lost_offsets::{check_token_holder, limit_to_log};
+use crate::groups::members::{GroupFailure, ask, unexpected};
+
+/// Epoch on the wire that stands for none.
+const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
+/// How often a commit is tried while its group rebalances.
+const COMMIT_TRIES: u32 = 3;
+
+/// Who commits to a group of Kafka's.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Claimant {
+    /// A committer that is not a member; allowed only while the group is empty.
+    Standalone,
+    /// A member.
+    Member(Claim),
+}
+
+impl Broker {
+    /// Stores offsets of a native group, all or none: one token that is not the owner's refuses the whole
+    /// commit.
+    ///
+    /// # Errors
+    /// The committer is not who may commit, another node coordinates, or time is up.
+    pub async fn commit_offsets(&self, request: CommitOffsets) -> Result<(), Failure> {
+        self.check_serving()?;
+        let (replica, epoch) = self.core.coordinators.of(&request.group)?;
+        let committer = if request.member_id.is_empty() {
+            replica.standalone(request.group.clone()).await?;
+            Committer::Standalone
+        } else {
+            check_token_holder(&replica.state.lock(), &request)?;
+            let number = request.number;
+            Committer::Owner { number }
+        };
+        let commit = |(one, token): (floe_rpc::CommittedOffset, _)| OffsetCommit {
+            partition: one.key,
+            committed: CommittedOffset {
+                offset: one.offset,
+                leader_epoch: Some(one.leader_epoch).filter(|epoch| epoch.0 >= 0),
+                metadata: String::new(),
+            },
+            token,
+        };
+        let command = offsets::Command::Commit {
+            group: request.group,
+            committer,
+            at_ms: self.core.clock.wall_ms(),
+            offsets: request.offsets.into_iter().map(commit).collect(),
+        };
+        let offsets::OffsetsEffect::Done = replica.command(epoch, &command).await?;
+        Ok(())
+    }
+
+    /// Stores offsets of a group of Kafka's kinds, all or none.
+    ///
+    /// # Errors
+    /// The committer may not, another node coordinates, or time is up.
+    pub async fn store_offsets(
+        &self,
+        group: GroupName,
+        claimant: Claimant,
+        offsets: Vec<(TopicIdPartition, CommittedOffset)>,
+    ) -> Result<(), GroupFailure> {
+        self.check_serving()?;
+        let (replica, epoch) = self.core.coordinators.of(&group)?;
+        let commit = |(partition, mut committed)| {
+            limit_to_log(&self.core, &group, &partition, &mut committed);
+            OffsetCommit {
+                partition,
+                committed,
+                token: None,
+            }
+        };
+        let offsets: Vec<_> = offsets.into_iter().map(commit).collect();
+        let mut command = offsets::Command::Commit {
+            committer: committer(&replica, &group, &claimant, &offsets).await?,
+            group,
+            at_ms: self.core.clock.wall_ms(),
+            offsets,
+        };
+        let mut tries_left = COMMIT_TRIES;
+        loop {
+            let Err(failure) = replica.command(epoch, &command).await else {
+                return Ok(());
+            };
+            let offsets::Command::Commit {
+                group,
+                committer: right @ Committer::Consumer { .. },
+                offsets,
+                ..
+            } = &mut command
+            else {
+                return Err(failure.into());
+            };
+            tries_left -= 1;
+            if failure.code != ErrorCode::IllegalGeneration || tries_left == 0 {
+                return Err(consumer_refusal(failure));
+            }
+            // The fence moved on between the coordinator's look and the log's: only the coordinator
+            // knows whether the member has its partitions still.
+            *right = committer(&replica, group, &claimant, offsets).await?;
+        }
+    }
+
+    /// Reads stored offsets for a native client, linearizably.
+    ///
+    /// # Errors
+    /// Another node coordinates.
+    pub async fn fetch_offsets(
+        &self,
+        request: FetchOffsets,
+    ) -> Result<Vec<floe_rpc::CommittedOffset>, Failure> {
+        self.check_serving()?;
+        let (replica, _) = self.core.coordinators.of(&request.group)?;
+        replica.read_index().await?;
+        let wanted: Option<BTreeSet<TopicIdPartition>> =
+            request.partitions.map(|keys| keys.into_iter().collect());
+        let mut committed = committed(&replica, &request.group);
+        committed.retain(|one| wanted.as_ref().is_none_or(|ids| ids.contains(&one.key)));
+        Ok(committed)
+    }
+
+    /// Reads all stored offsets of a group, linearizably.
+    ///
+    /// # Errors
+    /// Another node coordinates.
+    pub async fn stored_offsets(
+        &self,
+        group: &GroupName,
+    ) -> Result<BTreeMap<TopicIdPartition, CommittedOffset>, Failure> {
+        self.check_serving()?;
+        let (replica, _) = self.core.coordinators.of(group)?;
+        replica.read_index().await?;
+        let state = replica.state.lock();
+        let stored = state.committed_by(group);
+        Ok(stored.map(|(id, stored)| (*id, stored.clone())).collect())
+    }
+
+    /// Whether a member may read the offsets of its group: of a consumer group only in its
+    /// epoch, of others always.
+    ///
+    /// # Errors
+    /// It is no member, not in that epoch, or another node coordinates.
+    pub async fn check_offsets_reader(
+        &self,
+        group: GroupName,
+        claim: Claim,
+    ) -> Result<(), GroupFailure> {
+        self.check_serving()?;
+        let (replica, _) = self.core.coordinators.of(&group)?;
+        ask(&replica, group, Question::ReadOffsets(claim)).await?;
+        Ok(())
+    }
+
+    /// Which of `topics` members of a group read.
+    ///
+    /// # Errors
+    /// There is no such group, its members are no consumers, or another node coordinates.
+    pub async fn readership(
+        &self,
+        group: GroupName,
+        topics: Vec<String>,
+    ) -> Result<Readership, Failure> {
+        let (replica, _) = self.core.coordinators.of(&group)?;
+        check_known(&self.core, &replica, &group)?;
+        replica.readership(group, topics).await
+    }
+
+    /// Forgets offsets of a group, of partitions that by its readership no member reads.
+    ///
+    /// # Errors
+    /// The members' subscriptions changed meanwhile, or another node coordinates.
+    pub async fn delete_offsets(
+        &self,
+        group: GroupName,
+        readership: &Readership,
+        partitions: BTreeSet<TopicIdPartition>,
+    ) -> Result<(), Failure> {
+        self.check_serving()?;
+        let (replica, epoch) = self.core.coordinators.of(&group)?;
+        let command = match readership.generation {
+            Some(generation) => offsets::Command::DeleteUnread {
+                group,
+                generation,
+                partitions,
+            },
+            None => {
+                replica.standalone(group.clone()).await?;
+                offsets::Command::DeleteOffsets { group, partitions }
+            }
+        };
+        match replica.command(epoch, &command).await {
+            Ok(offsets::OffsetsEffect::Done) => Ok(()),
+            // The group rebalances.
+            Err(failure) if failure.code == ErrorCode::IllegalGeneration => {
+                Err(ErrorCode::CoordinatorLoading.into())
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+/// By what right somebody commits these offsets, as the coordinator sees it.
+async fn committer(
+    replica: &OffsetsReplica,
+    group: &GroupName,
+    claimant: &Claimant,
+    offsets: &[OffsetCommit],
+) -> Result<Committer, GroupFailure> {
+    let group = group.clone();
+    match claimant {
+        Claimant::Standalone => match replica.standalone(group).await {
+            Ok(()) => Ok(Committer::Standalone),
+            Err(failure) if failure.code == ErrorCode::GroupNotEmpty => {
+                Err(Refusal::UnknownMember.into())
+            }
+            Err(failure) => Err(failure.into()),
+        },
+        Claimant::Member(claim) => {
+            let partitions = offsets.iter().map(|one| one.partition).collect();
+            match ask(replica, group, Question::Commit(claim.clone(), partitions)).await? {
+                Answer::Commit(committer) => Ok(committer),
+                answer => Err(unexpected(&answer)),
+            }
+        }
+    }
+}
+
+/// The fence moved on between the coordinator's look and the log's.
+fn consumer_refusal(failure: Failure) -> GroupFailure {
+    match failure.code {
+        ErrorCode::IllegalGeneration => Refusal::StaleMemberEpoch.into(),
+        ErrorCode::UnknownMember => Refusal::UnknownMember.into(),
+        _ => failure.into(),
+    }
+}
+
+/// What a group committed, in the words of the native protocol.
+pub(crate) fn committed(
+    replica: &OffsetsReplica,
+    group: &GroupName,
+) -> Vec<floe_rpc::CommittedOffset> {
+    let state = replica.state.lock();
+    // Kafka clients store negative offsets to start over. Those are not positions in a log, so leave them out.
+    let places = state.committed_by(group);
+    let places = places.filter(|(_, stored)| stored.offset >= Offset::ZERO);
+    let listed = places.map(|(id, stored)| floe_rpc::CommittedOffset {
+        key: *id,
+        offset: stored.offset,
+        leader_epoch: stored.leader_epoch.unwrap_or(NO_EPOCH),
+    });
+    listed.collect()
+}

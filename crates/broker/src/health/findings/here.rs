@@ -1,0 +1,214 @@
+//! What is wrong with this node: its disk, its replicas, and what it was sent.
+
+use std::sync::atomic::Ordering;
+
+use floe_access::Phase;
+use floe_env::{CertificateState, Port};
+use floe_journal::StoreStatus;
+use floe_metadata::State;
+use floe_model::{NodeId, RaftGroupId};
+
+use super::finding::{Finding, Names};
+use super::groups::name_of;
+use crate::core::Core;
+use crate::lifecycle::seeds;
+
+/// A disk should have a fifth of its room left.
+const USED_PERCENT_MAX: u64 = 80;
+/// A record may be dated so far ahead of its broker: clients' clocks differ.
+const AHEAD_MAX_MS: i64 = 3_600_000;
+const DAY_MS: i64 = 86_400_000;
+/// A certificate should last so long.
+const CERTIFICATE_DAYS_MIN: i64 = 30;
+
+pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
+    let node = core.config.node_id;
+    let mut findings = Vec::new();
+    let status = core.journal.status().borrow().clone();
+    let store = look_at_store(node, core.led_partitions() > 0, &status);
+    findings.extend(store.or_else(|| {
+        let disk = core.disk_use();
+        look_at_disk(node, disk.size_bytes, disk.free_bytes)
+    }));
+    findings.extend(look_at_damage(core, state));
+    findings.extend(look_at_dates(core));
+    findings.extend(look_at_offsets(core));
+    let awaited = seeds::awaited(core).into_iter();
+    findings.extend(awaited.map(|awaited| Finding::WaitingForSeed { node, awaited }));
+    let unresolved = core.health.unresolved_peers.lock().clone().into_iter();
+    findings.extend(unresolved.map(|(peer, name)| Finding::PeerUnresolved { node, peer, name }));
+    let has_back_pressure = core.health.has_back_pressure.load(Ordering::Relaxed);
+    findings.extend(has_back_pressure.then_some(Finding::BackPressure(node)));
+    let is_in_memory = core.env.vfs.is_in_memory(&core.config.data_dir);
+    findings.extend(is_in_memory.then_some(Finding::DataInMemory(node)));
+    let difference = core.clock.difference();
+    findings.extend(difference.map(|difference| Finding::ClockOff { node, difference }));
+    // The console of a closed cluster asks for a login.
+    let is_exposed = core.config.is_console_exposed && state.access().phase() != Phase::Closed;
+    findings.extend(is_exposed.then_some(Finding::ConsoleExposed(node)));
+    let peer_tls = core.env.net.tls(Port::Peer);
+    let is_unencrypted = peer_tls.is_some_and(|tls| !tls.is_offered());
+    findings.extend(is_unencrypted.then_some(Finding::PeerUnencrypted(node)));
+    let now_ms = core.env.clock.wall_ms();
+    for shown in core.env.net.certificates() {
+        findings.extend(look_at_certificate(node, shown, now_ms));
+    }
+    findings
+}
+
+fn look_at_store(node: NodeId, leads: bool, status: &StoreStatus) -> Option<Finding> {
+    match status {
+        StoreStatus::Healthy => None,
+        StoreStatus::Full { disk: true, .. } => Some(Finding::DiskFull { node, leads }),
+        StoreStatus::Full { disk: false, .. } => Some(Finding::JournalFull { node, leads }),
+        StoreStatus::Poisoned { .. } => Some(Finding::StoreFailed(node)),
+    }
+}
+
+fn look_at_disk(node: NodeId, size_bytes: u64, free_bytes: u64) -> Option<Finding> {
+    let used_bytes = size_bytes.saturating_sub(free_bytes);
+    // A size of zero is one that the system does not tell.
+    let used_percent = used_bytes / (size_bytes / 100).max(1);
+    (used_percent >= USED_PERCENT_MAX).then_some(Finding::DiskFilling {
+        node,
+        used_percent,
+        free_bytes,
+    })
+}
+
+fn look_at_certificate(node: NodeId, shown: CertificateState, now_ms: i64) -> Vec<Finding> {
+    let days_left = shown.ends_at_ms.saturating_sub(now_ms).div_euclid(DAY_MS);
+    let file = shown.file;
+    let ends = (days_left < CERTIFICATE_DAYS_MIN).then_some(Finding::CertificateEnds {
+        node,
+        file,
+        days_left,
+    });
+    let kept = shown
+        .fault
+        .map(|fault| Finding::CertificateKept { node, fault });
+    ends.into_iter().chain(kept).collect()
+}
+
+/// The peers of a damaged replica replace it where they are a majority without it.
+fn look_at_damage(core: &Core, state: &State) -> Vec<Finding> {
+    let node = core.config.node_id;
+    let is_replaced = |group: RaftGroupId| {
+        let Some(set) = state.replica_set(group) else {
+            return true;
+        };
+        let others = set.replicas.iter().filter(|one| one.node_id != node);
+        let whole = others.filter(|one| !state.is_damaged(one.replica_id));
+        2 * whole.count() > set.replicas.len()
+    };
+    let (mut replicas, mut groups) = (0, Names::default());
+    for (group, _) in core.journal.damaged_groups() {
+        match is_replaced(group) {
+            true => replicas += 1,
+            false => groups.add(|| name_of(state, group)),
+        }
+    }
+    let replaced = (replicas > 0).then_some(Finding::ReplicasDamaged { node, replicas });
+    let lost = (!groups.is_empty()).then_some(Finding::RecordsLost { node, groups });
+    lost.into_iter().chain(replaced).collect()
+}
+
+fn look_at_offsets(core: &Core) -> Option<Finding> {
+    let mut groups = Names::default();
+    for group in core.health.groups_beyond_end.lock().iter() {
+        // Group names may contain any character, including control characters.
+        groups.add(|| format!("'{}'", group.as_str().escape_debug()));
+    }
+    let node = core.config.node_id;
+    (!groups.is_empty()).then_some(Finding::OffsetsBeyondEnd { node, groups })
+}
+
+/// Topics led here with records that are dated later than the clock can explain.
+fn look_at_dates(core: &Core) -> Option<Finding> {
+    let limit_ms = core.clock.wall_ms().saturating_add(AHEAD_MAX_MS);
+    let mut topics: Vec<_> = core
+        .partitions
+        .all()
+        .into_iter()
+        .filter(|partition| partition.role().serving_epoch().is_some())
+        .filter(|partition| {
+            let segments = partition.log().segments();
+            segments.iter().any(|one| one.max_timestamp_ms > limit_ms)
+        })
+        .map(|partition| partition.topic.clone())
+        .collect();
+    topics.sort();
+    topics.dedup();
+    let mut names = Names::default();
+    for topic in topics {
+        names.add(|| topic.to_string());
+    }
+    (!names.is_empty()).then_some(Finding::DatedAhead(names))
+}
+
+/// The file system that a node stores on, in bytes; zero where the system does not tell.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DiskUse {
+    pub(crate) size_bytes: u64,
+    pub(crate) free_bytes: u64,
+}
+
+impl Core {
+    pub(crate) fn disk_use(&self) -> DiskUse {
+        let (vfs, dir) = (&self.env.vfs, &self.config.data_dir);
+        DiskUse {
+            size_bytes: vfs.size_bytes(dir).unwrap_or(0),
+            free_bytes: vfs.available_bytes(dir).unwrap_or(0),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use floe_rpc::Severity;
+
+    use super::*;
+
+    #[test]
+    fn a_disk_is_named_from_four_fifths_on() {
+        let node = NodeId(3);
+        assert_eq!(look_at_disk(node, 1000 << 30, 201 << 30), None);
+        let found = look_at_disk(node, 1000 << 30, 200 << 30);
+        assert!(matches!(
+            found,
+            Some(Finding::DiskFilling {
+                used_percent: 80,
+                ..
+            })
+        ));
+        assert_eq!(look_at_disk(node, 0, 0), None, "unknown");
+    }
+
+    #[test]
+    fn a_certificate_is_named_a_month_before_its_end_and_an_error_behind_it() {
+        let shown = |days: i64| CertificateState {
+            file: "node.pem".to_owned(),
+            ends_at_ms: days * DAY_MS,
+            fault: None,
+        };
+        let found = |days| look_at_certificate(NodeId(3), shown(days), 0);
+        assert!(found(30).is_empty());
+        let soon = found(29);
+        assert_eq!(soon[0].severity(), Severity::Warning);
+        assert_eq!(found(-1)[0].severity(), Severity::Error);
+    }
+
+    #[test]
+    fn a_full_journal_is_not_taken_for_a_full_disk() {
+        let node = NodeId(3);
+        let found =
+            |disk, journal, leads| look_at_store(node, leads, &StoreStatus::Full { disk, journal });
+        let journal_full = |leads| Some(Finding::JournalFull { node, leads });
+        assert_eq!(found(false, true, true), journal_full(true));
+        assert_eq!(found(false, true, false), journal_full(false));
+        let disk_full = Some(Finding::DiskFull { node, leads: true });
+        assert_eq!(found(true, true, true), disk_full);
+        assert_eq!(found(true, false, true), disk_full);
+        assert_eq!(look_at_store(node, true, &StoreStatus::Healthy), None);
+    }
+}

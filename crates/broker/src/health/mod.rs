@@ -1,0 +1,188 @@
+//! Which nodes are running and which replicas are in sync, from the health reports of all nodes.
+//!
+//! A node's own failure detector cannot distinguish a failed peer from a broken link, and only a leader knows how
+//! far its followers are. So every node samples what it observes and sends that to its peers (ADR 44).
+//!
+//! Invariants:
+//! - Reports affect only what a node tells clients and operators. Elections and commits never read them.
+//! - A peer vouches for a node only with a report that is newer than this node's own suspicion, so the leader of
+//!   a failed node is not advertised any longer than it would be without reports.
+
+mod back_pressure;
+mod catch_up;
+mod committed_offsets;
+pub(crate) mod findings;
+pub(crate) mod inspection;
+mod log_positions;
+pub(crate) mod metrics;
+mod peer_names;
+pub(crate) mod process_usage;
+mod replica_lag;
+pub(crate) mod status;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use floe_metadata::ReplicaSet;
+use floe_model::NodeId;
+use floe_rpc::{HealthReport, LinkState};
+
+use self::back_pressure::BackPressure;
+pub(crate) use self::log_positions::led_here as log_positions;
+use self::replica_lag::LagTracker;
+use crate::core::Core;
+
+/// Between two samples. Thresholds count samples and not time, so that a pause of this process is not held
+/// against its peers.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Samples without a connection, in addition to the failure detector's timeout, after which a link is down.
+const LINK_DOWN_SAMPLES: u64 = 3;
+/// An older report no longer vouches for a node.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
+
+/// Starts the health checks of a node.
+pub(crate) fn start(core: &Arc<Core>) {
+    core.spawn_until_stop(sample(Arc::clone(core)));
+    core.spawn_until_stop(peer_names::run(Arc::clone(core)));
+    core.spawn_until_stop(catch_up::run(Arc::clone(core)));
+    core.spawn_until_stop(committed_offsets::run(Arc::clone(core)));
+}
+
+/// Keeps this node's own report current. Runs until it is dropped.
+async fn sample(core: Arc<Core>) {
+    let me = core.config.node_id;
+    let mut lag = LagTracker::default();
+    let mut back_pressure = BackPressure::default();
+    let mut disconnected_samples: BTreeMap<NodeId, u64> = BTreeMap::new();
+    let samples_max = LINK_DOWN_SAMPLES + core.config.raft.suspect_after.as_secs();
+    loop {
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        let peers = core.peers().into_iter();
+        disconnected_samples = peers
+            .filter(|&peer| !core.is_connected(peer) && core.is_running(peer))
+            .map(|peer| (peer, disconnected_samples.get(&peer).map_or(1, |n| n + 1)))
+            .collect();
+        let down = disconnected_samples.iter();
+        let down = down.filter(|(_, samples)| **samples >= samples_max);
+        let report = HealthReport {
+            // Filled in when the report is sent.
+            connected: BTreeSet::new(),
+            unreachable: down.map(|(&peer, _)| peer).collect(),
+            lagging: Arc::new(lag.sample(&core)),
+        };
+        let before = core.health.report_of(me);
+        for peer in report.unreachable.difference(&before.unreachable) {
+            let cause = core.link_fault(*peer);
+            tracing::warn!(%peer, %cause, "a peer is running, but this node cannot reach it");
+        }
+        if report != before {
+            core.health.store(me, report, core.env.clock.now());
+            core.health.own_report_changed.notify_one();
+        }
+        let waited_s = core.metrics.throttled.get() + core.raft.waited_for_room_s();
+        let is_sustained = back_pressure.sample(waited_s);
+        let flag = &core.health.has_back_pressure;
+        flag.store(is_sustained, Ordering::Relaxed);
+    }
+}
+
+impl Core {
+    fn peers(&self) -> Vec<NodeId> {
+        self.raft.watch_nodes().borrow().keys().copied().collect()
+    }
+
+    fn is_connected(&self, peer: NodeId) -> bool {
+        self.is_alive(peer) && self.raft.process_at(peer).is_some()
+    }
+
+    /// This node's report, as it is sent to a peer.
+    pub(crate) fn health_report(&self) -> HealthReport {
+        let peers = self.peers().into_iter();
+        HealthReport {
+            connected: peers.filter(|&peer| self.is_connected(peer)).collect(),
+            ..self.health.report_of(self.config.node_id)
+        }
+    }
+
+    /// Whether this node or one of its peers receives heartbeats from `node`. Clients and operators are told this.
+    /// Code that needs to reach the node from here uses `is_alive`.
+    pub(crate) fn is_running(&self, node: NodeId) -> bool {
+        if self.is_alive(node) {
+            return true;
+        }
+        let now = self.env.clock.now();
+        let silence = self.peer_facts.silence(node, now);
+        // By then every peer has noticed a real failure too.
+        let noticed_after = 2 * self.config.raft.suspect_after;
+        let reports = self.health.reports.read();
+        reports.iter().any(|(&witness, received)| {
+            let age = now.saturating_sub(received.received_at);
+            received.report.connected.contains(&node)
+                && age <= REPORT_AGE_MAX
+                && age + noticed_after <= silence
+                && self.is_alive(witness)
+        })
+    }
+
+    /// Whether the replica on `node` lags behind `leader`, or cannot be reached by it.
+    pub(crate) fn is_out_of_sync(
+        &self,
+        set: &ReplicaSet,
+        node: NodeId,
+        leader: Option<NodeId>,
+    ) -> bool {
+        if leader == Some(node) {
+            return false;
+        }
+        // The leader's own report does not cross the broken link.
+        let is_beyond_reach = |leader| !self.is_alive(leader) && self.is_running(leader);
+        if node == self.config.node_id && leader.is_some_and(is_beyond_reach) {
+            return true;
+        }
+        let reports = self.health.reports.read();
+        reports.iter().any(|(&reporter, received)| {
+            let HealthReport {
+                lagging,
+                unreachable,
+                ..
+            } = &received.report;
+            let lags = lagging.contains(&(set.raft_group, node));
+            match leader == Some(reporter) {
+                true => lags || (unreachable.contains(&node) && self.is_alive(reporter)),
+                // The former leader, until its successor has taken a sample.
+                false => lags && self.is_alive(reporter),
+            }
+        })
+    }
+
+    /// Pairs of running nodes of which one cannot reach the other, the lower id first.
+    pub(crate) fn broken_links(&self) -> BTreeSet<(NodeId, NodeId)> {
+        let mut links = BTreeSet::new();
+        for (&from, received) in self.health.reports.read().iter() {
+            if self.is_alive(from) {
+                let peers = received.report.unreachable.iter();
+                links.extend(peers.map(|&to| (from.min(to), from.max(to))));
+            }
+        }
+        links.retain(|&(one, other)| self.is_running(one) && self.is_running(other));
+        links
+    }
+
+    /// Why this node has no working connection to `peer`.
+    pub(crate) fn link_fault(&self, peer: NodeId) -> String {
+        if let Some(name) = self.health.unresolved_peers.lock().get(&peer) {
+            return name.cause.clone();
+        }
+        match self.raft.link_state(peer) {
+            Some(LinkState::Down {
+                refusal: Some(refusal),
+                ..
+            }) => format!("the handshake was refused: {refusal}"),
+            Some(LinkState::Down { refused: true, .. }) => "the connection was refused".to_owned(),
+            Some(LinkState::Down { .. }) | None => "no connection could be established".to_owned(),
+            Some(LinkState::Up { .. }) => "it does not respond".to_owned(),
+        }
+    }
+}

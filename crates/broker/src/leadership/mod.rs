@@ -1,0 +1,123 @@
+//! Follows the roles of this node's replicas and tells the controller which groups it leads.
+//!
+//! Reports are made when a leader can serve, in batches: while one batch is on its way, the next
+//! changes gather. A report that did not get through is made again, if it is still true.
+
+pub(crate) mod counts;
+pub(crate) mod fitness;
+pub(crate) mod transfer;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::{Command, LeaderReport, State};
+use floe_model::RaftGroupId;
+use floe_raft::RoleState;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+
+use crate::NodeFailure;
+use crate::core::{Core, METADATA_TIMEOUT};
+use crate::replicas::reconciler;
+
+/// Most groups in one report.
+const REPORT_GROUPS_MAX: usize = 4096;
+/// Between two attempts after one failed.
+const RETRY: Duration = Duration::from_millis(50);
+
+/// Runs until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    let mut unreported: BTreeSet<RaftGroupId> = BTreeSet::new();
+    // One at a time. Roles are followed meanwhile, so that no outcome waits for a report.
+    let mut reporting = FuturesUnordered::new();
+    loop {
+        let is_waiting = !unreported.is_empty() && reporting.is_empty();
+        let changed = tokio::select! {
+            Some(again) = reporting.next() => again,
+            changed = core.raft.changed() => {
+                for &group in &changed {
+                    role_changed(&core, group);
+                }
+                changed
+            }
+            () = tokio::time::sleep(RETRY), if is_waiting => Vec::new(),
+        };
+        unreported.extend(changed);
+        let state = core.metadata.state();
+        if !reporting.is_empty() || state.formation().is_none() {
+            continue;
+        }
+        let leaders: Vec<_> = unreported
+            .iter()
+            .filter_map(|&group| Some((group, report(&core, &state, group)?)))
+            .take(REPORT_GROUPS_MAX)
+            .collect();
+        if leaders.is_empty() {
+            unreported.clear();
+            continue;
+        }
+        for (group, _) in &leaders {
+            unreported.remove(group);
+        }
+        reporting.push(report_all(&core, leaders));
+    }
+}
+
+/// Returns the groups that are to be reported again.
+async fn report_all(core: &Core, leaders: Vec<(RaftGroupId, LeaderReport)>) -> Vec<RaftGroupId> {
+    let groups = leaders.iter().map(|(group, _)| *group).collect();
+    let command = Command::ReportLeaders { leaders };
+    match core.controller.propose(&command, METADATA_TIMEOUT).await {
+        Ok(_) => Vec::new(),
+        Err(error) => {
+            tracing::warn!(%error, "leaders not reported");
+            tokio::time::sleep(RETRY).await;
+            groups
+        }
+    }
+}
+
+/// A partition that may serve no more lets go of what waits in it: its outcome may never come.
+/// A replica that ended by an error is opened again, or replaced if it is damaged; without
+/// metadata the node is no use.
+fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
+    let role = core.raft.group(group).map(|raft| raft.role());
+    if role.is_some_and(|role| role.state == RoleState::Stopped) && !core.stop.is_cancelled() {
+        let raft = core.raft.group(group);
+        let is_damaged = raft.is_some_and(|raft| raft.log().is_damaged().is_some());
+        if group == RaftGroupId::METADATA {
+            core.fail(match is_damaged {
+                true => NodeFailure::MetadataLost,
+                false => NodeFailure::MetadataStopped,
+            });
+        } else if is_damaged {
+            core.look_again.notify_one();
+        } else {
+            core.spawn_until_stop(reconciler::reopen(Arc::clone(core), group));
+        }
+    }
+    let is_leader = role.is_some_and(|role| role.serving_epoch().is_some());
+    match role {
+        Some(_) => core.role_changes.note(group, is_leader),
+        None => core.role_changes.forget(group),
+    }
+    if is_leader {
+        core.metrics.leader_changes.inc();
+    } else if let Some(partition) = core.partitions.by_group(group) {
+        partition.let_go();
+    }
+}
+
+/// The report for a Raft group, if this node leads it and metadata does not know that yet.
+fn report(core: &Core, state: &State, group: RaftGroupId) -> Option<LeaderReport> {
+    if group == RaftGroupId::METADATA {
+        return None;
+    }
+    let epoch = core.raft.group(group)?.role().serving_epoch()?;
+    let report = LeaderReport {
+        node_id: core.config.node_id,
+        epoch,
+    };
+    (state.replica_set(group)?.leader != Some(report)).then_some(report)
+}

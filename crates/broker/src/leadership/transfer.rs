@@ -1,0 +1,187 @@
+//! Brings leadership to where it belongs: the first replica in a group's order whose node is fit.
+//!
+//! Each leader looks for itself, so that this works without a controller. A node that cannot write hands
+//! over at once what another can lead. One that is to leave does it a few at a time, and so does one that gives
+//! groups back to a node that returned, after a while. Where somebody chose another leader by hand, that
+//! one keeps the group until it is unfit, or until somebody asks for the ordinary leaders again. Invariant:
+//! leadership goes only to a replica that has nearly all of the log, since the group takes no writes while
+//! it moves.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::{ReplicaSet, State};
+use floe_model::{NodeId, RaftGroupId};
+use floe_raft::RaftGroup;
+use futures::future::join;
+
+use crate::cluster::node_facts;
+use crate::core::Core;
+use crate::leadership::fitness::{Fitness, fitness};
+use crate::replicas::reconfiguration::is_caught_up;
+
+/// Between two looks.
+const LOOK: Duration = Duration::from_secs(1);
+/// Between two moves that are not urgent. Each keeps its group from writing for some milliseconds.
+const MOVE_PAUSE: Duration = Duration::from_millis(50);
+/// Where many groups go home, the pauses are shorter: together they take no longer than this.
+const ALL_MOVED_WITHIN: Duration = Duration::from_secs(3);
+/// Groups that a leaving node hands over in one look. Its copies take longer anyway.
+const LEAVING_IN_ONE_LOOK: usize = 20;
+
+/// Runs until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    let mut before = Fitness::Fit;
+    loop {
+        tokio::time::sleep(LOOK).await;
+        let now = fitness(&core);
+        if std::mem::replace(&mut before, now) != now {
+            // Peers must know first, because they give groups back to a node that they take for fit.
+            node_facts::tell(&core).await;
+        }
+        if now != Fitness::Fit {
+            core.chosen_groups.lock().clear();
+        }
+        let moves = moves(&core, now);
+        if moves.is_empty() {
+            continue;
+        }
+        let count = moves.len();
+        let moved = match now {
+            Fitness::Unfit => core.transfer_leaders(moves).await,
+            Fitness::Fit | Fitness::Leaving => one_by_one(&core, now, moves).await,
+        };
+        tracing::info!(count, moved, fitness = ?now, "leaders go where they belong");
+    }
+}
+
+/// Moves one Raft group after the other, so that producers wait for one at a time. A node whose fitness changes
+/// must look again at once.
+async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
+    let count = u32::try_from(moves.len()).unwrap_or(u32::MAX);
+    let pause = MOVE_PAUSE.min(ALL_MOVED_WITHIN / count);
+    let mut moved = 0;
+    for (group, _) in moves {
+        // Since the look, the target may have fallen behind, or somebody may have chosen a leader.
+        let node = place_of(core, &core.metadata.state(), group, begun);
+        let still_due = Vec::from_iter(node.map(|node| (group, node)));
+        let transfer = core.transfer_leaders(still_due);
+        moved += join(transfer, tokio::time::sleep(pause)).await.0;
+        if fitness(core) != begun {
+            break;
+        }
+    }
+    moved
+}
+
+/// The groups led here that belong elsewhere now, and where.
+fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
+    let state = core.metadata.state();
+    let groups: BTreeSet<RaftGroupId> = match fitness {
+        // A fit node gives up only the groups whose preferred leader is another node.
+        Fitness::Fit => {
+            let offsets = state.offsets_partitions();
+            let offsets = offsets.map(|one| one.replica_set.raft_group);
+            let groups = offsets.chain(state.led_elsewhere());
+            groups.chain(core.unreported_leaders(&state)).collect()
+        }
+        Fitness::Leaving | Fitness::Unfit => {
+            let hosted = state.hosted_by(core.config.node_id);
+            hosted.map(|set| set.raft_group).collect()
+        }
+    };
+    let groups = groups.into_iter().filter(|&id| id != RaftGroupId::METADATA);
+    let groups = groups.chain([RaftGroupId::METADATA]);
+    let places = groups.filter_map(|group| Some((group, place_of(core, &state, group, fitness)?)));
+    match fitness {
+        Fitness::Leaving => places.take(LEAVING_IN_ONE_LOOK).collect(),
+        Fitness::Fit | Fitness::Unfit => places.collect(),
+    }
+}
+
+/// Where a group belongs, if it is led here and should not be.
+fn place_of(core: &Core, state: &State, group: RaftGroupId, fitness: Fitness) -> Option<NodeId> {
+    if group == RaftGroupId::METADATA {
+        return match fitness {
+            Fitness::Fit => better_connected_voter(core),
+            Fitness::Leaving | Fitness::Unfit => metadata_heir(core, state),
+        };
+    }
+    let raft = core.raft.group(group)?;
+    raft.role().serving_epoch()?;
+    let set = state.replica_set(group)?;
+    match fitness {
+        Fitness::Fit => first_before_this(core, set, &raft),
+        Fitness::Leaving | Fitness::Unfit => first_fit(core, set, &raft),
+    }
+}
+
+/// The first other node in the order that can lead the group.
+fn first_fit(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
+    let me = core.config.node_id;
+    let nodes = set.replicas.iter().map(|one| one.node_id);
+    let mut others = nodes.filter(|&node| node != me);
+    others.find(|&node| can_lead(core, raft, node))
+}
+
+/// The first node in the order that can lead the group, if it stands before this one and has been there
+/// for a while.
+fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
+    let me = core.config.node_id;
+    let is_chosen = core.chosen_groups.lock().contains(&set.raft_group);
+    if set.preferred_leader() == Some(me) || is_chosen {
+        return None;
+    }
+    let nodes = set.replicas.iter().map(|one| one.node_id);
+    let mut before = nodes.take_while(|&node| node != me);
+    before.find(|&node| has_settled(core, node) && can_lead(core, raft, node))
+}
+
+/// Another voter for the metadata, which have no order but the voters' own.
+fn metadata_heir(core: &Core, state: &State) -> Option<NodeId> {
+    let raft = core
+        .controller
+        .group()
+        .filter(|_| core.controller.is_here())?;
+    let set = state.replica_set(RaftGroupId::METADATA)?;
+    first_fit(core, set, raft)
+}
+
+/// A voter that more nodes can reach than this controller. A node that is cut off from the controller cannot
+/// serve new clients, and cannot win an election while the others still hear the controller. Only a strictly
+/// better voter is chosen, so the role does not move back and forth.
+fn better_connected_voter(core: &Core) -> Option<NodeId> {
+    let controller = &core.controller;
+    let raft = controller.group().filter(|_| controller.is_here())?;
+    let links = core.broken_links();
+    let broken_at = |node| {
+        let ends_here = |&&(one, other): &&(NodeId, NodeId)| one == node || other == node;
+        links.iter().filter(ends_here).count()
+    };
+    let own = broken_at(core.config.node_id);
+    // A node of an older build sends no report, so its links are unknown.
+    let reports = |node| !core.health.report_of(node).connected.is_empty();
+    let voters = raft.voters().into_iter().map(|voter| voter.node_id);
+    voters
+        .filter(|&node| broken_at(node) < own && reports(node) && can_lead(core, raft, node))
+        .min_by_key(|&node| broken_at(node))
+}
+
+fn has_settled(core: &Core, node: NodeId) -> bool {
+    let known = core.peer_facts.get(node);
+    let probation = core.config.steward.leaders_return_after;
+    known.is_some_and(|known| known.has_settled(probation, core.env.clock.now()))
+}
+
+/// Whether a node is alive, fit as far as it said, and has nearly all of the group's log.
+fn can_lead(core: &Core, raft: &RaftGroup, node: NodeId) -> bool {
+    let said = core.peer_facts.get(node);
+    let is_fit = core.is_alive(node) && said.is_none_or(|said| said.facts.is_fit);
+    is_fit && {
+        let end = raft.log().last_log_id().map(|last| last.index);
+        let members = raft.members();
+        let mut voters = members.iter().filter(|one| one.votes);
+        voters.any(|one| one.replica.node_id == node && is_caught_up(one, end.unwrap_or_default()))
+    }
+}

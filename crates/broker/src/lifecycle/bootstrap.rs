@@ -1,0 +1,182 @@
+//! From a started process to a member of the cluster: metadata replica, founding, registration.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_metadata::{Command, NodeRegistration, Refusal};
+use floe_model::{Incarnation, NodeId, RaftGroupId};
+use floe_raft::OpenRaftGroupError;
+
+use crate::NodeFailure;
+use crate::controller;
+use crate::core::{Core, METADATA_TIMEOUT};
+use crate::leadership;
+use crate::leadership::transfer;
+use crate::lifecycle::formation::{ask_for_replica, form_or_join, watch_for_seekers};
+use crate::lifecycle::removal;
+use crate::lifecycle::seeds;
+use crate::metadata::{MetadataMachine, MetadataPublisher, ProposalError};
+use crate::replicas::reconciler;
+use crate::replicas::reconfiguration;
+
+/// Between two attempts to complete the founding.
+const RETRY: Duration = Duration::from_millis(10);
+/// Between two attempts to register.
+const REGISTER_RETRY: Duration = Duration::from_millis(100);
+/// A shorter time limit for registering while this node may be in the wrong cluster, so that it reports that soon.
+const REGISTER_FIRST: Duration = Duration::from_secs(2);
+
+/// Brings the node into the cluster, then starts what keeps it there.
+pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
+    let (joined, foreign) = tokio::join!(join(&core, publisher), foreign_disk(&core));
+    if let Some(failure) = joined.err().or(foreign) {
+        core.fail(failure);
+        return;
+    }
+    core.spawn_until_stop(complete_founding(Arc::clone(&core)));
+    core.spawn_until_stop(reconciler::run(Arc::clone(&core)));
+    core.spawn_until_stop(leadership::run(Arc::clone(&core)));
+    core.spawn_until_stop(reconfiguration::run(Arc::clone(&core)));
+    core.spawn_until_stop(transfer::run(Arc::clone(&core)));
+    core.spawn_until_stop(controller::run(Arc::clone(&core)));
+    core.spawn_until_stop(removal::watch(Arc::clone(&core)));
+    if let Err(failure) = register(&core).await {
+        core.fail(failure);
+    }
+}
+
+/// Whether the seeds belong to another cluster than this disk. To be known before the metadata on it
+/// is followed, which leads to the peers of its own cluster.
+async fn foreign_disk(core: &Core) -> Option<NodeFailure> {
+    core.identity.cluster_id?;
+    seeds::check(core).await
+}
+
+async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailure> {
+    let spec = match core.raft.stored_spec(RaftGroupId::METADATA) {
+        Some(spec) => spec,
+        None => form_or_join(core).await?,
+    };
+    let machine = Box::new(MetadataMachine::new(publisher));
+    match core.raft.open_group(spec, machine).await {
+        Ok(group) => {
+            core.controller.set_group(group);
+            Ok(())
+        }
+        Err(OpenRaftGroupError::ShuttingDown) => Ok(()),
+        Err(OpenRaftGroupError::Damaged { .. }) => Err(NodeFailure::MetadataLost),
+        Err(error) => Err(NodeFailure::Metadata(Arc::new(error))),
+    }
+}
+
+/// As the first controller, writes the founding down. Needs an answer from every seed.
+async fn complete_founding(core: Arc<Core>) {
+    loop {
+        if core.metadata.state().formation().is_some() {
+            return;
+        }
+        if core.controller.is_here()
+            && let Some(command) = founding_command(&core).await
+        {
+            match core.controller.propose(&command, METADATA_TIMEOUT).await {
+                Ok(_) => {
+                    core.founded_at.get_or_init(|| core.env.clock.now());
+                    core.spawn_until_stop(watch_for_seekers(Arc::clone(&core)));
+                }
+                Err(ProposalError::Refused(Refusal::AlreadyFormed)) => {}
+                Err(error) => tracing::warn!(%error, "founding not written"),
+            }
+            continue;
+        }
+        if core.controller.is_here() {
+            tokio::time::sleep(RETRY).await;
+            continue;
+        }
+        // Somebody else founds, or this node becomes the controller.
+        let formed = core
+            .metadata
+            .wait_for(|view| view.state.formation().is_some());
+        tokio::select! {
+            _ = formed => {}
+            () = core.controller.role_changed() => {}
+        }
+    }
+}
+
+async fn founding_command(core: &Core) -> Option<Command> {
+    let mut seeds = vec![core.registration.clone()];
+    for peer in core.other_seeds() {
+        seeds.push(ask_registration(core, peer).await?);
+    }
+    // The metadata replicas are on the disks that the cluster was founded with. If a seed has a new disk by
+    // now, that disk replaces the old one when it registers.
+    let voters = core.controller.group()?.voters();
+    for seed in &mut seeds {
+        let voter = voters.iter().find(|voter| voter.node_id == seed.node_id);
+        if let Some(voter) = voter.filter(|voter| voter.node_uuid != seed.node_uuid) {
+            (seed.node_uuid, seed.incarnation) = (voter.node_uuid, Incarnation(0));
+        }
+    }
+    Some(Command::Form {
+        cluster_id: core.journal.identity().cluster_id?,
+        name: core.config.cluster_name.clone(),
+        seeds,
+        at_ms: core.env.clock.wall_ms(),
+    })
+}
+
+async fn ask_registration(core: &Core, peer: NodeId) -> Option<NodeRegistration> {
+    let state = seeds::ask(core, peer).await?;
+    match floe_metadata::decode(&state.registration) {
+        Ok((_, Command::RegisterNode { node, .. })) => Some(node),
+        Ok(_) => None,
+        Err(error) => {
+            tracing::warn!(%peer, %error, "unreadable registration");
+            None
+        }
+    }
+}
+
+/// Makes this start of this disk known to the cluster, unless it is.
+async fn register(core: &Core) -> Result<(), NodeFailure> {
+    core.metadata
+        .wait_for(|view| view.state.formation().is_some())
+        .await;
+    let mut limit = REGISTER_FIRST;
+    loop {
+        let state = core.metadata.state();
+        let recorded = state.node(core.config.node_id);
+        if recorded.is_some_and(|node| node.registration == core.registration) {
+            core.objections.forget();
+            return Ok(());
+        }
+        let command = Command::RegisterNode {
+            node: core.registration.clone(),
+            at_ms: core.env.clock.wall_ms(),
+        };
+        let failure = match core.controller.propose(&command, limit).await {
+            Ok(_) => {
+                core.objections.forget();
+                return Ok(());
+            }
+            Err(ProposalError::Refused(refusal)) => return Err(seeds::rejected(core, refusal)),
+            Err(ProposalError::NoOutcome(failure)) => failure,
+        };
+        tracing::warn!(%failure, "not registered yet");
+        if let Some(failure) = seeds::check(core).await {
+            return Err(failure);
+        }
+        // Metadata here ends where this disk was replaced, so it may know no controller.
+        ask_for_replica(core).await?;
+        limit = match reaches_nobody(core) || core.objections.count() > 0 {
+            true => REGISTER_FIRST,
+            false => METADATA_TIMEOUT,
+        };
+        tokio::time::sleep(REGISTER_RETRY).await;
+    }
+}
+
+fn reaches_nobody(core: &Core) -> bool {
+    let peers = core.raft.watch_nodes();
+    !peers.borrow().values().any(|peer| peer.reached)
+}

@@ -1,0 +1,189 @@
+//! Answers other nodes in matters of the cluster: probes, registrations, metadata proposals.
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use floe_metadata::{Command, NodeRegistration};
+use floe_model::{ErrorCode, RaftGroupId};
+use floe_raft::{ClusterHandler, Voter};
+use floe_rpc::{
+    ClusterReply, ClusterRequest, Failure, Founder, FoundingRecord, Payload, PeerIdentity,
+    SeedState,
+};
+use futures::future::BoxFuture;
+
+use crate::cluster::inventory;
+use crate::cluster::node_facts;
+use crate::core::Core;
+use crate::core::METADATA_TIMEOUT;
+use crate::health;
+use crate::operations::upgrade;
+
+/// The handler that Raft calls. It refuses until the node is put together and when it is gone:
+/// the node owns Raft, so Raft must not own the node.
+#[derive(Clone, Default)]
+pub(crate) struct ClusterDesk {
+    core: Arc<OnceLock<Weak<Core>>>,
+}
+
+impl ClusterDesk {
+    pub(crate) fn open(&self, core: &Arc<Core>) {
+        // Set once, by the only caller.
+        drop(self.core.set(Arc::downgrade(core)));
+    }
+}
+
+impl ClusterHandler for ClusterDesk {
+    fn handle(
+        &self,
+        from: PeerIdentity,
+        request: ClusterRequest,
+    ) -> BoxFuture<'static, Result<ClusterReply, Failure>> {
+        let core = self.core.get().and_then(Weak::upgrade);
+        Box::pin(async move {
+            let core = core.ok_or(ErrorCode::NotController)?;
+            match request {
+                ClusterRequest::ProbeSeed {
+                    cluster_name: _,
+                    seeds,
+                } => Ok(ClusterReply::Seed(seed_state(&core, &seeds))),
+                ClusterRequest::ProposeMetadata { command } => propose(&core, &from, command).await,
+                ClusterRequest::MetadataReadIndex => {
+                    let index = core.controller.read_index_here().await?;
+                    Ok(ClusterReply::ReadIndex { index })
+                }
+                ClusterRequest::TransferLeaders { moves } => {
+                    let count = core.transfer_leaders(moves).await;
+                    Ok(ClusterReply::Transferred { count })
+                }
+                ClusterRequest::MayStop { takes_turn } => {
+                    let verdict = core.judge_stop(&from, takes_turn).await?;
+                    Ok(ClusterReply::MayStop(verdict))
+                }
+                ClusterRequest::NodesBehind => {
+                    let nodes = core.nodes_behind();
+                    Ok(ClusterReply::NodesBehind { nodes })
+                }
+                ClusterRequest::DescribeMetadataGroup => {
+                    let group = core.controller.describe_here()?;
+                    Ok(ClusterReply::MetadataGroup(group))
+                }
+                ClusterRequest::ExchangeFacts { facts } => {
+                    node_facts::note(&core, from.node_id, &facts);
+                    let facts = node_facts::encoded(&core);
+                    Ok(ClusterReply::Facts { facts })
+                }
+                ClusterRequest::KeepLeaders { groups } => {
+                    core.chosen_groups.lock().extend(groups);
+                    Ok(ClusterReply::Done)
+                }
+                ClusterRequest::Seal { level } => match upgrade::seal(&core, level).await {
+                    Ok(()) => Ok(ClusterReply::Done),
+                    Err(failure) => {
+                        tracing::warn!(cluster_level = %level, %failure, "disk not marked for a level");
+                        Err(ErrorCode::InvalidRequest.into())
+                    }
+                },
+                ClusterRequest::ListReplicas { from } => {
+                    Ok(ClusterReply::Replicas(inventory::stored_here(&core, from)))
+                }
+                ClusterRequest::LogPositions { groups } => {
+                    let positions = health::log_positions(&core, &groups);
+                    Ok(ClusterReply::LogPositions(positions))
+                }
+            }
+        })
+    }
+}
+
+/// A node that is not registered yet may not know the controller: its command is passed on.
+async fn propose(
+    core: &Core,
+    from: &PeerIdentity,
+    command: Payload,
+) -> Result<ClusterReply, Failure> {
+    let state = core.metadata.state();
+    let known = state.node(from.node_id).map(|node| &node.registration);
+    let known = known.filter(|known| known.node_uuid == from.node_uuid);
+    let is_here = core.controller.is_here();
+    if let Some(known) = known.filter(|_| !is_here) {
+        note_address(core, known, &command);
+    }
+    if known.is_some() || is_here {
+        let (index, outcome) = core.controller.propose_here(command.0).await?;
+        return Ok(ClusterReply::Proposed {
+            index,
+            outcome: outcome.into(),
+        });
+    }
+    let passed_on = core.controller.propose_bytes(&command.0);
+    let timed_out = |_| Err(ErrorCode::Timeout.into());
+    let (index, outcome) = tokio::time::timeout(METADATA_TIMEOUT, passed_on)
+        .await
+        .unwrap_or_else(timed_out)?;
+    Ok(ClusterReply::Proposed {
+        index,
+        outcome: outcome.into(),
+    })
+}
+
+/// Notes the new address if `known` proposes to register one. The command must wait for a controller, and
+/// electing one may need this node to reach `known` at that address.
+fn note_address(core: &Core, known: &NodeRegistration, command: &Payload) {
+    if let Ok((_, Command::RegisterNode { node, .. })) = floe_metadata::decode(&command.0)
+        && core.relocations.note(known, node)
+    {
+        core.look_again.notify_one();
+    }
+}
+
+fn seed_state(core: &Core, asked_seeds: &[(floe_model::NodeId, String)]) -> SeedState {
+    let command = Command::RegisterNode {
+        node: core.registration.clone(),
+        at_ms: core.env.clock.wall_ms(),
+    };
+    SeedState {
+        cluster_name: core.config.cluster_name.clone(),
+        seeds_agree: core.seeds == asked_seeds,
+        node_uuid: core.identity.node_uuid,
+        registration: floe_metadata::encode(&command).into(),
+        founding: founding(core),
+    }
+}
+
+/// The founding record, as this node was told it or as its metadata or its replica (open or not) has it. A
+/// node that is about to found a cluster must learn that one exists and is restarting.
+fn founding(core: &Core) -> Option<FoundingRecord> {
+    let told = core.founding.lock().clone();
+    if told.is_some() {
+        return told;
+    }
+    let cluster_id = core.journal.identity().cluster_id?;
+    let state = core.metadata.state();
+    let founders = match state.replica_set(RaftGroupId::METADATA) {
+        Some(set) if !set.founding.is_empty() => set
+            .founding
+            .iter()
+            .map(|replica| Founder {
+                replica_id: replica.replica_id,
+                node_id: replica.node_id,
+                node_uuid: replica.node_uuid,
+            })
+            .collect(),
+        Some(_) | None => {
+            let voters = match core.controller.group() {
+                Some(group) => group.voters(),
+                None => core.raft.stored_spec(RaftGroupId::METADATA)?.founders,
+            };
+            let founder = |voter: Voter| Founder {
+                replica_id: voter.replica_id,
+                node_id: voter.node_id,
+                node_uuid: voter.node_uuid,
+            };
+            voters.into_iter().map(founder).collect()
+        }
+    };
+    Some(FoundingRecord {
+        cluster_id,
+        founders,
+    })
+}

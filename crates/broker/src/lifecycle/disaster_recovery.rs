@@ -1,0 +1,256 @@
+//! Restarts a cluster from one disk when most of the others are permanently lost (`floe log survive`).
+//!
+//! Every replica on the disk becomes the only member of its Raft group, including the metadata. The node then serves
+//! what it has, and other nodes start with empty disks and replicate from it. Whatever only the lost disks had is
+//! given up, so this never happens automatically.
+//!
+//! Invariants:
+//! - Afterwards no id, epoch, generation or committed offset refers to lost data (docs/adr/0043).
+//! - The metadata is written last. Until then the node cannot serve, and an interrupted run can be repeated.
+
+mod offsets;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use floe_env::Env;
+use floe_group::offsets::OffsetsState;
+use floe_journal::repair::open_stopped;
+use floe_journal::{Journal, LogKind, OpenError, RaftGroupLog, StoreError};
+use floe_metadata::{RaftGroupOwner, State};
+use floe_model::{GroupName, NodeId, Offset, PartitionIndex, RaftGroupId, Term, TopicName};
+use floe_raft::survivor;
+use parking_lot::Mutex;
+
+use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
+use crate::offsets_partition::OffsetsMachine;
+
+/// What goes on from one disk, and what does not.
+#[derive(Clone, Debug, Default)]
+pub struct Survival {
+    /// The node that the disk belongs to.
+    pub node_id: NodeId,
+    /// Partitions that go on with the copy there.
+    pub kept: Vec<KeptPartition>,
+    /// Partitions without a readable replica there. Their records are lost, and they start again empty.
+    pub lost: Vec<(TopicName, PartitionIndex)>,
+    /// Consumer groups of so many of the coordinators have lost their offsets.
+    pub coordinators_lost: usize,
+    /// Committed offsets that were beyond the end of the surviving log, and are reset to that end.
+    pub reset_offsets: Vec<ResetOffset>,
+}
+
+/// A committed offset that referred to lost records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResetOffset {
+    /// The consumer group.
+    pub group: GroupName,
+    /// The topic.
+    pub topic: TopicName,
+    /// The partition.
+    pub partition: PartitionIndex,
+    /// The offset that the group had committed.
+    pub committed: Offset,
+    /// The log end offset, where the group continues.
+    pub end: Offset,
+}
+
+/// A partition that goes on with one copy.
+#[derive(Clone, Debug)]
+pub struct KeptPartition {
+    /// Its topic.
+    pub topic: TopicName,
+    /// Its index.
+    pub partition: PartitionIndex,
+    /// The first offset that the copy does not have.
+    pub end: Offset,
+    /// When its last entry was appended, ms since 1970: what was acknowledged later is missing.
+    pub last_appended_at_ms: Option<i64>,
+}
+
+/// Why a disk cannot go on alone.
+#[derive(Debug, thiserror::Error)]
+pub enum SurvivalError {
+    /// The directory is in use, damaged as a whole, or cannot be read.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    /// The disk has no readable metadata: nobody knows what the rest belongs to.
+    #[error("the directory has no readable metadata")]
+    WithoutMetadata,
+    /// A log cannot be read or written.
+    #[error("group {group}: {source}")]
+    Log {
+        /// Its Raft group.
+        group: RaftGroupId,
+        /// The reason.
+        source: io::Error,
+    },
+    /// The store did not close.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Lets a stopped node's disk go on without the others. With `is_question`, only tells what would be.
+///
+/// # Errors
+/// See [`SurvivalError`]. Stopped halfway, it can be done again.
+pub async fn survive(dir: &Path, env: &Env, is_question: bool) -> Result<Survival, SurvivalError> {
+    let mut journal = open_stopped(dir, env).await?;
+    if !is_question
+        && journal
+            .damaged_groups()
+            .iter()
+            .any(|&(_, is_recorded)| !is_recorded)
+    {
+        // A damaged replica can be replaced only after a checkpoint has recorded the damage, as a shutdown does.
+        journal.shutdown().await?;
+        journal = open_stopped(dir, env).await?;
+    }
+    let survived = survive_in(&journal, env.clock.wall_ms(), is_question).await;
+    journal.shutdown().await?;
+    survived
+}
+
+async fn survive_in(
+    journal: &Journal,
+    now_ms: i64,
+    is_question: bool,
+) -> Result<Survival, SurvivalError> {
+    let metadata_log =
+        readable(journal, RaftGroupId::METADATA).ok_or(SurvivalError::WithoutMetadata)?;
+    let metadata = read_metadata(&metadata_log).await?;
+    let mut state = State::clone(&metadata.state());
+    let mut survival = inventory(journal, &state);
+    let mut stored = read_offsets(journal, &metadata).await?;
+    state.skip_lost_ids();
+    let fenced = stored.values().flat_map(OffsetsState::generations);
+    state.evict_all_members(&fenced.map(|(name, at)| (name.clone(), at)).collect());
+    let end_of = |group| readable(journal, group).map_or(Offset::ZERO, |log| log.next_offset());
+    for (&group, stored) in &mut stored {
+        let reset = offsets::reconcile(stored, &state, end_of, now_ms);
+        let reset = reset.map_err(io::Error::other).map_err(in_group(group))?;
+        survival.reset_offsets.extend(reset);
+    }
+    if is_question {
+        return Ok(survival);
+    }
+    let groups: Vec<_> = state.replica_sets().map(|set| set.raft_group).collect();
+    for group in groups {
+        let taken = take_over(journal, &mut state, group, stored.get(&group)).await;
+        taken.map_err(in_group(group))?;
+    }
+    let snapshot = state.snapshot().into();
+    let written = survivor::make_only_member_with_state(journal, &metadata_log, Term(0), snapshot);
+    written.await.map_err(in_group(RaftGroupId::METADATA))?;
+    Ok(survival)
+}
+
+fn in_group(group: RaftGroupId) -> impl Fn(io::Error) -> SurvivalError {
+    move |source| SurvivalError::Log { group, source }
+}
+
+fn readable(journal: &Journal, group: RaftGroupId) -> Option<RaftGroupLog> {
+    journal
+        .group(group)
+        .filter(|log| log.is_damaged().is_none())
+}
+
+/// Lists what the disk has of each partition.
+fn inventory(journal: &Journal, state: &State) -> Survival {
+    let mut survival = Survival {
+        node_id: journal.identity().node_id,
+        ..Survival::default()
+    };
+    for set in state.replica_sets() {
+        let log = readable(journal, set.raft_group);
+        let Some((topic, partition)) = state.partition_of(set.raft_group) else {
+            survival.coordinators_lost += usize::from(log.is_none());
+            continue;
+        };
+        let (topic, partition) = (topic.name.clone(), partition.index);
+        match log {
+            Some(log) => survival.kept.push(KeptPartition {
+                topic,
+                partition,
+                end: log.next_offset(),
+                last_appended_at_ms: log
+                    .segments()
+                    .last()
+                    .map(|segment| segment.last_appended_at_ms),
+            }),
+            None => survival.lost.push((topic, partition)),
+        }
+    }
+    survival
+}
+
+/// Makes this disk the only member of a partition or an offsets partition, with an empty log if it has none.
+async fn take_over(
+    journal: &Journal,
+    state: &mut State,
+    group: RaftGroupId,
+    offsets: Option<&OffsetsState>,
+) -> io::Result<()> {
+    let (log, disk) = (readable(journal, group), journal.identity());
+    let stored = log.as_ref().map(survivor::replica_of).transpose()?;
+    let replica = state.assign_to_survivor(group, (disk.node_id, disk.node_uuid), stored);
+    let kind = offsets.map_or(LogKind::Data, |_| LogKind::State);
+    let log = match log {
+        Some(log) => log,
+        None => survivor::create_empty(journal, group, kind, replica).await?,
+    };
+    let known = newest_term(state, group);
+    match offsets.map(|offsets| offsets.snapshot().into()) {
+        Some(snapshot) => {
+            survivor::make_only_member_with_state(journal, &log, known, snapshot).await
+        }
+        None => survivor::make_only_member(journal, &log, known).await,
+    }
+}
+
+/// The newest term of a Raft group that was reported to the metadata.
+fn newest_term(state: &State, group: RaftGroupId) -> Term {
+    let set = state.replica_set(group);
+    let led = set.and_then(|set| set.leader).map(|report| report.epoch);
+    let changed = set.and_then(|set| set.membership.as_ref());
+    let coordinated = match state.owner_of(group) {
+        Some(RaftGroupOwner::Offsets(index)) => state.offsets_partition(index),
+        Some(RaftGroupOwner::Metadata | RaftGroupOwner::Partition(_)) | None => None,
+    };
+    let newest = led
+        .max(changed.map(|report| report.epoch))
+        .max(coordinated.map(|partition| partition.coordinator_epoch));
+    Term(newest.map_or(0, |epoch| epoch.0.unsigned_abs().into()))
+}
+
+/// The metadata at the end of its log on the disk.
+async fn read_metadata(log: &RaftGroupLog) -> Result<MetadataWatch, SurvivalError> {
+    let (publisher, view) = publisher();
+    let replayed = survivor::replay(log, &mut MetadataMachine::new(publisher)).await;
+    replayed.map_err(in_group(RaftGroupId::METADATA))?;
+    match view.state().formation() {
+        Some(_) => Ok(view),
+        None => Err(SurvivalError::WithoutMetadata),
+    }
+}
+
+/// The state of every offsets partition at the end of its log. It is empty if the disk has no readable replica.
+async fn read_offsets(
+    journal: &Journal,
+    metadata: &MetadataWatch,
+) -> Result<BTreeMap<RaftGroupId, OffsetsState>, SurvivalError> {
+    let mut all = BTreeMap::new();
+    for partition in metadata.state().offsets_partitions() {
+        let group = partition.replica_set.raft_group;
+        let state = Arc::new(Mutex::default());
+        if let Some(log) = readable(journal, group) {
+            let mut machine = OffsetsMachine::new(Arc::clone(&state), metadata.clone());
+            let replayed = survivor::replay(&log, &mut machine).await;
+            replayed.map_err(in_group(group))?;
+        }
+        all.insert(group, std::mem::take(&mut *state.lock()));
+    }
+    Ok(all)
+}

@@ -1,0 +1,12 @@
+//! The life cycle of a node: start, cluster formation, shutdown, removal and disaster recovery.
+
+pub(crate) mod bootstrap;
+pub(crate) mod chaos;
+pub(crate) mod cluster_check;
+pub(crate) mod cluster_handler;
+pub(crate) mod disaster_recovery;
+pub(crate) mod failure;
+pub(crate) mod formation;
+pub(crate) mod node;
+pub(crate) mod removal;
+pub(crate) mod seeds;

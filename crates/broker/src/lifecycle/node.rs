@@ -1,0 +1,308 @@
+//! The life of a node: start, serve, fail, stop.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_env::{Env, Listener};
+use floe_journal::{Journal, JournalConfig, NodeIdentity, StoreStatus};
+use floe_metadata::NodeRegistration;
+use floe_model::Level;
+use floe_raft::{RaftConfig, RaftNode};
+use floe_rpc::{Levels, PeerIdentity};
+use futures::future::BoxFuture;
+
+use crate::cluster::node_facts;
+use crate::core::{ClusterClock, Core};
+use crate::health;
+use crate::lifecycle::bootstrap;
+use crate::lifecycle::cluster_check;
+use crate::lifecycle::cluster_handler::ClusterDesk;
+use crate::metadata;
+use crate::native::listener;
+use crate::operations::upgrade;
+use crate::retention;
+use crate::security::audit;
+use crate::security::enforcement;
+use crate::{Broker, NodeConfig, NodeFailure, ShutdownError, StartError};
+
+/// Groups get as much time to close however short the deadline is.
+const CLOSE_LIMIT_MIN: Duration = Duration::from_secs(1);
+
+/// A running node. Dropping it does not stop it cleanly; call [`Node::shutdown`].
+pub struct Node {
+    core: Arc<Core>,
+    client_addr: SocketAddr,
+    peer_addr: SocketAddr,
+}
+
+/// Starts a node and returns when it listens. Whether it serves yet is [`Broker::readiness`].
+///
+/// # Errors
+/// One variant per bad input; see [`StartError`]. What turns out about the cluster later comes
+/// through [`Node::failed`].
+pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Node, StartError>> {
+    Box::pin(async move {
+        check(&config)?;
+        let (client, peer) = (&config.client_advertised, &config.peer_advertised);
+        let client_listener = env.net.listen_for_clients(&config.client_listen).await;
+        let client_listener = reachable(client_listener, &config.client_listen, client.as_ref())?;
+        let peer_listener = env.net.listen(&config.peer_listen).await;
+        let peer_listener = reachable(peer_listener, &config.peer_listen, peer.as_ref())?;
+        let (client_addr, peer_addr) = (client_listener.local_addr(), peer_listener.local_addr());
+        cluster_check::check(&config, &env).await?;
+        let dir = config.data_dir.clone();
+        let settings = JournalConfig {
+            dir: dir.clone(),
+            ..config.journal.clone()
+        };
+        let begun = env.clock.now();
+        let journal = Journal::open(settings, config.node_id, &env)
+            .await
+            .map_err(|source| StartError::Store { dir, source })?;
+        let recovered_in = env.clock.now().saturating_sub(begun);
+        let stored = journal.identity();
+        let registration = registration(&config, &stored, client_addr, peer_addr);
+        let told_addr = registration.peer_addr.clone();
+        let identity = identity(&config, &stored, journal.level(), told_addr);
+        let desk = ClusterDesk::default();
+        let clock = Arc::new(ClusterClock::new(env.clock.clone()));
+        let stamping = Env {
+            clock: clock.clone(),
+            ..env.clone()
+        };
+        let raft = RaftNode::start(
+            raft_config(&config),
+            stamping,
+            journal.clone(),
+            identity.clone(),
+            peer_listener,
+            Arc::new(desk.clone()),
+        )?;
+        let (publisher, view) = metadata::publisher();
+        let core = Core::new(
+            config,
+            env,
+            clock,
+            journal,
+            raft,
+            identity,
+            registration,
+            view,
+            recovered_in,
+        );
+        let core = Arc::new(core);
+        core.raft.set_peers(core.seed_peers());
+        desk.open(&core);
+        core.spawn(listener::run(Arc::clone(&core), client_listener));
+        start_background_tasks(&core);
+        core.spawn_until_stop(bootstrap::run(Arc::clone(&core), publisher));
+        Ok(Node {
+            core,
+            client_addr,
+            peer_addr,
+        })
+    })
+}
+
+fn start_background_tasks(core: &Arc<Core>) {
+    core.spawn_until_stop(watch_store(Arc::clone(core)));
+    let one = Arc::clone(core);
+    core.spawn_until_stop(async move { one.confirmer.run(&one.controller).await });
+    let one = Arc::clone(core);
+    core.spawn_until_stop(async move { one.clock.follow(&one.peer_facts).await });
+    core.spawn_until_stop(retention::run(Arc::clone(core)));
+    core.spawn_until_stop(node_facts::run(Arc::clone(core)));
+    health::start(core);
+    core.spawn_until_stop(upgrade::follow(Arc::clone(core)));
+    core.spawn_until_stop(enforcement::run(Arc::clone(core)));
+    core.spawn_until_stop(audit::run(Arc::clone(core)));
+}
+
+impl Node {
+    /// The node's services, for use in this process.
+    #[must_use]
+    pub fn broker(&self) -> Broker {
+        Broker::new(Arc::clone(&self.core))
+    }
+
+    /// Where native clients connect.
+    #[must_use]
+    pub fn client_addr(&self) -> SocketAddr {
+        self.client_addr
+    }
+
+    /// Where other nodes connect.
+    #[must_use]
+    pub fn peer_addr(&self) -> SocketAddr {
+        self.peer_addr
+    }
+
+    /// Resolves when the node can serve no more and must be stopped.
+    pub async fn failed(&self) -> NodeFailure {
+        let mut failure = self.core.failure.subscribe();
+        let failed = failure
+            .wait_for(Option::is_some)
+            .await
+            .map(|failure| failure.clone());
+        match failed {
+            Ok(Some(failure)) => failure,
+            // The sender lives in the core, which this node holds.
+            Ok(None) | Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Stops the node: no new work, leaders handed over, work drained, store closed. Takes about
+    /// `deadline` at most.
+    ///
+    /// # Errors
+    /// The node is stopped, but not cleanly.
+    pub fn shutdown(self, deadline: Duration) -> BoxFuture<'static, Result<(), ShutdownError>> {
+        Box::pin(async move {
+            let core = self.core;
+            // 1. Requests that begin now are refused; readiness says so.
+            core.draining.cancel();
+            // 2. Others lead what this node led, so that its clients go on elsewhere. What was
+            //    proposed here is answered meanwhile.
+            core.raft.transfer_all(deadline / 3).await;
+            // 3. Connections and background tasks end; every one of them watches `stop`.
+            core.stop.cancel();
+            core.tasks.close();
+            let drained = tokio::time::timeout(deadline / 3, core.tasks.wait()).await;
+            // 4. No replica is in use any more: groups close, then the store under them. One that waits
+            //    for space on a full disk ends only with the store.
+            core.partitions.clear();
+            core.coordinators.clear();
+            let patience = (deadline / 3).max(CLOSE_LIMIT_MIN);
+            let raft = core.raft.clone();
+            let mut closing = raft.shutdown();
+            let closed = tokio::time::timeout(patience, &mut closing).await;
+            core.journal.clone().shutdown().await?;
+            if closed.is_err() {
+                drop(tokio::time::timeout(patience, closing).await);
+            }
+            // What waited for an outcome that only the end of its group brings is done now.
+            let drained = match drained {
+                Ok(()) => Ok(()),
+                Err(_) => tokio::time::timeout(CLOSE_LIMIT_MIN, core.tasks.wait()).await,
+            };
+            let deadline_ms = u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
+            let stopped = drained.and(closed);
+            stopped.map_err(|_| ShutdownError::Deadline { deadline_ms })
+        })
+    }
+}
+
+/// Turns the first failure of the store into the failure of the node.
+async fn watch_store(core: Arc<Core>) {
+    let mut status = core.journal.status();
+    let poisoned = status
+        .wait_for(|status| matches!(status, StoreStatus::Poisoned { .. }))
+        .await;
+    let cause = match poisoned.as_deref() {
+        Ok(StoreStatus::Poisoned { cause }) => cause.clone(),
+        Ok(StoreStatus::Healthy | StoreStatus::Full { .. }) | Err(_) => return,
+    };
+    drop(poisoned);
+    core.fail(NodeFailure::StorePoisoned { cause });
+}
+
+fn check(config: &NodeConfig) -> Result<(), StartError> {
+    let node_id = config.node_id;
+    if !(1..=i32::MAX.unsigned_abs()).contains(&node_id.0) {
+        return Err(StartError::InvalidNodeId { node_id });
+    }
+    for (place, seed) in config.seeds.iter().enumerate() {
+        let same = |other: &crate::Seed| {
+            other.node_id == seed.node_id || other.peer_addr == seed.peer_addr
+        };
+        if config.seeds[..place].iter().any(same) {
+            return Err(StartError::DuplicateSeed {
+                node_id: seed.node_id,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// The listener at `addr`, if others can find it.
+fn reachable(
+    bound: io::Result<Box<dyn Listener>>,
+    addr: &str,
+    advertised: Option<&String>,
+) -> Result<Box<dyn Listener>, StartError> {
+    let addr = addr.to_owned();
+    let listener = match bound {
+        Ok(listener) => listener,
+        Err(source) => return Err(StartError::Listen { addr, source }),
+    };
+    // A wildcard has many spellings; the system has understood it.
+    let bound = listener.local_addr().ip().to_canonical();
+    if bound.is_unspecified() && advertised.is_none() {
+        return Err(StartError::WildcardWithoutAdvertised { addr });
+    }
+    Ok(listener)
+}
+
+/// How the node registers: advertised addresses, else the configured ones, else what was bound.
+fn registration(
+    config: &NodeConfig,
+    stored: &NodeIdentity,
+    client_addr: SocketAddr,
+    peer_addr: SocketAddr,
+) -> NodeRegistration {
+    let told = |advertised: &Option<String>, listen: &str, bound: SocketAddr| {
+        let chosen_by_system = listen.ends_with(":0");
+        let listen = if chosen_by_system {
+            bound.to_string()
+        } else {
+            listen.to_owned()
+        };
+        advertised.clone().unwrap_or(listen)
+    };
+    NodeRegistration {
+        node_id: config.node_id,
+        node_uuid: stored.node_uuid,
+        incarnation: stored.incarnation,
+        client_addr: told(
+            &config.client_advertised,
+            &config.client_listen,
+            client_addr,
+        ),
+        peer_addr: told(&config.peer_advertised, &config.peer_listen, peer_addr),
+        kafka_addr: config.kafka_advertised.clone(),
+        http_addr: config.http_advertised.clone(),
+        rack: config.rack.clone(),
+    }
+}
+
+fn identity(
+    config: &NodeConfig,
+    stored: &NodeIdentity,
+    stored_level: Level,
+    peer_addr: String,
+) -> PeerIdentity {
+    PeerIdentity {
+        cluster_id: stored.cluster_id,
+        cluster_name: config.cluster_name.clone(),
+        node_id: stored.node_id,
+        node_uuid: stored.node_uuid,
+        incarnation: stored.incarnation,
+        levels: Levels {
+            sealed: stored_level,
+            newest: config.level_newest,
+        },
+        peer_addr,
+    }
+}
+
+fn raft_config(config: &NodeConfig) -> RaftConfig {
+    RaftConfig {
+        beat_interval: config.raft.beat_interval,
+        suspect_after: config.raft.suspect_after,
+        fence_after: config.raft.fence_after,
+        recovery_window_bytes: config.raft.recovery_window_bytes,
+        ..RaftConfig::new(config.node_id)
+    }
+}

@@ -1,0 +1,163 @@
+//! Authenticates one native connection: finds the credential for its claim, audits failures, and opens the session.
+
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use floe_access::{Credential, FoundRecord, Mechanism, Phase, Protocol, ScramRecord, UserName};
+use floe_env::{Tls, TlsError};
+use floe_model::NodeId;
+use floe_rpc::{Caller, ClientGate, ConnectionError, HandshakeError, LoginClaim, Refusal};
+use futures::future::BoxFuture;
+use tokio_util::sync::CancellationToken;
+
+use crate::Broker;
+use crate::native::authorization::ClientService;
+use crate::security::authentication::found;
+
+/// How long an anonymous client waits until this node knows whether the cluster is closed.
+const PHASE_LIMIT: Duration = Duration::from_secs(1);
+/// Nodes send their facts every few seconds. A console record that is older belongs to a node that is gone.
+const CONSOLE_RECORD_AGE_MAX: Duration = Duration::from_secs(60);
+
+/// The authentication state of one connection.
+pub(crate) struct ConnectionGate {
+    broker: Broker,
+    address: IpAddr,
+    /// The credential against which the client's proof is checked.
+    credential: OnceLock<Credential>,
+    is_plaintext: AtomicBool,
+}
+
+impl ConnectionGate {
+    pub(crate) fn new(broker: Broker, address: IpAddr) -> Self {
+        Self {
+            broker,
+            address,
+            credential: OnceLock::new(),
+            is_plaintext: AtomicBool::new(false),
+        }
+    }
+
+    /// Creates the service for a client that passed the handshake. `ended` is cancelled when its session ends.
+    pub(crate) fn admit(
+        &self,
+        caller: Caller,
+        tls: Option<&Arc<dyn Tls>>,
+        ended: CancellationToken,
+    ) -> ClientService {
+        let has_password = matches!(caller, Caller::User(_));
+        let credential = self.credential.get().filter(|_| has_password).cloned();
+        let unused_tls = tls.filter(|_| has_password && self.is_plaintext.load(Ordering::Relaxed));
+        let service = ClientService::new(self.broker.clone(), caller, self.address);
+        service.in_session(credential, unused_tls.cloned(), ended)
+    }
+
+    /// Audits a handshake that failed before a password was checked.
+    pub(crate) fn audit_end(&self, error: &ConnectionError) {
+        let ConnectionError::Handshake(error) = error else {
+            return;
+        };
+        let is_failure = match error {
+            HandshakeError::Refused(Refusal::LoginRequired | Refusal::TlsRequired)
+            | HandshakeError::Tls(TlsError::Certificate(_)) => true,
+            // A wrong proof was audited when it was checked.
+            HandshakeError::Refused(Refusal::LoginFailed) => self.credential.get().is_none(),
+            _ => false,
+        };
+        if is_failure {
+            self.audit(None, &error.to_string());
+        }
+    }
+
+    fn audit(&self, user: Option<&str>, reason: &str) {
+        let broker = &self.broker;
+        broker.audit_failed_authentication(Protocol::Native, self.address, user, reason);
+    }
+
+    /// The record of the console secret of a current member of the cluster.
+    fn console_record(&self, node: NodeId) -> Option<ScramRecord> {
+        let core = &self.broker.core;
+        if node == core.config.node_id {
+            return core.logins.console.get().map(|(_, record)| record.clone());
+        }
+        core.metadata.state().node(node)?;
+        let heard = core.peer_facts.get(node)?;
+        let age = core.env.clock.now().saturating_sub(heard.heard_at);
+        let record = heard.facts.console_record;
+        record.filter(|_| age <= CONSOLE_RECORD_AGE_MAX)
+    }
+}
+
+impl ClientGate for ConnectionGate {
+    fn admits_strangers(&self) -> BoxFuture<'_, Option<bool>> {
+        Box::pin(async {
+            let phase = tokio::time::timeout(PHASE_LIMIT, self.broker.known_access_phase());
+            match phase.await {
+                Ok(phase) => Some(phase != Phase::Closed),
+                // Until the phase is known, the client may only describe the cluster.
+                Err(_) => self.broker.is_open_to_looks().then_some(true),
+            }
+        })
+    }
+
+    fn note_plaintext(&self) {
+        self.is_plaintext.store(true, Ordering::Relaxed);
+    }
+
+    fn nonce(&self) -> String {
+        self.broker.login_nonce()
+    }
+
+    fn find(&self, claim: &LoginClaim) -> (Mechanism, FoundRecord) {
+        let of_user = |name| found(&self.broker.access(), name);
+        let of_node = |record: Option<ScramRecord>| match record {
+            Some(record) => {
+                let is_known = true;
+                (Mechanism::ScramSha256, FoundRecord { record, is_known })
+            }
+            // No user has this name, so this is a decoy.
+            None => of_user(UserName::ANONYMOUS),
+        };
+        let (mechanism, found) = match claim {
+            LoginClaim::User(name) => of_user(name),
+            LoginClaim::LocalAdministrator => of_node(self.broker.core.logins.local.get().cloned()),
+            LoginClaim::Console { node, .. } => of_node(self.console_record(*node)),
+        };
+        let record = found.record.clone();
+        self.credential
+            .get_or_init(|| Credential { mechanism, record });
+        (mechanism, found)
+    }
+
+    fn is_refusal_final<'a>(
+        &'a self,
+        claim: &'a LoginClaim,
+        used: &'a FoundRecord,
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            match claim {
+                LoginClaim::User(name) => {
+                    self.audit(Some(name), "user name or password is wrong");
+                    let settled = self
+                        .broker
+                        .is_refusal_settled(used, |access| found(access, name).1);
+                    settled.await
+                }
+                LoginClaim::LocalAdministrator => {
+                    self.audit(None, "the local administrator's key is wrong");
+                    self.broker.pause().await;
+                    true
+                }
+                LoginClaim::Console { node, user } => {
+                    let reason = format!("the console secret of node {node} is wrong or unknown");
+                    self.audit(Some(user), &reason);
+                    self.broker.pause().await;
+                    // The node may have restarted, and its new record may arrive in a moment.
+                    false
+                }
+            }
+        })
+    }
+}

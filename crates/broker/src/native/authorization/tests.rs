@@ -1,0 +1,483 @@
+//! What a closed cluster answers to a user without rights, request by request.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use floe_access::{
+    AccessEdit, Grant, NamePattern, Operation, Permission, ResourceKind, Rule, Secret, UserName,
+    password_edits,
+};
+use floe_env::Env;
+use floe_model::{Acks, Generation, NodeId, Offset, PartitionIndex, RequestId, TopicId, TopicName};
+use floe_rpc::{
+    AccessEdits, AccessQuestion, AlterTopic, Assignor, ChaosRequest, ClientApi as _,
+    ClientApiRequest as Request, ClientApiResponse as Response, CommitOffsets, CommittedOffset,
+    CreateTopic, ElectLeaders, Fetch, FetchOffsets, FetchPart, GroupHeartbeat, JoinGroup,
+    LeaveGroup, ListOffsets, ListOffsetsPart, MoveOrder, OffsetAt, OrderMoves, PositionsRequest,
+    Produce, ProducePart, RecordTimes, Serve as _, SetReplication, TopicsRequest, Trim,
+    UpgradeCluster,
+};
+
+use super::*;
+use crate::{Node, NodeConfig, start_node};
+
+const TOPIC: &str = "secret";
+
+/// What somebody gets who has no right to anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Answer {
+    /// What everybody may know.
+    Anything,
+    /// A list without what he may not see.
+    Nothing,
+    Refusal,
+}
+
+/// A new request does not compile before somebody says what a user without rights gets.
+fn expected(request: &Request) -> Answer {
+    match request {
+        Request::DescribeCluster { .. } => Answer::Anything,
+        Request::ListGroups { .. } | Request::GroupPositions { .. } => Answer::Nothing,
+        Request::Topics { request } if request.names.is_none() => Answer::Nothing,
+        Request::Topics { .. }
+        | Request::CreateTopic { .. }
+        | Request::AlterTopic { .. }
+        | Request::DeleteTopic { .. }
+        | Request::ElectLeaders { .. }
+        | Request::InitProducer { .. }
+        | Request::Produce { .. }
+        | Request::Fetch { .. }
+        | Request::ListOffsets { .. }
+        | Request::Trim { .. }
+        | Request::FindCoordinator { .. }
+        | Request::JoinGroup { .. }
+        | Request::GroupHeartbeat { .. }
+        | Request::LeaveGroup { .. }
+        | Request::CommitOffsets { .. }
+        | Request::FetchOffsets { .. }
+        | Request::DescribeGroup { .. }
+        | Request::DeleteGroup { .. }
+        | Request::NodeStats { .. }
+        | Request::Chaos { .. }
+        | Request::CurrentTopic { .. }
+        | Request::UpgradeCluster { .. }
+        | Request::Findings { .. }
+        | Request::NodeStates { .. }
+        | Request::OrderMoves { .. }
+        | Request::SetReplication { .. }
+        | Request::RecordTimes { .. }
+        | Request::DescribeAccess { .. }
+        | Request::DescribeUser { .. }
+        | Request::AlterAccess { .. } => Answer::Refusal,
+    }
+}
+
+#[expect(clippy::too_many_lines, reason = "one of each request")]
+fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
+    let group = GroupName::new("billing").unwrap();
+    let key = PartitionKey {
+        topic_id,
+        partition: PartitionIndex(0),
+    };
+    let committed = CommittedOffset {
+        key,
+        offset: Offset(1),
+        leader_epoch: floe_model::LeaderEpoch(-1),
+    };
+    let member_id = || "member".to_owned();
+    let names = |names| TopicsRequest {
+        names,
+        auto_create: true,
+    };
+    vec![
+        Request::DescribeCluster {},
+        Request::Topics {
+            request: names(None),
+        },
+        Request::Topics {
+            request: names(Some(vec![topic.clone()])),
+        },
+        Request::CreateTopic {
+            request: CreateTopic {
+                name: TopicName::new("new").unwrap(),
+                ..a_topic()
+            },
+        },
+        Request::AlterTopic {
+            request: AlterTopic {
+                name: topic.clone(),
+                configs: BTreeMap::new(),
+                partitions: Some(3),
+                request_id: RequestId([1; 16]),
+            },
+        },
+        Request::AlterTopic {
+            request: AlterTopic {
+                name: topic.clone(),
+                configs: [("retention.ms".to_owned(), None)].into(),
+                partitions: None,
+                request_id: RequestId([2; 16]),
+            },
+        },
+        Request::DeleteTopic { topic_id },
+        Request::ElectLeaders {
+            request: ElectLeaders {
+                topic: None,
+                partition: None,
+                to: None,
+            },
+        },
+        Request::InitProducer {},
+        Request::Produce {
+            request: Produce {
+                acks: Acks::Quorum,
+                timeout_ms: 1000,
+                parts: vec![ProducePart {
+                    key,
+                    batches: Vec::new(),
+                }],
+            },
+        },
+        Request::Fetch {
+            request: Fetch {
+                wait_ms_max: 0,
+                min_bytes: 0,
+                bytes_max: 1000,
+                parts: vec![FetchPart {
+                    key,
+                    offset: Offset(0),
+                    bytes_max: 1000,
+                    owner: None,
+                }],
+            },
+        },
+        Request::ListOffsets {
+            request: ListOffsets {
+                parts: vec![ListOffsetsPart {
+                    key,
+                    at: OffsetAt::End,
+                }],
+            },
+        },
+        Request::Trim {
+            request: Trim {
+                parts: vec![(key, Offset(0))],
+            },
+        },
+        Request::FindCoordinator {
+            group: group.clone(),
+        },
+        Request::JoinGroup {
+            request: JoinGroup {
+                group: group.clone(),
+                member_id: member_id(),
+                instance_id: None,
+                topics: vec![topic.clone()],
+                session_timeout_ms: 10_000,
+                rebalance_timeout_ms: 10_000,
+                assignor: Assignor::default(),
+            },
+        },
+        Request::GroupHeartbeat {
+            request: GroupHeartbeat {
+                group: group.clone(),
+                member_id: member_id(),
+                generation: Generation(1),
+                held: Vec::new(),
+            },
+        },
+        Request::LeaveGroup {
+            request: LeaveGroup {
+                group: group.clone(),
+                member_id: member_id(),
+            },
+        },
+        Request::CommitOffsets {
+            request: CommitOffsets {
+                group: group.clone(),
+                member_id: String::new(),
+                number: 0,
+                offsets: vec![(committed, None)],
+            },
+        },
+        Request::FetchOffsets {
+            request: FetchOffsets {
+                group: group.clone(),
+                partitions: None,
+            },
+        },
+        Request::ListGroups {},
+        Request::DescribeGroup {
+            group: group.clone(),
+        },
+        Request::DeleteGroup { group },
+        Request::NodeStats {},
+        Request::Chaos {
+            request: ChaosRequest::Describe,
+        },
+        Request::CurrentTopic {
+            name: topic.clone(),
+        },
+        Request::UpgradeCluster {
+            request: UpgradeCluster {
+                is_question: true,
+                without: Vec::new(),
+            },
+        },
+        Request::Findings {},
+        Request::NodeStates {},
+        Request::OrderMoves {
+            request: OrderMoves {
+                what: MoveOrder::Balance { is_on: true },
+                is_question: true,
+                request_id: RequestId([3; 16]),
+            },
+        },
+        Request::SetReplication {
+            request: SetReplication {
+                topic: topic.clone(),
+                replication: 1,
+            },
+        },
+        Request::GroupPositions {
+            request: PositionsRequest::default(),
+        },
+        Request::RecordTimes {
+            request: RecordTimes {
+                places: vec![(key, Offset(0))],
+            },
+        },
+        Request::DescribeAccess {
+            question: AccessQuestion::default(),
+        },
+        Request::AlterAccess {
+            request: AccessEdits {
+                edits: vec![AccessEdit::SetWithoutRules { is_allowed: true }],
+            },
+        },
+        Request::DescribeUser {
+            name: floe_access::UserName::new("alice").unwrap(),
+        },
+    ]
+}
+
+fn a_topic() -> CreateTopic {
+    CreateTopic {
+        name: TopicName::new(TOPIC).unwrap(),
+        partitions: 1,
+        replication: None,
+        configs: BTreeMap::new(),
+        if_not_exists: false,
+        timeout_ms: 10_000,
+        topic_id: None,
+    }
+}
+
+/// What an answer says, whether for the whole request or for its one part.
+fn answer_of(response: &Response) -> Answer {
+    let judge = |failure: &Failure| {
+        assert!(failure.denial().is_some(), "{failure}");
+        Answer::Refusal
+    };
+    if let Some(failure) = crate::native::listener::failure_of(response) {
+        return judge(failure);
+    }
+    let failure = match response {
+        Response::Produce(Ok(parts)) => parts[0].outcome.as_ref().err(),
+        Response::Fetch(Ok(parts)) => parts[0].outcome.as_ref().err(),
+        Response::ListOffsets(Ok(parts)) => parts[0].outcome.as_ref().err(),
+        Response::RecordTimes(Ok(parts)) => parts[0].outcome.as_ref().err(),
+        Response::Topics(Ok(found)) if found.topics.is_empty() => return Answer::Nothing,
+        Response::ListGroups(Ok(found)) if found.is_empty() => return Answer::Nothing,
+        Response::GroupPositions(Ok(page)) if page.groups.is_empty() => return Answer::Nothing,
+        _ => None,
+    };
+    failure.map_or(Answer::Anything, judge)
+}
+
+async fn node(dir: &std::path::Path) -> Node {
+    let mut config = NodeConfig::single(NodeId(1), dir.to_owned());
+    config.journal.journal_bytes = 64 << 20;
+    config.journal.journal_segment_bytes = 8 << 20;
+    config.journal.prewrite = false;
+    let node = start_node(config, Env::real().unwrap()).await.unwrap();
+    while !node.broker().readiness().is_empty() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    node
+}
+
+fn owner() -> Asker {
+    Asker {
+        is_local_administrator: true,
+        ..Asker::stranger(Ipv4Addr::LOCALHOST.into())
+    }
+}
+
+fn user(name: &str) -> Asker {
+    Asker::user(UserName::new(name).unwrap(), Ipv4Addr::LOCALHOST.into())
+}
+
+fn client(broker: &Broker, caller: Caller) -> ClientService {
+    ClientService::new(broker.clone(), caller, Ipv4Addr::LOCALHOST.into())
+}
+
+async fn ask(service: &ClientService, request: Request) -> Response {
+    let context = tarpc::context::current();
+    service
+        .clone()
+        .serve()
+        .serve(context, request)
+        .await
+        .unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[expect(clippy::too_many_lines, reason = "one cluster, from open to closed")]
+async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path()).await;
+    let broker = node.broker();
+    let topic = broker.create_topic(a_topic()).await.unwrap();
+    let requests = || requests(&topic.name, topic.topic_id);
+
+    let mut edits = Vec::new();
+    for name in ["admin", "alice"] {
+        let name = UserName::new(name).unwrap();
+        edits.extend(password_edits(&name, &Secret::new("x"), [[1; 16], [2; 16]]));
+    }
+    edits.push(AccessEdit::SetSuperuser {
+        user: UserName::new("admin").unwrap(),
+        is_superuser: true,
+    });
+    // Until the cluster is closed nobody is refused but for changes of users and rules.
+    let stranger = client(&broker, Caller::Stranger);
+    broker.alter_access(&owner(), edits).await.unwrap();
+    let listed = ask(&stranger, requests().remove(2)).await;
+    assert_eq!(answer_of(&listed), Answer::Anything);
+    assert!(
+        broker
+            .let_through()
+            .iter()
+            .any(|one| one.asker == "User:ANONYMOUS")
+    );
+
+    let close = vec![AccessEdit::SetClosed { is_closed: true }];
+    let by_owner = broker.alter_or_close(&owner(), close.clone()).await;
+    assert!(by_owner.unwrap_err().to_string().contains("locked out"));
+    broker.alter_or_close(&user("admin"), close).await.unwrap();
+    assert!(!stranger.is_admitted());
+
+    let alice = client(&broker, Caller::User(UserName::new("alice").unwrap()));
+    assert!(alice.is_admitted());
+    for request in requests() {
+        let (expected, shown) = (expected(&request), format!("{request:?}"));
+        assert_eq!(answer_of(&ask(&alice, request).await), expected, "{shown}");
+    }
+    // Whether a topic exists makes no difference.
+    let missing = TopicName::new("missing").unwrap();
+    for request in self::requests(&missing, topic.topic_id) {
+        let (expected, shown) = (expected(&request), format!("{request:?}"));
+        assert_eq!(answer_of(&ask(&alice, request).await), expected, "{shown}");
+    }
+
+    let read = AccessEdit::AddRule(Rule {
+        kind: ResourceKind::Topic,
+        name: NamePattern::Prefix("sec".to_owned()),
+        user: Some(UserName::new("alice").unwrap()),
+        grant: Grant {
+            permission: Permission::Allow,
+            operation: Some(Operation::Read),
+            address: None,
+        },
+    });
+    broker
+        .alter_access(&user("admin"), vec![read])
+        .await
+        .unwrap();
+    let is_allowed = |request: &Request| {
+        matches!(
+            request,
+            Request::Topics { .. }
+                | Request::Fetch { .. }
+                | Request::ListOffsets { .. }
+                | Request::RecordTimes { .. }
+                | Request::CurrentTopic { .. }
+        )
+    };
+    for request in requests().into_iter().filter(is_allowed) {
+        let shown = format!("{request:?}");
+        assert_eq!(
+            answer_of(&ask(&alice, request).await),
+            Answer::Anything,
+            "{shown}"
+        );
+    }
+    let gone = vec![AccessEdit::RemoveUser {
+        user: UserName::new("alice").unwrap(),
+    }];
+    broker.alter_access(&user("admin"), gone).await.unwrap();
+    assert!(!alice.is_admitted());
+    node.shutdown(Duration::from_secs(5)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_may_only_describe_the_cluster_sees_no_positions_and_writes_no_metadata() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path()).await;
+    let broker = node.broker();
+    let topic = broker.create_topic(a_topic()).await.unwrap();
+    let is_commit = |request: &Request| matches!(request, Request::CommitOffsets { .. });
+    let commit = || {
+        requests(&topic.name, topic.topic_id)
+            .into_iter()
+            .find(is_commit)
+            .unwrap()
+    };
+    let stranger = client(&broker, Caller::Stranger);
+    let committing = async {
+        while !matches!(
+            ask(&stranger, commit()).await,
+            Response::CommitOffsets(Ok(()))
+        ) {
+            drop(
+                broker
+                    .find_coordinator(GroupName::new("billing").unwrap())
+                    .await,
+            );
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), committing)
+        .await
+        .unwrap();
+    let describe = AccessEdit::AddRule(Rule {
+        kind: ResourceKind::Cluster,
+        name: NamePattern::Any,
+        user: None,
+        grant: Grant {
+            permission: Permission::Allow,
+            operation: Some(Operation::Describe),
+            address: None,
+        },
+    });
+    let close = AccessEdit::SetClosed { is_closed: true };
+    broker
+        .alter_access(&owner(), vec![AccessEdit::OnlyFirst, describe, close])
+        .await
+        .unwrap();
+
+    let alice = client(&broker, Caller::Certified(UserName::new("alice").unwrap()));
+    let listed = ask(&alice, Request::ListGroups {}).await;
+    assert_eq!(answer_of(&listed), Answer::Anything);
+    let request = PositionsRequest::default();
+    let positions = ask(&alice, Request::GroupPositions { request }).await;
+    assert_eq!(answer_of(&positions), Answer::Nothing);
+
+    let version = broker.access().version();
+    for edits in [Vec::new(), vec![AccessEdit::OnlyFirst]] {
+        drop(broker.alter_access(&user("alice"), edits).await);
+    }
+    assert_eq!(broker.newest_access().await.unwrap().version(), version);
+    node.shutdown(Duration::from_secs(5)).await.unwrap();
+}

@@ -1,0 +1,174 @@
+//! Accepts native clients. Each connection is a task that ends when the client goes or the node
+//! stops; a bad connection ends itself only.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use floe_env::{Listener, Port, Strangers};
+use floe_rpc::{
+    ClientApi as _, ClientApiRequest, ClientApiResponse, ClientPort, Context, Failure, ReadGate,
+    Serve as _, ServerError, ServerLimits, serve_client,
+};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tarpc::RequestName as _;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::core::Core;
+use crate::native::authentication::ConnectionGate;
+use crate::native::authorization::ClientService;
+use crate::native::throttle;
+use crate::{Broker, SESSION_END_GRACE};
+
+/// Connections whose handshake is not over.
+const STRANGERS_MAX: usize = 1024;
+
+/// Accepts until the node drains.
+pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
+    let draining = core.draining.clone();
+    let places = Arc::new(Semaphore::new(core.config.client_connections_max));
+    let strangers = Strangers::new(STRANGERS_MAX);
+    while let Some(accepted) = draining.run_until_cancelled(listener.accept()).await {
+        let connection = match accepted {
+            Ok(connection) => connection,
+            Err(error) => {
+                tracing::warn!(%error, "connection not accepted");
+                core.metrics.connections_refused.inc();
+                // Out of descriptors: accepting at full speed would only burn the processor.
+                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+                continue;
+            }
+        };
+        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
+            tracing::warn!(peer_addr = %connection.peer_addr, "too many connections");
+            core.metrics.connections_refused.inc();
+            continue;
+        };
+        let stop = core.stop.child_token();
+        let stranger = strangers.enter(stop.clone());
+        let served = Arc::clone(&core);
+        core.spawn(async move {
+            let _place = place;
+            let peer_addr = connection.peer_addr;
+            let gate = ConnectionGate::new(Broker::new(Arc::clone(&served)), peer_addr.ip());
+            let session_ended = CancellationToken::new();
+            served.metrics.connections.inc();
+            let limits = ServerLimits::default();
+            let room = &served.answer_room;
+            let wanted = || room.is_wanted();
+            let (me, tls) = (served.identity_now(), served.env.net.tls(Port::Client));
+            let read_gate = ReadGate::default();
+            let port = ClientPort {
+                me: &me,
+                tls: tls.as_ref(),
+                gate: Some(&gate),
+                read_gate: Some(&read_gate),
+            };
+            let make_handler = |caller| {
+                drop(stranger);
+                let service = gate.admit(caller, tls.as_ref(), session_ended.clone());
+                let service = service.with_read_gate(read_gate.clone());
+                let (core, hang_up) = (Arc::clone(&served), stop.clone());
+                move |context, request| answer(&core, &service, &hang_up, context, request)
+            };
+            let serving =
+                serve_client(connection, port, limits, make_handler, wanted, stop.clone());
+            let ended = tokio::select! {
+                biased;
+                ended = serving => ended,
+                never = stop_after(&session_ended, &stop) => match never {},
+            };
+            served.metrics.connections.dec();
+            if let Err(error) = ended {
+                gate.audit_end(&error);
+                tracing::debug!(%peer_addr, %error, "client connection ended");
+            }
+        });
+    }
+}
+
+/// Stops the connection when its session has ended. It never returns, so that the connection joins its handlers.
+async fn stop_after(session_ended: &CancellationToken, stop: &CancellationToken) -> Infallible {
+    session_ended.cancelled().await;
+    tokio::time::sleep(SESSION_END_GRACE).await;
+    stop.cancel();
+    std::future::pending().await
+}
+
+/// Serves one request and measures how long it takes. `hang_up` disconnects a client that is no longer
+/// admitted; it learns why when it connects again.
+fn answer(
+    core: &Arc<Core>,
+    service: &ClientService,
+    hang_up: &CancellationToken,
+    context: Context,
+    request: ClientApiRequest,
+) -> BoxFuture<'static, Result<ClientApiResponse, ServerError>> {
+    if !service.is_admitted() {
+        hang_up.cancel();
+        return std::future::pending().boxed();
+    }
+    let (core, begun) = (Arc::clone(core), core.env.clock.now());
+    let api = request.name().trim_start_matches("ClientApi.").to_owned();
+    let is_produce = matches!(request, ClientApiRequest::Produce { .. });
+    // Polled at once, and so queues records in the order in which requests arrive.
+    let answered = match core.metadata.has_quotas() {
+        true => throttle::answer(service.clone(), context, request).left_future(),
+        false => service
+            .clone()
+            .serve()
+            .serve(context, request)
+            .right_future(),
+    };
+    async move {
+        let answer = answered.await;
+        // Produce counts its failures itself, for callers of every protocol.
+        if let Some(failure) = answer.as_ref().ok().and_then(failure_of)
+            && !is_produce
+        {
+            core.metrics.failed(&api, failure);
+        }
+        core.metrics
+            .answered(api, core.env.clock.now().saturating_sub(begun));
+        answer
+    }
+    .boxed()
+}
+
+/// Why a whole request failed.
+pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
+    use ClientApiResponse as R;
+    match response {
+        R::DescribeCluster(answer) => answer.as_ref().err(),
+        R::Topics(answer) => answer.as_ref().err(),
+        R::CreateTopic(answer) | R::AlterTopic(answer) => answer.as_ref().err(),
+        R::CurrentTopic(answer) => answer.as_ref().err(),
+        R::DeleteTopic(answer) => answer.as_ref().err(),
+        R::ElectLeaders(answer) | R::SetReplication(answer) => answer.as_ref().err(),
+        R::InitProducer(answer) => answer.as_ref().err(),
+        R::Produce(answer) => answer.as_ref().err(),
+        R::Fetch(answer) => answer.as_ref().err(),
+        R::ListOffsets(answer) => answer.as_ref().err(),
+        R::FindCoordinator(answer) => answer.as_ref().err(),
+        R::JoinGroup(answer) => answer.as_ref().err(),
+        R::GroupHeartbeat(answer) => answer.as_ref().err(),
+        R::FetchOffsets(answer) => answer.as_ref().err(),
+        R::ListGroups(answer) => answer.as_ref().err(),
+        R::DescribeGroup(answer) => answer.as_ref().err(),
+        R::NodeStats(answer) => answer.as_ref().err(),
+        R::Chaos(answer) => answer.as_ref().err(),
+        R::UpgradeCluster(answer) => answer.as_ref().err(),
+        R::Findings(answer) => answer.as_ref().err(),
+        R::NodeStates(answer) => answer.as_ref().err(),
+        R::OrderMoves(answer) => answer.as_ref().err(),
+        R::GroupPositions(answer) => answer.as_ref().err(),
+        R::RecordTimes(answer) => answer.as_ref().err(),
+        R::DescribeAccess(answer) | R::DescribeUser(answer) => answer.as_ref().err(),
+        R::Trim(answer)
+        | R::LeaveGroup(answer)
+        | R::CommitOffsets(answer)
+        | R::DeleteGroup(answer)
+        | R::AlterAccess(answer) => answer.as_ref().err(),
+    }
+}

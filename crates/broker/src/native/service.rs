@@ -1,0 +1,442 @@
+//! The native client protocol: one method of the service, one call of a [`Broker`], and what it needs.
+//!
+//! The broker's own methods carry the work, so that callers in this process need no rpc context.
+
+use std::pin::pin;
+
+use floe_access::{Need, Operation, Resource, UserName};
+use floe_model::{GroupName, LeaderEpoch, NodeAddress, Offset, TopicId, TopicName};
+use floe_rpc::{
+    AccessEdits, AccessQuestion, AccessReport, AlterTopic, ChaosRequest, ChaosState, ClientApi,
+    ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset, CreateTopic, ElectLeaders, Failure,
+    Fetch, FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat, GroupHeartbeatReply,
+    GroupListing, JoinGroup, JoinGroupReply, LeaveGroup, ListOffsets, ListedOffset, MoveOrder,
+    MovePlan, NodeFindings, NodeOrder, NodeState, NodeStats, OrderMoves, PositionsPage,
+    PositionsRequest, Produce, ProducePartReply, ProducerIdentity, RecordTime, RecordTimes,
+    SetReplication, TopicInfo, Topics, TopicsRequest, Trim, UpgradeCluster, WireBatch,
+};
+use tarpc::context::Context;
+
+use crate::Broker;
+use crate::fetch::PartitionRead;
+use crate::native::authorization::{ClientService, TO_PRODUCE, to_create};
+
+const CLUSTER: Resource<'static> = Resource::Cluster;
+
+impl ClientApi for ClientService {
+    async fn describe_cluster(self, _: Context) -> Result<ClusterInfo, Failure> {
+        self.for_all().describe_cluster().await
+    }
+
+    async fn topics(self, _: Context, request: TopicsRequest) -> Result<Topics, Failure> {
+        let broker = self.with_named_topics(&request).await?;
+        let creations = self.audit_auto_creation(&request);
+        let found = broker.topics(request).await;
+        for creation in creations {
+            creation.record_ref(&found);
+        }
+        let mut found = found?;
+        found.topics.retain(|topic| self.sees_topic(&topic.name));
+        let topics = found.topics.into_iter().map(|topic| self.shown(topic));
+        Ok(Topics {
+            topics: topics.collect(),
+            ..found
+        })
+    }
+
+    async fn create_topic(self, _: Context, request: CreateTopic) -> Result<TopicInfo, Failure> {
+        let broker = self.with_one(&to_create(&request.name)).await?;
+        let change = self
+            .audit("create_topic", Resource::Topic(request.name.as_str()))
+            .with("partitions", request.partitions)
+            .with_some("replication_factor", request.replication)
+            .with_some("if_not_exists", request.if_not_exists.then_some(true))
+            .with_settings(&request.configs);
+        let made = change.record(broker.create_topic(request.clone()).await)?;
+        Ok(self.shown(made))
+    }
+
+    async fn alter_topic(self, _: Context, request: AlterTopic) -> Result<TopicInfo, Failure> {
+        let topic = Resource::Topic(request.name.as_str());
+        let configs = Need::With(Operation::AlterConfigs, topic);
+        let partitions = Need::With(Operation::Alter, topic);
+        let needs: &[_] = match (&request.configs.is_empty(), request.partitions) {
+            (false, Some(_)) => &[configs, partitions],
+            (false, None) => &[configs],
+            (true, _) => &[partitions],
+        };
+        let broker = self.with_all(needs).await?;
+        let settings = request.configs.iter();
+        let settings =
+            settings.map(|(name, value)| (name, value.as_deref().unwrap_or("(default)")));
+        let change = self
+            .audit("alter_topic", topic)
+            .with_some("partitions", request.partitions)
+            .with_settings(settings);
+        let altered = change.record(broker.alter_topic(request.clone()).await)?;
+        Ok(self.shown(altered))
+    }
+
+    async fn current_topic(self, _: Context, name: TopicName) -> Result<TopicId, Failure> {
+        let topic = Resource::Topic(name.as_str());
+        let broker = self.with(Operation::Describe, topic).await?;
+        broker.check_serving()?;
+        broker.current_topic(&name).await
+    }
+
+    async fn delete_topic(self, _: Context, topic_id: TopicId) -> Result<TopicName, Failure> {
+        let broker = self.for_topic_deletion(topic_id).await?;
+        let change = self.audit("delete_topic", self.topic_resource(topic_id));
+        change.record(broker.delete_topic_with_id(topic_id).await)
+    }
+
+    async fn elect_leaders(self, _: Context, request: ElectLeaders) -> Result<u32, Failure> {
+        let broker = self.with(Operation::Alter, CLUSTER).await?;
+        let topic = request.topic.as_ref();
+        let resource = topic.map_or(CLUSTER, |topic| Resource::Topic(topic.as_str()));
+        let change = self
+            .audit("elect_leaders", resource)
+            .with_some("partition", request.partition.map(|index| index.0))
+            .with_some("leader", request.to.map(|node| node.0));
+        change.record(broker.elect_leaders(request).await)
+    }
+
+    async fn set_replication(self, _: Context, request: SetReplication) -> Result<u32, Failure> {
+        let broker = self.with(Operation::Alter, CLUSTER).await?;
+        let change = self
+            .audit("reassign_replicas", Resource::Topic(request.topic.as_str()))
+            .with("replication_factor", request.replication);
+        change.record(broker.set_replication(request).await)
+    }
+
+    async fn init_producer(self, _: Context) -> Result<ProducerIdentity, Failure> {
+        self.with_one(&TO_PRODUCE).await?.init_producer().await
+    }
+
+    async fn produce(self, _: Context, request: Produce) -> Result<Vec<ProducePartReply>, Failure> {
+        let Produce {
+            acks,
+            timeout_ms,
+            parts,
+        } = request;
+        // Later requests stay in the socket until this one is queued, which keeps their order.
+        let not_reading = self.read_gate.close().await;
+        let (broker, size_bytes) = (self.for_all(), crate::produce::size_bytes(&parts));
+        let admitting = broker.admit_produce(&self.producer, size_bytes, timeout_ms, || usize::MAX);
+        let admission = admitting.await;
+        let produce = |broker: &Broker, parts| {
+            let request = Produce {
+                acks,
+                timeout_ms,
+                parts,
+            };
+            let produced = broker.produce_admitted(request, admission);
+            drop(not_reading);
+            produced
+        };
+        let refuse = |key, failure| ProducePartReply {
+            key,
+            outcome: Err(failure),
+        };
+        self.by_part(Operation::Write, parts, |part| part.key, produce, refuse)
+            .await
+    }
+
+    async fn fetch(self, _: Context, request: Fetch) -> Result<Vec<FetchPartReply>, Failure> {
+        let Fetch {
+            wait_ms_max,
+            min_bytes,
+            bytes_max,
+            parts,
+        } = request;
+        let packed = |batches: Vec<_>| batches.iter().map(WireBatch::from_batch).collect();
+        let reply = |read: PartitionRead| FetchPartReply {
+            key: read.key,
+            log_start_offset: read.log_start_offset,
+            high_watermark: read.high_watermark,
+            leader_epoch: read.leader_epoch,
+            outcome: read.outcome.map(packed),
+        };
+        let fetch = |broker: &Broker, parts| {
+            let request = Fetch {
+                wait_ms_max,
+                min_bytes,
+                bytes_max,
+                parts,
+            };
+            let broker = broker.clone();
+            async move {
+                Ok(broker
+                    .fetch(request)
+                    .await?
+                    .into_iter()
+                    .map(reply)
+                    .collect())
+            }
+        };
+        let refuse = |key, failure| FetchPartReply {
+            key,
+            log_start_offset: Offset(0),
+            high_watermark: Offset(0),
+            leader_epoch: LeaderEpoch(-1),
+            outcome: Err(failure),
+        };
+        let keys = parts.iter().map(|part| part.key).collect();
+        let fetching = self.by_part(Operation::Read, parts, |part| part.key, fetch, refuse);
+        self.while_readable(keys, pin!(fetching), refuse).await
+    }
+
+    async fn list_offsets(
+        self,
+        _: Context,
+        request: ListOffsets,
+    ) -> Result<Vec<ListedOffset>, Failure> {
+        let list = |broker: &Broker, parts| {
+            let broker = broker.clone();
+            async move { broker.list_offsets(ListOffsets { parts }).await }
+        };
+        let refuse = |key, failure| ListedOffset {
+            key,
+            outcome: Err(failure),
+        };
+        let parts = request.parts;
+        self.by_part(Operation::Describe, parts, |part| part.key, list, refuse)
+            .await
+    }
+
+    async fn trim(self, _: Context, request: Trim) -> Result<(), Failure> {
+        let topics = request.parts.iter().map(|(key, _)| key.topic_id);
+        let broker = self.with_topics(Operation::Delete, topics).await?;
+        let changes = request.parts.iter().map(|(key, offset)| {
+            self.audit("delete_records", self.topic_resource(key.topic_id))
+                .with("partition", key.partition.0)
+                .with("before_offset", offset.0)
+        });
+        let changes: Vec<_> = changes.collect();
+        let result = broker.trim(request).await;
+        for change in changes {
+            change.record_ref(&result);
+        }
+        result
+    }
+
+    async fn find_coordinator(self, _: Context, group: GroupName) -> Result<NodeAddress, Failure> {
+        let named = Resource::Group(group.as_str());
+        let broker = self.with(Operation::Describe, named).await?;
+        broker.find_coordinator(group.clone()).await
+    }
+
+    async fn join_group(self, _: Context, request: JoinGroup) -> Result<JoinGroupReply, Failure> {
+        let topics = request.topics.iter();
+        let topics = topics.map(|name| (Operation::Describe, Resource::Topic(name.as_str())));
+        let group = (Operation::Read, Resource::Group(request.group.as_str()));
+        let needs = std::iter::once(group).chain(topics);
+        let needs: Vec<_> = needs
+            .map(|(operation, on)| Need::With(operation, on))
+            .collect();
+        let broker = self.with_all(&needs).await?;
+        broker.join_group(request.clone()).await
+    }
+
+    async fn group_heartbeat(
+        self,
+        _: Context,
+        request: GroupHeartbeat,
+    ) -> Result<GroupHeartbeatReply, Failure> {
+        let group = Resource::Group(request.group.as_str());
+        let broker = self.with(Operation::Read, group).await?;
+        broker.group_heartbeat(request.clone()).await
+    }
+
+    async fn leave_group(self, _: Context, request: LeaveGroup) -> Result<(), Failure> {
+        let group = Resource::Group(request.group.as_str());
+        let broker = self.with(Operation::Read, group).await?;
+        broker.leave_group(request.clone()).await
+    }
+
+    async fn commit_offsets(self, _: Context, request: CommitOffsets) -> Result<(), Failure> {
+        let group = Resource::Group(request.group.as_str());
+        self.with(Operation::Read, group).await?;
+        let topics = request.offsets.iter().map(|offset| offset.0.key.topic_id);
+        let broker = self.with_topics(Operation::Read, topics).await?;
+        if !request.member_id.is_empty() {
+            return broker.commit_offsets(request).await;
+        }
+        let offsets = request.offsets.iter().map(|(offset, _)| offset);
+        let change = offsets.fold(self.audit("reset_offsets", group), |change, offset| {
+            let topic = self.topic_resource(offset.key.topic_id);
+            change.with(
+                &format!("{topic}/{}", offset.key.partition),
+                offset.offset.0,
+            )
+        });
+        change.record(broker.commit_offsets(request).await)
+    }
+
+    async fn fetch_offsets(
+        self,
+        _: Context,
+        request: FetchOffsets,
+    ) -> Result<Vec<CommittedOffset>, Failure> {
+        let group = Resource::Group(request.group.as_str());
+        let broker = self.with(Operation::Describe, group).await?;
+        let offsets = broker.fetch_offsets(request.clone()).await?;
+        Ok(self.shown_offsets(offsets))
+    }
+
+    async fn list_groups(self, _: Context) -> Result<Vec<GroupListing>, Failure> {
+        let mut groups = self.for_all().list_groups().await?;
+        groups.retain(|listing| self.sees_group(&listing.group));
+        Ok(groups)
+    }
+
+    async fn describe_group(
+        self,
+        _: Context,
+        group: GroupName,
+    ) -> Result<GroupDescription, Failure> {
+        let named = Resource::Group(group.as_str());
+        let broker = self.with(Operation::Describe, named).await?;
+        let description = broker.describe_group(group.clone()).await?;
+        Ok(self.shown_group(description))
+    }
+
+    async fn delete_group(self, _: Context, group: GroupName) -> Result<(), Failure> {
+        let named = Resource::Group(group.as_str());
+        let broker = self.with(Operation::Delete, named).await?;
+        let change = self.audit("delete_group", named);
+        change.record(broker.delete_group(group.clone()).await)
+    }
+
+    async fn node_stats(self, _: Context) -> Result<NodeStats, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        broker.node_stats().await
+    }
+
+    async fn upgrade_cluster(
+        self,
+        _: Context,
+        request: UpgradeCluster,
+    ) -> Result<ClusterLevel, Failure> {
+        let operation = to_change_unless(request.is_question);
+        let broker = self.with(operation, CLUSTER).await?;
+        let without: Vec<_> = request.without.iter().map(|node| node.0).collect();
+        let change = self
+            .audit("upgrade_cluster", CLUSTER)
+            .with("without_nodes", without)
+            .unless(request.is_question);
+        change.record(broker.upgrade_cluster(request).await)
+    }
+
+    async fn node_states(self, _: Context) -> Result<Vec<NodeState>, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        broker.node_states().await
+    }
+
+    async fn order_moves(self, _: Context, request: OrderMoves) -> Result<MovePlan, Failure> {
+        let operation = to_change_unless(request.is_question);
+        let broker = self.with(operation, CLUSTER).await?;
+        let change = match request.what {
+            MoveOrder::Node { node, order } => {
+                let action = match order {
+                    NodeOrder::Stay => "keep_node",
+                    NodeOrder::Drain => "drain_node",
+                    NodeOrder::Remove => "remove_node",
+                };
+                self.audit(action, format!("node {node}"))
+            }
+            MoveOrder::Balance { is_on } => {
+                self.audit("balance_cluster", CLUSTER).with("on", is_on)
+            }
+        };
+        let change = change.unless(request.is_question);
+        match broker.order_moves(request).await {
+            Ok(plan) if !plan.is_ordered => {
+                change.failed(format!("{} replicas cannot be moved", plan.stuck_total));
+                Ok(plan)
+            }
+            result => change.record(result),
+        }
+    }
+
+    async fn chaos(self, _: Context, request: ChaosRequest) -> Result<ChaosState, Failure> {
+        let broker = self.as_superuser()?;
+        let node = format!("node {}", broker.node_id());
+        let change = match &request {
+            ChaosRequest::Describe => return broker.chaos(request),
+            ChaosRequest::Heal => self.audit("heal_faults", node),
+            ChaosRequest::Inject { fault, length_ms } => self
+                .audit("inject_fault", node)
+                .with("fault", fault)
+                .with("length_ms", length_ms),
+        };
+        change.record(broker.chaos(request))
+    }
+
+    async fn group_positions(
+        self,
+        _: Context,
+        request: PositionsRequest,
+    ) -> Result<PositionsPage, Failure> {
+        let is_shown = |group: &GroupName| self.sees_into_group(group);
+        let page = self.for_all().group_positions(request, is_shown).await?;
+        let groups = page
+            .groups
+            .into_iter()
+            .map(|group| self.shown_positions(group));
+        Ok(PositionsPage {
+            groups: groups.collect(),
+            ..page
+        })
+    }
+
+    async fn record_times(
+        self,
+        _: Context,
+        request: RecordTimes,
+    ) -> Result<Vec<RecordTime>, Failure> {
+        let look = |broker: &Broker, places| {
+            let broker = broker.clone();
+            async move { broker.record_times(RecordTimes { places }).await }
+        };
+        let refuse = |key, failure| RecordTime {
+            key,
+            outcome: Err(failure),
+        };
+        let places = request.places;
+        self.by_part(Operation::Describe, places, |(key, _)| *key, look, refuse)
+            .await
+    }
+
+    async fn findings(self, _: Context) -> Result<NodeFindings, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        Ok(broker.findings())
+    }
+
+    async fn describe_access(
+        self,
+        _: Context,
+        question: AccessQuestion,
+    ) -> Result<AccessReport, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        broker.describe_access(question).await
+    }
+
+    async fn describe_user(self, _: Context, name: UserName) -> Result<AccessReport, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        broker.describe_user(&name).await
+    }
+
+    async fn alter_access(self, _: Context, request: AccessEdits) -> Result<(), Failure> {
+        let (broker, asker) = self.for_edits();
+        broker.alter_or_close(asker, request.edits).await
+    }
+}
+
+/// What a question about the cluster takes, or the change itself.
+fn to_change_unless(is_question: bool) -> Operation {
+    match is_question {
+        true => Operation::Describe,
+        false => Operation::Alter,
+    }
+}

@@ -1,0 +1,249 @@
+//! The states of nodes for an operator, and the operator's orders: to leave, to stay, to spread replicas
+//! evenly.
+//!
+//! An order is checked on a copy of confirmed metadata before it is given: what could not be carried out
+//! to its end is not begun. The controller's steward carries it out.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use floe_metadata::plan::{self, Cause, Forecast, Move};
+use floe_metadata::{Command, NodeWish, RaftGroupOwner, Refusal, State, apply};
+use floe_model::{ErrorCode, Level, NodeId, RaftGroupId, RequestId};
+use floe_rpc::{
+    CopyOf, Excerpt, Failure, FailureDetail, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves,
+    PlannedMove, StuckCopy,
+};
+
+use crate::Broker;
+use crate::cluster::inventory;
+use crate::cluster::node_facts;
+use crate::core::METADATA_TIMEOUT;
+use crate::error::metadata_refusal;
+
+/// Moves that one answer names.
+const MOVES_NAMED: usize = 10_000;
+/// Replicas that cannot leave, as far as one answer names them.
+const STUCK_NAMED: usize = 100;
+
+impl Broker {
+    /// All nodes as their operator looks at them.
+    ///
+    /// # Errors
+    /// The controller did not answer: what is left on a node must not be guessed.
+    pub async fn node_states(&self) -> Result<Vec<NodeState>, Failure> {
+        self.check_serving()?;
+        let core = &self.core;
+        let state = core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let now = core.env.clock.now();
+        let state_of = |info: floe_rpc::NodeInfo| {
+            let node = info.node;
+            let own = (node == core.config.node_id).then(|| (node_facts::own(core), 0));
+            let said = own.or_else(|| {
+                let heard = core.peer_facts.get(node)?;
+                Some((heard.facts, heard.clock_offset_ms))
+            });
+            let facts = said.as_ref().map(|(facts, _)| facts);
+            let disk = facts.filter(|facts| facts.disk_size_bytes > 0);
+            let silence = core.peer_facts.silence(node, now);
+            NodeState {
+                node,
+                rack: info.rack,
+                alive: info.alive,
+                silent_ms: match info.alive {
+                    true => 0,
+                    false => u64::try_from(silence.as_millis()).unwrap_or(u64::MAX),
+                },
+                order: order_of(state.wish(node)),
+                build: facts.map(|facts| facts.build.clone()),
+                disk_size_bytes: disk.map(|facts| facts.disk_size_bytes),
+                disk_free_bytes: disk.map(|facts| facts.disk_free_bytes),
+                clock_offset_ms: said.as_ref().map(|&(_, offset_ms)| offset_ms),
+                leaders: info.leaders,
+                copies: u32::try_from(state.hosted_by(node).count()).unwrap_or(u32::MAX),
+                votes: state.votes_on_metadata(node),
+            }
+        };
+        Ok(self.node_infos(&state).into_iter().map(state_of).collect())
+    }
+
+    /// Gives an order that moves replicas, unless some could not leave their node, and returns the planned
+    /// moves. A dry run of an order already in force returns the moves that remain.
+    ///
+    /// # Errors
+    /// There is no such node, or the controller did not answer.
+    pub async fn order_moves(&self, request: OrderMoves) -> Result<MovePlan, Failure> {
+        self.check_serving()?;
+        let core = &self.core;
+        let state = core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let command = match request.what {
+            MoveOrder::Node { node, order } => Command::SetWish {
+                node_id: node,
+                wish: wish_of(order),
+            },
+            MoveOrder::Balance { is_on } => Command::SetBalancing { is_on },
+        };
+        let mut wanted = State::clone(&state);
+        apply(&mut wanted, command.clone()).map_err(|refusal| metadata_refusal(&refusal))?;
+        let wanted = Arc::new(wanted);
+        let mut forecast = inventory::plan(core, &wanted, plan::forecast).await?;
+        // The controller carries the order out, and an older build does not even out counts.
+        let controller = core
+            .live_controller()
+            .and_then(|it| core.raft.process_at(it));
+        if controller.is_some_and(|process| process.levels.newest < Level::FIFTH) {
+            let moves = &mut forecast.moves;
+            moves.retain(|one| !matches!(one.cause, Cause::Replicas | Cause::Leaders));
+        }
+        let mut plan = described(&wanted, request.what, forecast);
+        if !request.is_question && plan.stuck.is_empty() {
+            self.propose_order(request.request_id, &command).await?;
+            plan.is_ordered = true;
+        }
+        Ok(plan)
+    }
+
+    async fn propose_order(&self, id: RequestId, command: &Command) -> Result<(), Failure> {
+        let proposed = self
+            .core
+            .controller
+            .propose_request(id, command, METADATA_TIMEOUT);
+        proposed.await?;
+        Ok(())
+    }
+
+    /// Forgets a node that is silent and has nothing left.
+    ///
+    /// # Errors
+    /// There is no such node, it runs, it has replicas or a vote, or the controller did not answer.
+    pub async fn unregister_node(&self, node_id: NodeId) -> Result<(), Failure> {
+        self.check_serving()?;
+        let core = &self.core;
+        let state = core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let node = state.node(node_id);
+        let node = node.ok_or_else(|| metadata_refusal(&Refusal::UnknownNode { node_id }))?;
+        let instead = |why: &str| {
+            let text = format!("node {node_id} {why}; type: floe node remove {node_id}");
+            let reason = FailureDetail::Reason(Excerpt::new(text));
+            Failure::new(ErrorCode::InvalidRequest, reason)
+        };
+        if core.is_running(node_id) {
+            return Err(instead("runs"));
+        }
+        if state.is_in_use(node_id) {
+            return Err(instead("still has copies or a vote on metadata"));
+        }
+        let command = Command::RemoveNode {
+            node_id,
+            node_uuid: node.registration.node_uuid,
+            at_ms: core.env.clock.wall_ms(),
+        };
+        core.controller.propose(&command, METADATA_TIMEOUT).await?;
+        Ok(())
+    }
+}
+
+fn wish_of(order: NodeOrder) -> NodeWish {
+    match order {
+        NodeOrder::Stay => NodeWish::Stay,
+        NodeOrder::Drain => NodeWish::Drain,
+        NodeOrder::Remove => NodeWish::Remove,
+    }
+}
+
+fn order_of(wish: NodeWish) -> NodeOrder {
+    match wish {
+        NodeWish::Stay => NodeOrder::Stay,
+        NodeWish::Drain => NodeOrder::Drain,
+        NodeWish::Remove => NodeOrder::Remove,
+    }
+}
+
+/// What of a forecast an order brings about.
+fn described(state: &State, what: MoveOrder, forecast: Forecast) -> MovePlan {
+    let Forecast {
+        mut moves,
+        mut stuck,
+    } = forecast;
+    match what {
+        MoveOrder::Node {
+            order: NodeOrder::Stay,
+            ..
+        }
+        | MoveOrder::Balance { is_on: false } => {
+            moves.clear();
+            stuck.clear();
+        }
+        MoveOrder::Node { node, .. } => {
+            moves.retain(|one| one.from.contains(&node) && !one.to.contains(&node));
+            stuck.retain(|one| one.node_id == node);
+        }
+        MoveOrder::Balance { is_on: true } => {
+            moves.retain(|one| {
+                matches!(
+                    one.cause,
+                    Cause::Racks
+                        | Cause::Disks
+                        | Cause::Replicas
+                        | Cause::Leaders
+                        | Cause::UnderWay
+                )
+            });
+            stuck.clear();
+        }
+    }
+    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+    MovePlan {
+        is_ordered: false,
+        moves_total: count(moves.len()),
+        bytes: moves.iter().map(|one| one.bytes).sum(),
+        bytes_of_busiest: bytes_of_busiest(&moves),
+        stuck_total: count(stuck.len()),
+        stuck: stuck
+            .into_iter()
+            .take(STUCK_NAMED)
+            .filter_map(|one| {
+                Some(StuckCopy {
+                    copy: copy_of(state, one.raft_group)?,
+                    node: one.node_id,
+                    why: Excerpt::new(one.obstacle.to_string()),
+                })
+            })
+            .collect(),
+        moves: moves
+            .into_iter()
+            .take(MOVES_NAMED)
+            .filter_map(|one| {
+                Some(PlannedMove {
+                    copy: copy_of(state, one.raft_group)?,
+                    from: one.from,
+                    to: one.to,
+                    bytes: one.bytes,
+                })
+            })
+            .collect(),
+    }
+}
+
+/// The most bytes that any one node receives and sends. The first replica of each partition counts as the sender.
+fn bytes_of_busiest(moves: &[Move]) -> u64 {
+    let mut by_node: BTreeMap<NodeId, u64> = BTreeMap::new();
+    for one in moves {
+        let added = one.to.iter().filter(|node| !one.from.contains(node));
+        for &node in added.chain(one.from.first()) {
+            *by_node.entry(node).or_default() += one.bytes;
+        }
+    }
+    by_node.into_values().max().unwrap_or(0)
+}
+
+fn copy_of(state: &State, raft_group: RaftGroupId) -> Option<CopyOf> {
+    match state.owner_of(raft_group)? {
+        RaftGroupOwner::Metadata => None,
+        RaftGroupOwner::Offsets(index) => Some(CopyOf::Coordinator(index)),
+        RaftGroupOwner::Partition(id) => {
+            let topic = state.topic(&id.topic_id)?;
+            Some(CopyOf::Partition(topic.name.clone(), id.partition))
+        }
+    }
+}

@@ -1,0 +1,351 @@
+//! Produce: batches in, offsets out.
+//!
+//! A request first waits for the node's memory. From there to the queue of each partition everything happens
+//! without an await, so that requests of one connection that are begun in order are appended in order.
+
+pub(crate) mod producer_ids;
+pub(crate) mod validation;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_model::{Acks, ErrorCode, LeaderEpoch, Offset};
+use floe_record::BatchHeader;
+use floe_rpc::{
+    Failure, PartitionKey, Payload, Produce, ProducePart, ProducePartReply, ProduceReceipt,
+    WaitTarget,
+};
+use futures::FutureExt as _;
+
+use crate::Broker;
+use crate::broker::Location;
+use crate::error::{no_produce_room, timed_out};
+use crate::partition::{
+    BatchIdentity, BatchPlace, Offer, OfferAnswer, OfferOutcome, Partition, ProduceMemory,
+    ProducerAccount, RequestOutcome,
+};
+use crate::produce::validation::Intake;
+
+/// Longest wait that a request may ask for.
+const TIMEOUT_MAX: Duration = Duration::from_secs(120);
+/// Offset that stands for one that is not known.
+const NO_OFFSET: Offset = Offset(-1);
+
+/// A part of a request after its batches were offered.
+struct OfferedPart {
+    key: PartitionKey,
+    /// Where it was offered, and in which epoch.
+    partition: Option<(Arc<Partition>, LeaderEpoch)>,
+    batches: usize,
+    offering: OfferAnswer,
+    /// Why batches were not even offered.
+    refusal: Option<PartRefusal>,
+    /// The time that the batches got.
+    append_time_ms: Option<i64>,
+}
+
+enum PartRefusal {
+    Final(Failure),
+    /// Not in this node's metadata, which may be behind.
+    Unknown,
+}
+
+/// The result of a request's wait for the node's memory.
+pub struct ProduceAdmission {
+    memory: Result<ProduceMemory, Failure>,
+    waited: Duration,
+}
+
+impl Broker {
+    /// Waits until a produce request of `size_bytes` fits the node's memory, at most for its timeout. The caller
+    /// must not begin another request of the connection meanwhile. `free_elsewhere_bytes` is what is left of the
+    /// caller's own memory for the requests of all connections.
+    pub async fn admit_produce(
+        &self,
+        account: &Arc<ProducerAccount>,
+        size_bytes: usize,
+        timeout_ms: u32,
+        free_elsewhere_bytes: impl Fn() -> usize,
+    ) -> ProduceAdmission {
+        let room = &self.core.produce_room;
+        let free_bytes = || (room.bytes_max() - room.bytes_in_use()).min(free_elsewhere_bytes());
+        let taking = async {
+            account.wait_for_own_requests(free_bytes).await;
+            let permit = match room.take(size_bytes) {
+                Some(permit) => permit,
+                None => room.wait(size_bytes).await,
+            };
+            account.charge(permit, size_bytes)
+        };
+        let mut taking = std::pin::pin!(taking);
+        if let Some(memory) = taking.as_mut().now_or_never() {
+            return ProduceAdmission {
+                memory: Ok(memory),
+                waited: Duration::ZERO,
+            };
+        }
+        // A producer that wants no response often sends no timeout, and is to be slowed down all the same.
+        let limit = match timeout_ms {
+            0 => TIMEOUT_MAX,
+            _ => timeout_of(timeout_ms),
+        };
+        let begun = self.core.env.clock.now();
+        let memory = tokio::time::timeout(limit, taking).await;
+        let waited = self.core.env.clock.now().saturating_sub(begun);
+        self.core.metrics.throttled.inc_by(waited.as_secs_f64());
+        ProduceAdmission {
+            memory: memory.map_err(|_| self.no_produce_room()),
+            waited,
+        }
+    }
+
+    /// Appends record batches. The parts fail or succeed one by one, in request order. The
+    /// batches are queued when this returns, before the future is polled.
+    ///
+    /// # Errors
+    /// The whole request was refused; nothing was written.
+    pub fn produce_admitted(
+        &self,
+        request: Produce,
+        admission: ProduceAdmission,
+    ) -> impl Future<Output = Result<Vec<ProducePartReply>, Failure>> + Send + 'static + use<> {
+        let acks = request.acks;
+        let limit = timeout_of(request.timeout_ms).saturating_sub(admission.waited);
+        let count = |failure: &Failure| self.core.metrics.failed("produce", failure);
+        let offered = self.offer_parts(request, admission.memory);
+        let offered = offered.inspect_err(count);
+        let broker = self.clone();
+        async move { Ok(broker.settle_parts(offered?, acks, limit).await) }
+    }
+
+    /// Like [`produce_admitted`](Self::produce_admitted), for a caller without a connection, which does not
+    /// wait for memory.
+    ///
+    /// # Errors
+    /// The whole request was refused; nothing was written.
+    pub fn produce(
+        &self,
+        request: Produce,
+    ) -> impl Future<Output = Result<Vec<ProducePartReply>, Failure>> + Send + 'static + use<> {
+        let permit = self.core.produce_room.take(size_bytes(&request.parts));
+        let admission = ProduceAdmission {
+            memory: permit.map(Into::into).ok_or_else(|| self.no_produce_room()),
+            waited: Duration::ZERO,
+        };
+        self.produce_admitted(request, admission)
+    }
+
+    fn no_produce_room(&self) -> Failure {
+        let room = &self.core.produce_room;
+        no_produce_room(room.bytes_in_use(), room.bytes_max())
+    }
+
+    fn offer_parts(
+        &self,
+        request: Produce,
+        memory: Result<ProduceMemory, Failure>,
+    ) -> Result<Vec<OfferedPart>, Failure> {
+        self.check_serving()?;
+        let admitted = memory.map(Arc::new).inspect_err(|_| {
+            for part in &request.parts {
+                if let Location::Here(partition) = self.locate(part.key) {
+                    partition.remember_refused(identities(&part.batches));
+                }
+            }
+        })?;
+        let (acks, bytes) = (request.acks, size_bytes(&request.parts));
+        let offer = |part| self.offer_part(part, acks, bytes, &admitted);
+        Ok(request.parts.into_iter().map(offer).collect())
+    }
+
+    async fn settle_parts(
+        &self,
+        parts: Vec<OfferedPart>,
+        acks: Acks,
+        limit: Duration,
+    ) -> Vec<ProducePartReply> {
+        let deadline = tokio::time::sleep(limit);
+        tokio::pin!(deadline);
+        let mut replies = Vec::with_capacity(parts.len());
+        for part in parts {
+            let key = part.key;
+            let outcome = tokio::select! {
+                biased;
+                outcome = self.settle_part(part, acks) => outcome,
+                () = &mut deadline => Err(timed_out(WaitTarget::Majority, limit)),
+            };
+            self.core.metrics.produced(&outcome);
+            replies.push(ProducePartReply { key, outcome });
+        }
+        replies
+    }
+
+    fn offer_part(
+        &self,
+        part: ProducePart,
+        acks: Acks,
+        request_bytes: usize,
+        admitted: &Arc<ProduceMemory>,
+    ) -> OfferedPart {
+        let (key, batches) = (part.key, part.batches.len());
+        let nowhere = |refusal| OfferedPart {
+            key,
+            partition: None,
+            batches,
+            offering: OfferAnswer::Judged(RequestOutcome::default()),
+            refusal: Some(refusal),
+            append_time_ms: None,
+        };
+        match self.locate(key) {
+            Location::Here(partition) => {
+                let epoch = partition.role().epoch;
+                let intake = self.intake(&partition, request_bytes);
+                let append_time_ms = intake.append_time_ms();
+                let (offering, refusal) =
+                    self.offer_batches(&partition, &intake, part.batches, acks, admitted);
+                OfferedPart {
+                    key,
+                    partition: Some((partition, epoch)),
+                    batches,
+                    offering,
+                    refusal,
+                    append_time_ms,
+                }
+            }
+            Location::Elsewhere(failure) => nowhere(PartRefusal::Final(failure)),
+            Location::Unknown => nowhere(PartRefusal::Unknown),
+        }
+    }
+
+    fn offer_batches(
+        &self,
+        partition: &Arc<Partition>,
+        intake: &Intake,
+        batches: Vec<Payload>,
+        acks: Acks,
+        admitted: &Arc<ProduceMemory>,
+    ) -> (OfferAnswer, Option<PartRefusal>) {
+        if let Err(failure) = partition.check_elected() {
+            partition.remember_refused(identities(&batches));
+            let nothing = OfferAnswer::Judged(RequestOutcome::default());
+            return (nothing, Some(PartRefusal::Final(failure)));
+        }
+        let (mut offers, mut records, mut bytes) = (Vec::with_capacity(batches.len()), 0, 0);
+        let mut invalid = None;
+        for (place, batch) in batches.into_iter().enumerate() {
+            bytes += batch.len() as u64;
+            match intake.take(place, batch) {
+                Ok((batch, identity)) => {
+                    records += u64::from(batch.offset_count());
+                    let admitted = Arc::clone(admitted);
+                    offers.push(Offer {
+                        batch,
+                        identity,
+                        acks,
+                        admitted,
+                    });
+                }
+                Err(failure) => {
+                    invalid = Some(PartRefusal::Final(failure));
+                    break;
+                }
+            }
+        }
+        self.core.metrics.produce_records.inc_by(records);
+        self.core.metrics.produce_bytes.inc_by(bytes);
+        (partition.offer(offers), invalid)
+    }
+
+    fn intake(&self, partition: &Partition, request_bytes: usize) -> Intake {
+        let now_ms = self.core.clock.wall_ms();
+        let rules = partition.rules(&self.core.metadata.state());
+        Intake::new(rules, now_ms, request_bytes)
+    }
+
+    async fn settle_part(&self, part: OfferedPart, acks: Acks) -> Result<ProduceReceipt, Failure> {
+        let nobody_waits = acks == Acks::None;
+        let judged = match part.offering {
+            OfferAnswer::Judged(judged) => judged,
+            OfferAnswer::Early(_) if nobody_waits && part.refusal.is_none() => {
+                RequestOutcome::default()
+            }
+            OfferAnswer::Early(judged) => judged.await.unwrap_or_else(|_| RequestOutcome {
+                refusal: Some(ErrorCode::Timeout.into()),
+                ..RequestOutcome::default()
+            }),
+        };
+        let refusal = judged.refusal.map(PartRefusal::Final).or(part.refusal);
+        // Nobody waits for what was queued, but a refusal is known already.
+        if nobody_waits && refusal.is_none() {
+            let base_offsets = vec![NO_OFFSET; part.batches];
+            return Ok(ProduceReceipt {
+                base_offsets,
+                leader_epoch: LeaderEpoch(-1),
+                append_time_ms: None,
+            });
+        }
+        let mut base_offsets = Vec::with_capacity(judged.offered.len());
+        let mut leader_epoch = LeaderEpoch(-1);
+        let mut append_time_ms = part.append_time_ms;
+        for offered in judged.offered {
+            let BatchPlace { base_offset, epoch } = match offered {
+                OfferOutcome::Placed(placed) => {
+                    // A repeated batch keeps the time that it got when it was first sent.
+                    append_time_ms = None;
+                    placed
+                }
+                // Dropped without an answer only when the node stops.
+                OfferOutcome::Waiting(answer) => answer
+                    .await
+                    .unwrap_or_else(|_| Err(ErrorCode::Timeout.into()))?,
+            };
+            base_offsets.push(base_offset);
+            leader_epoch = epoch;
+        }
+        match refusal {
+            None => Ok(ProduceReceipt {
+                base_offsets,
+                leader_epoch,
+                append_time_ms,
+            }),
+            Some(PartRefusal::Final(failure)) => Err(confirm(part.partition, failure).await),
+            // If the partition is known by now, the client must retry: the batches were not kept.
+            Some(PartRefusal::Unknown) => Err(match self.resolve(part.key).await {
+                Ok(_) => ErrorCode::NotLeader.into(),
+                Err(failure) => failure,
+            }),
+        }
+    }
+}
+
+fn timeout_of(timeout_ms: u32) -> Duration {
+    Duration::from_millis(timeout_ms.into()).min(TIMEOUT_MAX)
+}
+
+pub(crate) fn size_bytes(parts: &[ProducePart]) -> usize {
+    let batches = parts.iter().flat_map(|part| &part.batches);
+    batches.map(|batch| batch.len()).sum()
+}
+
+/// Who sent these batches, as far as they say and before they are checked.
+fn identities(batches: &[Payload]) -> impl Iterator<Item = BatchIdentity> {
+    batches
+        .iter()
+        .filter_map(|batch| BatchIdentity::of(&BatchHeader::read(batch).ok()?))
+}
+
+/// A verdict about a producer's sequence stands only if this node led when it was made: a leader
+/// that was replaced unnoticed does not know what its successor appended, and a producer that
+/// believed it would send under a new identity what is in the log already.
+async fn confirm(partition: Option<(Arc<Partition>, LeaderEpoch)>, failure: Failure) -> Failure {
+    let judged = matches!(
+        failure.code,
+        ErrorCode::UnknownProducer | ErrorCode::OutOfOrderSequence | ErrorCode::ProducerFenced
+    );
+    match partition {
+        Some((partition, epoch)) if judged && !partition.leads_for_certain(epoch).await => {
+            ErrorCode::NotLeader.into()
+        }
+        Some(_) | None => failure,
+    }
+}

@@ -1,0 +1,255 @@
+//! Authorizes, proposes and audits changes of users, ACLs, quotas and the access mode.
+//!
+//! Invariant: the requests of every protocol pass through [`Broker::alter_access`], which checks them against
+//! metadata that the controller has confirmed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use floe_access::{
+    Access, AccessEdit, Asker, Credential, NamePattern, Operation, Phase, QuotaEntity, QuotaName,
+    Resource, Rule, UserName,
+};
+use floe_metadata::Command;
+use floe_model::{ErrorCode, Level, RequestId};
+use floe_rpc::Failure;
+
+use crate::core::METADATA_TIMEOUT;
+use crate::security::authorization::CONFIRM_LIMIT;
+use crate::security::enforcement::refused;
+use crate::{AuditedChange, Broker, SESSION_ENDED};
+
+/// A cluster of this age may still be at the feature level that it was founded with.
+const NEW_CLUSTER_MS: i64 = 60_000;
+/// How long a change waits for that level to rise.
+const FIRST_LEVEL_LIMIT: Duration = Duration::from_secs(3);
+
+impl Broker {
+    /// Changes users, ACLs and quotas, all or nothing, together with the edits that these imply.
+    ///
+    /// # Errors
+    /// The principal is not authorized, an edit is refused, or the controller did not answer.
+    pub async fn alter_access(
+        &self,
+        asker: &Asker,
+        mut edits: Vec<AccessEdit>,
+    ) -> Result<(), Failure> {
+        self.check_serving()?;
+        self.await_level(Level::ACCESS).await;
+        let confirmed = self.confirmed_for(asker, &edits).await;
+        let access = confirmed.inspect_err(|failure| {
+            // Anybody can cause these failures, so only those of a principal that appears authorized are logged.
+            let local = self.access();
+            let allowed = edits.iter().filter(|edit| local.may_edit(asker, edit));
+            for change in allowed.filter_map(|edit| audited(&local, asker, edit)) {
+                change.failed(failure);
+            }
+        })?;
+        let own_password = self.authorize_edits(&access, asker, &edits)?;
+        // An empty list of edits passes the check without any right, so it must not reach the metadata log.
+        if edits.is_empty() {
+            return Ok(());
+        }
+        edits.extend(access.implied_edits(&edits));
+        let changes = edits
+            .iter()
+            .filter_map(|edit| audited(&access, asker, edit));
+        let changes: Vec<_> = changes.collect();
+        let result = self.propose_edits(edits, own_password).await;
+        for change in changes {
+            change.record_ref(&result);
+        }
+        result
+    }
+
+    /// The confirmed users and ACLs. Shared confirmations are rate-limited, because anybody can cause them. A
+    /// principal that appears to be authorized gets its own, so that it can make changes one after the other quickly.
+    async fn confirmed_for(
+        &self,
+        asker: &Asker,
+        edits: &[AccessEdit],
+    ) -> Result<Arc<Access>, Failure> {
+        let local = self.access();
+        if !edits.is_empty() && edits.iter().all(|edit| local.may_edit(asker, edit)) {
+            let view = self.core.controller.confirm(CONFIRM_LIMIT).await;
+            let view = view.map_err(|_| ErrorCode::NotController)?;
+            return Ok(Arc::clone(view.state.access()));
+        }
+        self.newest_access().await
+    }
+
+    /// Checks the principal's rights. Returns the user and the current credential if the edits are allowed only
+    /// because they change that user's own password.
+    fn authorize_edits(
+        &self,
+        access: &Access,
+        asker: &Asker,
+        edits: &[AccessEdit],
+    ) -> Result<Option<(UserName, Credential)>, Failure> {
+        let has_ended = asker.has_session_ended();
+        let is_denied = |edit: &&AccessEdit| has_ended || !access.may_edit(asker, edit);
+        let Some(denied) = edits.iter().find(is_denied) else {
+            return Ok(None);
+        };
+        let reason = match own_password_change(asker, edits) {
+            _ if has_ended => SESSION_ENDED.to_owned(),
+            Some(own) => return Ok(Some(own)),
+            None => denial_reason(access, asker, denied),
+        };
+        let (action, resource) = action_and_resource(access, denied);
+        self.audit_denial(asker, action, &resource, &reason);
+        Err(Failure::denied(reason))
+    }
+
+    async fn propose_edits(
+        &self,
+        edits: Vec<AccessEdit>,
+        own_password: Option<(UserName, Credential)>,
+    ) -> Result<(), Failure> {
+        for edit in &edits {
+            if let AccessEdit::AddRule(rule) = edit {
+                let checked = rule.check_wildcard();
+                checked.map_err(|error| refused(error.to_string()))?;
+            }
+        }
+        if own_password.is_some() {
+            self.await_level(Level::FIFTH).await;
+        }
+        let rng = &self.core.env.rng;
+        let command = match own_password {
+            Some((user, current)) => Command::ChangeOwnPassword {
+                user,
+                current,
+                edits,
+            },
+            None => {
+                let mut seed = [0; 32];
+                seed[..16].copy_from_slice(&rng.bytes16());
+                seed[16..].copy_from_slice(&rng.bytes16());
+                Command::AlterAccess { edits, seed }
+            }
+        };
+        let (id, controller) = (RequestId(rng.bytes16()), &self.core.controller);
+        let proposed = controller.propose_request(id, &command, METADATA_TIMEOUT);
+        proposed.await?;
+        Ok(())
+    }
+
+    /// A cluster that was founded a moment ago is about to rise to the feature level that a change requires.
+    async fn await_level(&self, level: Level) {
+        let core = &self.core;
+        let state = core.metadata.state();
+        let formed_at_ms = state.formation().map_or(0, |formed| formed.formed_at_ms);
+        let age_ms = core.env.clock.wall_ms().saturating_sub(formed_at_ms);
+        if state.level() < level && age_ms < NEW_CLUSTER_MS {
+            let has_risen = core.metadata.wait_for(|view| view.state.level() >= level);
+            // After a timeout, the proposal reports that the level is too low.
+            drop(tokio::time::timeout(FIRST_LEVEL_LIMIT, has_risen).await);
+        }
+    }
+}
+
+/// The principal and its credential, if it was authenticated by a password and the edits only replace that.
+fn own_password_change(asker: &Asker, edits: &[AccessEdit]) -> Option<(UserName, Credential)> {
+    let (own, credential) = (asker.user.as_ref()?, asker.session.as_ref()?.credential()?);
+    let is_own =
+        |edit: &AccessEdit| matches!(edit, AccessEdit::SetPassword { user, .. } if user == own);
+    let are_own = edits.iter().all(is_own);
+    are_own.then(|| (own.clone(), credential.clone()))
+}
+
+fn denial_reason(access: &Access, asker: &Asker, edit: &AccessEdit) -> String {
+    let is_quota = matches!(edit, AccessEdit::SetQuota { .. });
+    match access.phase() {
+        Phase::Open => {
+            "the cluster has no superuser yet; make the first one on the machine of a node:  \
+             floe user create NAME --superuser --local DATA_DIR"
+                .to_owned()
+        }
+        Phase::Prepared if is_quota => {
+            "an anonymous client cannot change quotas once a superuser exists: authenticate first"
+                .to_owned()
+        }
+        Phase::Prepared => format!("{asker} is no superuser; only they change users and rules"),
+        Phase::Closed if is_quota => format!("{asker} is not allowed: AlterConfigs on the cluster"),
+        Phase::Closed => format!(
+            "{asker} is not allowed: rules and users take Alter on the cluster, superusers a superuser"
+        ),
+    }
+}
+
+/// Starts the audit record of an edit, unless the edit is known to change nothing.
+fn audited(access: &Access, asker: &Asker, edit: &AccessEdit) -> Option<AuditedChange> {
+    let (action, resource) = action_and_resource(access, edit);
+    let change = || AuditedChange::begin(asker, action, &resource);
+    Some(match edit {
+        AccessEdit::OnlyFirst => return None,
+        AccessEdit::SetPassword { mechanism, .. } => change().with("mechanism", mechanism.name()),
+        AccessEdit::RemovePassword { user, mechanism } => {
+            access.user(user)?.records.get(mechanism)?;
+            change().with("mechanism", mechanism.name())
+        }
+        AccessEdit::SetSuperuser { is_superuser, .. } => change().with("superuser", is_superuser),
+        AccessEdit::AddRule(rule) | AccessEdit::RemoveRule(rule) => change()
+            .with("user", rule.user.as_ref().map_or("*", UserName::as_str))
+            .with("permission", rule.grant.permission)
+            .with(
+                "operation",
+                rule.grant.operation.map_or("All", Operation::name),
+            )
+            .with_some("host", rule.grant.address),
+        AccessEdit::SetWithoutRules { is_allowed } => change().with("allow", is_allowed),
+        AccessEdit::SetQuota { key, rate, .. } => change()
+            .with("quota", key.name())
+            .with_some("value", rate.map(|rate| rate.get())),
+        AccessEdit::RemoveUser { .. } | AccessEdit::SetClosed { .. } => change(),
+    })
+}
+
+fn action_and_resource(access: &Access, edit: &AccessEdit) -> (&'static str, String) {
+    let named = |user: &UserName| format!("user '{user}'");
+    let cluster = Resource::Cluster.to_string();
+    match edit {
+        AccessEdit::SetPassword { user, .. } => match access.user(user) {
+            Some(_) => ("set_password", named(user)),
+            None => ("create_user", named(user)),
+        },
+        AccessEdit::RemovePassword { user, .. } => ("delete_credential", named(user)),
+        AccessEdit::RemoveUser { user } => ("delete_user", named(user)),
+        AccessEdit::SetSuperuser { user, .. } => ("set_superuser", named(user)),
+        AccessEdit::AddRule(rule) => ("create_acl", pattern(rule)),
+        AccessEdit::RemoveRule(rule) => ("delete_acl", pattern(rule)),
+        AccessEdit::SetClosed { is_closed: true } => ("close_cluster", cluster),
+        AccessEdit::SetClosed { is_closed: false } => ("open_cluster", cluster),
+        AccessEdit::SetWithoutRules { .. } => ("set_default_access", cluster),
+        AccessEdit::SetQuota { entity, rate, .. } => match rate {
+            Some(_) => ("set_quota", quota_entity(entity)),
+            None => ("delete_quota", quota_entity(entity)),
+        },
+        AccessEdit::OnlyFirst => ("initialize_users", cluster),
+    }
+}
+
+fn pattern(rule: &Rule) -> String {
+    let kind = format!("{:?}", rule.kind).to_lowercase();
+    match &rule.name {
+        NamePattern::Any => format!("{kind} '*'"),
+        NamePattern::Exactly(name) => format!("{kind} '{name}'"),
+        NamePattern::Prefix(prefix) => format!("{kind} prefix '{prefix}'"),
+    }
+}
+
+fn quota_entity(entity: &QuotaEntity) -> String {
+    match entity {
+        QuotaEntity::Address(Some(address)) => format!("address {address}"),
+        QuotaEntity::Address(None) => "default address".to_owned(),
+        QuotaEntity::Client { user, client_id } => {
+            let parts = [("user", user), ("client id", client_id)].into_iter();
+            let parts = parts.filter_map(|(kind, name)| match name.as_ref()? {
+                QuotaName::Named(name) => Some(format!("{kind} '{name}'")),
+                QuotaName::Default => Some(format!("default {kind}")),
+            });
+            parts.collect::<Vec<_>>().join(", ")
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Authentication, ACL checks, quotas and the audit log, for the listeners of all protocols.
+
+pub(crate) mod audit;
+pub(crate) mod authentication;
+pub(crate) mod authorization;
+pub(crate) mod changes;
+pub(crate) mod enforcement;
+pub(crate) mod quotas;
+pub(crate) mod sessions;

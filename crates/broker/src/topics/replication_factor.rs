@@ -1,0 +1,55 @@
+//! Changes how many replicas a topic has.
+
+use floe_metadata::{Command, Refusal, replication};
+use floe_model::{ErrorCode, RequestId, TopicIdPartition};
+use floe_rpc::{Failure, SetReplication};
+
+use crate::Broker;
+use crate::core::METADATA_TIMEOUT;
+use crate::error::metadata_refusal;
+
+impl Broker {
+    /// Gives every partition of a topic so many replicas. Answers how many partitions change; their leaders
+    /// carry it out.
+    ///
+    /// # Errors
+    /// There is no such topic, there are too few nodes, or its settings promise more.
+    pub async fn set_replication(&self, request: SetReplication) -> Result<u32, Failure> {
+        self.check_serving()?;
+        let core = &self.core;
+        let state = core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let topic = state.topic_named(&request.topic);
+        let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let alive = state
+            .nodes()
+            .filter(|node| core.is_alive(node.registration.node_id));
+        let max = alive.count() as u32;
+        let given = request.replication;
+        let refused = || metadata_refusal(&Refusal::InvalidReplication { given, max });
+        let count = usize::try_from(given).map_err(|_| refused())?;
+        let placed = replication::resized(&state, topic, count, |node| core.is_alive(node));
+        let placed = placed.filter(|_| count > 0).ok_or_else(refused)?;
+        let mut changed = 0;
+        for (partition, nodes) in topic.partitions.iter().zip(placed) {
+            let now = partition.replica_set.replicas.iter().map(|one| one.node_id);
+            if now.eq(nodes.iter().copied()) {
+                continue;
+            }
+            let command = Command::MoveReplicas {
+                partition: TopicIdPartition {
+                    topic_id: topic.topic_id,
+                    partition: partition.index,
+                },
+                nodes: Some(nodes),
+            };
+            // The request id keeps a late duplicate from undoing a later change.
+            let id = RequestId(core.env.rng.bytes16());
+            let proposed = core
+                .controller
+                .propose_request(id, &command, METADATA_TIMEOUT);
+            proposed.await?;
+            changed += 1;
+        }
+        Ok(changed)
+    }
+}
