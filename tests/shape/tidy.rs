@@ -1,5 +1,6 @@
 //! What the tree must look like: root entries, file lengths, names, seams and unfinished work.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -35,6 +36,10 @@ const BANNED_FILE_NAMES: &[&str] = &[
 ];
 /// Lines of one source file before its tests.
 const FILE_LINES_MAX: usize = 600;
+/// Files and subfolders of one source folder. A longer listing no longer shows the structure.
+const FOLDER_ENTRIES_MAX: usize = 25;
+/// This folder has one file per Kafka API, so it is easier to search while it stays flat.
+const FLAT_FOLDER: &str = "crates/kafka/src/api";
 
 pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
@@ -126,6 +131,26 @@ fn source_files_are_short_and_named_by_a_noun() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn source_folders_are_small() {
+    let mut folders: BTreeMap<PathBuf, BTreeSet<PathBuf>> = BTreeMap::new();
+    for file in files().iter().filter(|file| file.starts_with("crates")) {
+        for (entry, folder) in file.ancestors().zip(file.ancestors().skip(1)) {
+            if folder.iter().any(|part| part == "src") {
+                let entries = folders.entry(folder.to_owned()).or_default();
+                entries.insert(entry.to_owned());
+            }
+        }
+    }
+    assert!(folders.remove(Path::new(FLAT_FOLDER)).is_some());
+    let too_large: Vec<_> = folders
+        .iter()
+        .filter(|(_, entries)| entries.len() > FOLDER_ENTRIES_MAX)
+        .map(|(folder, entries)| format!("{}: {} entries", folder.display(), entries.len()))
+        .collect();
+    assert!(too_large.is_empty(), "{too_large:#?}");
 }
 
 #[test]

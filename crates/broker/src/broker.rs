@@ -1,15 +1,17 @@
 //! The services of a node, as a cheap handle for everybody in the process.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use floe_metadata::State;
-use floe_model::{ErrorCode, LeaderEpoch, Offset};
+use floe_metadata::{Command, MetadataEffect, State};
+use floe_model::{ErrorCode, LeaderEpoch, Offset, RequestId};
 use floe_raft::RaftGroup;
 use floe_rpc::{Failure, LeaderHint, PartitionKey, StoreHealth};
 
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::error::not_leader;
 use crate::lifecycle::seeds;
+use crate::metadata::ProposalError;
 use crate::partition::Partition;
 use crate::replicas::reconfiguration;
 use crate::{NodeStatus, NotReadyReason, PartitionStatus};
@@ -43,13 +45,13 @@ impl Broker {
         // This start of this disk: metadata that is read again may still name a former one.
         let state = core.metadata.state();
         let recorded = state.node(core.config.node_id);
-        if recorded.is_none_or(|node| node.registration != core.registration) {
+        if recorded.is_none_or(|node| node.registration != core.lifecycle.registration) {
             reasons.push(NotReadyReason::NotJoined);
         } else {
             reasons.extend(core.lacks_controller());
         }
         reasons.extend(seeds::reasons(core));
-        match *core.unopened.borrow() {
+        match *core.replicas.unopened.borrow() {
             Some(0) => {}
             Some(remaining) => reasons.push(NotReadyReason::OpeningReplicas { remaining }),
             None if reasons.is_empty() => reasons.push(NotReadyReason::NotJoined),
@@ -90,7 +92,7 @@ impl Broker {
 
     /// Resolves when a reader waits for memory that answers to other readers hold.
     pub async fn readers_lack_room(&self) {
-        self.core.answer_room.is_wanted().await;
+        self.core.fetch_budget.is_wanted().await;
     }
 
     /// All metrics of the node, OpenMetrics text.
@@ -130,6 +132,25 @@ impl Broker {
             return Err(ErrorCode::StorageFailed.into());
         }
         Ok(())
+    }
+
+    /// The start of an admin operation: checks that the node is serving, and returns metadata that
+    /// includes every change acknowledged before this call.
+    pub(crate) async fn confirmed_metadata(&self) -> Result<Arc<State>, Failure> {
+        self.check_serving()?;
+        self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await
+    }
+
+    /// Proposes a metadata command under a new request id, so that it takes effect at most once. Without
+    /// the id, a delayed retry could undo a later change.
+    pub(crate) async fn propose_once(
+        &self,
+        command: &Command,
+        timeout: Duration,
+    ) -> Result<MetadataEffect, ProposalError> {
+        let id = RequestId(self.core.env.rng.bytes16());
+        let controller = &self.core.controller;
+        controller.propose_request(id, command, timeout).await
     }
 
     pub(crate) fn locate(&self, key: PartitionKey) -> Location {

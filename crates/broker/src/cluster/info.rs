@@ -150,7 +150,7 @@ impl Core {
             let Some(raft) = self.raft.group(group) else {
                 return 0;
             };
-            self.chosen_groups.lock().remove(&group);
+            self.leadership.chosen_groups.lock().remove(&group);
             match raft.transfer_to(node).await {
                 Ok(()) => 1,
                 Err(error) => {

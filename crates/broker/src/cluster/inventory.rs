@@ -50,13 +50,17 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
         let is_here = node_id == core.config.node_id;
         let said = match is_here {
             true => Some(node_facts::own(core)),
-            false => core.peer_facts.get(node_id).map(|heard| heard.facts),
+            false => core
+                .cluster
+                .peer_facts
+                .get(node_id)
+                .map(|heard| heard.facts),
         };
         let condition = NodeCondition {
             is_there: said.is_some() && core.is_alive(node_id),
             silent_for: match is_here {
                 true => Duration::ZERO,
-                false => core.peer_facts.silence(node_id, now),
+                false => core.cluster.peer_facts.silence(node_id, now),
             },
             disk_size_bytes: said.as_ref().map_or(0, |said| said.disk_size_bytes),
             disk_free_bytes: said.as_ref().map_or(0, |said| said.disk_free_bytes),
@@ -73,7 +77,7 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
 /// Asks all nodes that are alive, unless that was done just now.
 async fn take(core: &Core, state: &State) -> Arc<Inventory> {
     let now = core.env.clock.now();
-    let last = core.last_inventory.lock().clone();
+    let last = core.cluster.last_inventory.lock().clone();
     if let Some((at, inventory)) = last
         && now.saturating_sub(at) < FRESH
     {
@@ -96,7 +100,7 @@ async fn take(core: &Core, state: &State) -> Arc<Inventory> {
         }
     }
     let inventory = Arc::new(inventory);
-    *core.last_inventory.lock() = Some((now, Arc::clone(&inventory)));
+    *core.cluster.last_inventory.lock() = Some((now, Arc::clone(&inventory)));
     inventory
 }
 

@@ -31,10 +31,10 @@ pub(crate) async fn run(core: Arc<Core>) {
         let dead = peers.iter().copied().filter(|&peer| !core.is_alive(peer));
         let dead: Vec<NodeId> = dead.collect();
         let now = core.env.clock.now();
-        core.peer_facts.note_silent(&dead, now);
+        core.cluster.peer_facts.note_silent(&dead, now);
         let is_urgent = has_news || !dead.is_empty();
         let recent = |peer: &NodeId| {
-            let last = core.peer_facts.get(*peer);
+            let last = core.cluster.peer_facts.get(*peer);
             last.is_some_and(|last| now.saturating_sub(last.heard_at) < RECENT)
         };
         let due = peers.into_iter().filter(|peer| !dead.contains(peer));
@@ -78,7 +78,8 @@ pub(crate) fn note(core: &Core, peer: NodeId, facts: &Payload) {
     let report = HealthReport::decode(facts);
     core.health.store(peer, report, clock.now());
     let facts = NodeFacts::decode(facts);
-    core.peer_facts
+    core.cluster
+        .peer_facts
         .note(peer, facts, clock.now(), clock.wall_ms());
 }
 
@@ -91,7 +92,7 @@ pub(crate) fn encoded(core: &Core) -> Payload {
 pub(crate) fn own(core: &Core) -> NodeFacts {
     let (vfs, dir) = (&core.env.vfs, &core.config.data_dir);
     let clock = &core.env.clock;
-    let running = clock.now().saturating_sub(core.started_at);
+    let running = clock.now().saturating_sub(core.lifecycle.started_at);
     NodeFacts {
         level_newest: core.config.level_newest,
         level_sealed: core.journal.level(),
@@ -104,6 +105,11 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
         running_ms: u64::try_from(running.as_millis()).unwrap_or(u64::MAX),
         is_upgrade_manual: core.config.is_upgrade_manual,
         peer_guard: core.peer_guard(),
-        console_record: core.logins.console.get().map(|(_, record)| record.clone()),
+        console_record: core
+            .security
+            .logins
+            .console
+            .get()
+            .map(|(_, record)| record.clone()),
     }
 }

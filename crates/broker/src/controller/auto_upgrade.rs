@@ -40,7 +40,7 @@ fn gone(core: &Core, state: &State) -> BTreeSet<NodeId> {
     let (now, limit) = (core.env.clock.now(), core.config.steward.upgrade_after);
     let nodes = state.nodes().map(|node| node.registration.node_id);
     nodes
-        .filter(|&node| core.peer_facts.silence(node, now) >= limit)
+        .filter(|&node| core.cluster.peer_facts.silence(node, now) >= limit)
         .collect()
 }
 
@@ -50,7 +50,7 @@ fn is_time(core: &Core, state: &State) -> bool {
         return !core.config.is_upgrade_manual;
     }
     let own = crate::cluster::node_facts::own(core);
-    let said = core.peer_facts.all();
+    let said = core.cluster.peer_facts.all();
     let others = state.nodes().map(|node| node.registration.node_id);
     let others = others.filter_map(|node| said.get(&node).map(|said| &said.facts));
     std::iter::once(&own).chain(others).all(|facts| {

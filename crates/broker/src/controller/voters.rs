@@ -35,6 +35,7 @@ fn candidates(core: &Core, state: &State, skips_probation: bool) -> Vec<voters::
         let has_settled = skips_probation
             || node_id == core.config.node_id
             || core
+                .cluster
                 .peer_facts
                 .get(node_id)
                 .is_some_and(|said| u128::from(said.facts.running_ms) >= patience.as_millis());
@@ -42,7 +43,7 @@ fn candidates(core: &Core, state: &State, skips_probation: bool) -> Vec<voters::
             node_id,
             rack: node.registration.rack.clone(),
             stays: state.wish(node_id) == NodeWish::Stay,
-            is_lost: core.peer_facts.silence(node_id, now) >= patience,
+            is_lost: core.cluster.peer_facts.silence(node_id, now) >= patience,
             is_settled: core.is_alive(node_id) && has_settled,
         }
     };

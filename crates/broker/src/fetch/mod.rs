@@ -73,7 +73,7 @@ impl Broker {
             drop(look);
             let lacking_room = async {
                 match lacking_bytes {
-                    Some(bytes) => self.core.answer_room.wait(bytes).await,
+                    Some(bytes) => self.core.fetch_budget.wait(bytes).await,
                     None => std::future::pending().await,
                 }
             };

@@ -39,7 +39,7 @@ impl Look {
     ) -> Self {
         let share_bytes = match waited_for {
             Some(_) => 0,
-            None => core.answer_room.share_bytes(),
+            None => core.fetch_budget.share_bytes(),
         };
         let bytes_max = BYTES_MAX.min(request.bytes_max as usize).min(share_bytes);
         let mut look = Self {
@@ -101,7 +101,7 @@ impl Look {
         let rules = partition.rules(&core.metadata.state());
         let batch_bytes_max = rules.limits.batch_bytes_max;
         let bytes = asked.max(batch_bytes_max);
-        let room = core.answer_room.take(waited_for.take(), bytes);
+        let room = core.fetch_budget.take(waited_for.take(), bytes);
         self.lacking_bytes = room.is_none().then_some(batch_bytes_max);
         room
     }

@@ -37,7 +37,7 @@ struct Recovery {
 pub(super) async fn run(core: Arc<Core>) {
     let publish = |remaining| *core.health.recovering_replicas.lock() = Some(remaining);
     // The replicas of a new disk are founding members, or learners until they have caught up.
-    if core.identity.cluster_id.is_none() {
+    if core.lifecycle.identity.cluster_id.is_none() {
         publish(0);
         return;
     }
@@ -75,11 +75,11 @@ impl Recovery {
         let me = core.config.node_id;
         let is_registered = |state: &State| {
             let recorded = state.node(me);
-            recorded.is_some_and(|node| node.registration == core.registration)
+            recorded.is_some_and(|node| node.registration == core.lifecycle.registration)
         };
         let registered = core.metadata.wait_for(|view| is_registered(&view.state));
         registered.await;
-        let mut unopened = core.unopened.subscribe();
+        let mut unopened = core.replicas.unopened.subscribe();
         // The sender lives in the core.
         drop(unopened.wait_for(|count| *count == Some(0)).await);
         let state = core.metadata.state();

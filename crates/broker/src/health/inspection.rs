@@ -41,7 +41,7 @@ impl Broker {
     /// How many topics, Raft groups and consumer groups this node has examined to follow the metadata.
     #[must_use]
     pub fn examined(&self) -> usize {
-        self.core.examined.load(Ordering::Relaxed)
+        self.core.replicas.examined.load(Ordering::Relaxed)
     }
 
     /// The state of every replica that has applied anything and is not about to take another's.

@@ -72,7 +72,12 @@ pub(crate) fn render(core: &Core) -> String {
         "uptime",
         "Since the node started",
         Unit::Seconds,
-        seconds(core.env.clock.now().saturating_sub(core.started_at)),
+        seconds(
+            core.env
+                .clock
+                .now()
+                .saturating_sub(core.lifecycle.started_at),
+        ),
     );
     let mut text = String::new();
     encode(&mut text, &all).expect("writing to a String does not fail");

@@ -113,7 +113,7 @@ impl Core {
             return true;
         }
         let now = self.env.clock.now();
-        let silence = self.peer_facts.silence(node, now);
+        let silence = self.cluster.peer_facts.silence(node, now);
         // By then every peer has noticed a real failure too.
         let noticed_after = 2 * self.config.raft.suspect_after;
         let reports = self.health.reports.read();

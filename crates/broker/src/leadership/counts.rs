@@ -37,7 +37,7 @@ impl Core {
 
     /// The Raft groups whose replica here does not agree with the leader that was reported to the metadata.
     pub(crate) fn unreported_leaders(&self, state: &State) -> Vec<RaftGroupId> {
-        self.role_changes.unconfirmed(|group| {
+        self.leadership.role_changes.unconfirmed(|group| {
             state.replica_set(group).is_some_and(|set| {
                 let reported = set
                     .leader

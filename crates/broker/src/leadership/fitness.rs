@@ -41,7 +41,7 @@ pub(crate) fn fitness(core: &Core) -> Fitness {
         free >= 2 * core.config.journal.disk_reserve_bytes
     });
     let now = core.env.clock.now();
-    let can_write = !core.full_disk.is_recent(full, ample, now)
+    let can_write = !core.leadership.full_disk.is_recent(full, ample, now)
         && core.journal.writing_for() < WRITE_HANGS_AFTER;
     if !can_write || core.draining.is_cancelled() {
         return Fitness::Unfit;

@@ -92,15 +92,15 @@ fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
                 false => NodeFailure::MetadataStopped,
             });
         } else if is_damaged {
-            core.look_again.notify_one();
+            core.replicas.changed.notify_one();
         } else {
             core.spawn_until_stop(reconciler::reopen(Arc::clone(core), group));
         }
     }
     let is_leader = role.is_some_and(|role| role.serving_epoch().is_some());
     match role {
-        Some(_) => core.role_changes.note(group, is_leader),
-        None => core.role_changes.forget(group),
+        Some(_) => core.leadership.role_changes.note(group, is_leader),
+        None => core.leadership.role_changes.forget(group),
     }
     if is_leader {
         core.metrics.leader_changes.inc();

@@ -41,7 +41,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             node_facts::tell(&core).await;
         }
         if now != Fitness::Fit {
-            core.chosen_groups.lock().clear();
+            core.leadership.chosen_groups.lock().clear();
         }
         let moves = moves(&core, now);
         if moves.is_empty() {
@@ -129,7 +129,11 @@ fn first_fit(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> 
 /// for a while.
 fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
     let me = core.config.node_id;
-    let is_chosen = core.chosen_groups.lock().contains(&set.raft_group);
+    let is_chosen = core
+        .leadership
+        .chosen_groups
+        .lock()
+        .contains(&set.raft_group);
     if set.preferred_leader() == Some(me) || is_chosen {
         return None;
     }
@@ -169,14 +173,14 @@ fn better_connected_voter(core: &Core) -> Option<NodeId> {
 }
 
 fn has_settled(core: &Core, node: NodeId) -> bool {
-    let known = core.peer_facts.get(node);
+    let known = core.cluster.peer_facts.get(node);
     let probation = core.config.steward.leaders_return_after;
     known.is_some_and(|known| known.has_settled(probation, core.env.clock.now()))
 }
 
 /// Whether a node is alive, fit as far as it said, and has nearly all of the group's log.
 fn can_lead(core: &Core, raft: &RaftGroup, node: NodeId) -> bool {
-    let said = core.peer_facts.get(node);
+    let said = core.cluster.peer_facts.get(node);
     let is_fit = core.is_alive(node) && said.is_none_or(|said| said.facts.is_fit);
     is_fit && {
         let end = raft.log().last_log_id().map(|last| last.index);

@@ -48,7 +48,7 @@ pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
 /// Whether the seeds belong to another cluster than this disk. To be known before the metadata on it
 /// is followed, which leads to the peers of its own cluster.
 async fn foreign_disk(core: &Core) -> Option<NodeFailure> {
-    core.identity.cluster_id?;
+    core.lifecycle.identity.cluster_id?;
     seeds::check(core).await
 }
 
@@ -80,7 +80,9 @@ async fn complete_founding(core: Arc<Core>) {
         {
             match core.controller.propose(&command, METADATA_TIMEOUT).await {
                 Ok(_) => {
-                    core.founded_at.get_or_init(|| core.env.clock.now());
+                    core.lifecycle
+                        .founded_at
+                        .get_or_init(|| core.env.clock.now());
                     core.spawn_until_stop(watch_for_seekers(Arc::clone(&core)));
                 }
                 Err(ProposalError::Refused(Refusal::AlreadyFormed)) => {}
@@ -104,7 +106,7 @@ async fn complete_founding(core: Arc<Core>) {
 }
 
 async fn founding_command(core: &Core) -> Option<Command> {
-    let mut seeds = vec![core.registration.clone()];
+    let mut seeds = vec![core.lifecycle.registration.clone()];
     for peer in core.other_seeds() {
         seeds.push(ask_registration(core, peer).await?);
     }
@@ -146,17 +148,17 @@ async fn register(core: &Core) -> Result<(), NodeFailure> {
     loop {
         let state = core.metadata.state();
         let recorded = state.node(core.config.node_id);
-        if recorded.is_some_and(|node| node.registration == core.registration) {
-            core.objections.forget();
+        if recorded.is_some_and(|node| node.registration == core.lifecycle.registration) {
+            core.lifecycle.objections.forget();
             return Ok(());
         }
         let command = Command::RegisterNode {
-            node: core.registration.clone(),
+            node: core.lifecycle.registration.clone(),
             at_ms: core.env.clock.wall_ms(),
         };
         let failure = match core.controller.propose(&command, limit).await {
             Ok(_) => {
-                core.objections.forget();
+                core.lifecycle.objections.forget();
                 return Ok(());
             }
             Err(ProposalError::Refused(refusal)) => return Err(seeds::rejected(core, refusal)),
@@ -168,7 +170,7 @@ async fn register(core: &Core) -> Result<(), NodeFailure> {
         }
         // Metadata here ends where this disk was replaced, so it may know no controller.
         ask_for_replica(core).await?;
-        limit = match reaches_nobody(core) || core.objections.count() > 0 {
+        limit = match reaches_nobody(core) || core.lifecycle.objections.count() > 0 {
             true => REGISTER_FIRST,
             false => METADATA_TIMEOUT,
         };

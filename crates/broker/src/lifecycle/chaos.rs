@@ -80,7 +80,7 @@ impl Broker {
     fn addresses_of(&self, nodes: &[NodeId]) -> BTreeSet<String> {
         let state = self.core.metadata.state();
         let registered = nodes.iter().filter_map(|node| state.node(*node));
-        let seeds = self.core.seeds.iter();
+        let seeds = self.core.lifecycle.seeds.iter();
         registered
             .map(|node| node.registration.peer_addr.clone())
             .chain(
@@ -99,7 +99,7 @@ impl Broker {
             supervised: faults.is_some_and(|faults| faults.supervisor().is_some()),
             ready: self.readiness().is_empty(),
             broken: faults.is_some_and(Faults::is_broken),
-            incarnation: self.core.registration.incarnation,
+            incarnation: self.core.lifecycle.registration.incarnation,
             hits: ChaosHits {
                 cut: hits.cut,
                 disk: hits.disk,

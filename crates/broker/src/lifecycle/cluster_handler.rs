@@ -73,7 +73,7 @@ impl ClusterHandler for ClusterDesk {
                     Ok(ClusterReply::Facts { facts })
                 }
                 ClusterRequest::KeepLeaders { groups } => {
-                    core.chosen_groups.lock().extend(groups);
+                    core.leadership.chosen_groups.lock().extend(groups);
                     Ok(ClusterReply::Done)
                 }
                 ClusterRequest::Seal { level } => match upgrade::seal(&core, level).await {
@@ -130,21 +130,21 @@ async fn propose(
 /// electing one may need this node to reach `known` at that address.
 fn note_address(core: &Core, known: &NodeRegistration, command: &Payload) {
     if let Ok((_, Command::RegisterNode { node, .. })) = floe_metadata::decode(&command.0)
-        && core.relocations.note(known, node)
+        && core.lifecycle.relocations.note(known, node)
     {
-        core.look_again.notify_one();
+        core.replicas.changed.notify_one();
     }
 }
 
 fn seed_state(core: &Core, asked_seeds: &[(floe_model::NodeId, String)]) -> SeedState {
     let command = Command::RegisterNode {
-        node: core.registration.clone(),
+        node: core.lifecycle.registration.clone(),
         at_ms: core.env.clock.wall_ms(),
     };
     SeedState {
         cluster_name: core.config.cluster_name.clone(),
-        seeds_agree: core.seeds == asked_seeds,
-        node_uuid: core.identity.node_uuid,
+        seeds_agree: core.lifecycle.seeds == asked_seeds,
+        node_uuid: core.lifecycle.identity.node_uuid,
         registration: floe_metadata::encode(&command).into(),
         founding: founding(core),
     }
@@ -153,7 +153,7 @@ fn seed_state(core: &Core, asked_seeds: &[(floe_model::NodeId, String)]) -> Seed
 /// The founding record, as this node was told it or as its metadata or its replica (open or not) has it. A
 /// node that is about to found a cluster must learn that one exists and is restarting.
 fn founding(core: &Core) -> Option<FoundingRecord> {
-    let told = core.founding.lock().clone();
+    let told = core.lifecycle.founding.lock().clone();
     if told.is_some() {
         return told;
     }

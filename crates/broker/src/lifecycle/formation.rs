@@ -40,7 +40,7 @@ pub(crate) async fn form_or_join(core: &Core) -> Result<RaftGroupSpec, NodeFailu
 }
 
 async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
-    if core.other_seeds().is_empty() && !is_local(&core.registration.peer_addr) {
+    if core.other_seeds().is_empty() && !is_local(&core.lifecycle.registration.peer_addr) {
         wait_for_caller(core).await;
     }
     let others = core.other_seeds();
@@ -48,7 +48,7 @@ async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
     if let Some(failure) = seeds::verdict(core) {
         return Err(failure);
     }
-    if core.objections.is_disk_unmarked() {
+    if core.lifecycle.objections.is_disk_unmarked() {
         return Ok(None);
     }
     for (peer, answer) in &answers {
@@ -61,7 +61,7 @@ async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
         }
     }
     if let Some(founding) = agreed_founding(&answers)? {
-        return match core.objections.is_id_taken(core.config.node_id) {
+        return match core.lifecycle.objections.is_id_taken(core.config.node_id) {
             // To join would take the place of the disk that runs as this node.
             true => Ok(None),
             false => join(core, founding).await,
@@ -87,7 +87,8 @@ async fn wait_for_caller(core: &Core) {
         && !caller.peer_addr.is_empty()
     {
         tracing::info!(node = %caller.node_id, "a node of a cluster knows this one: joining it");
-        core.callers
+        core.lifecycle
+            .callers
             .lock()
             .insert(caller.node_id, caller.peer_addr.clone());
     }
@@ -164,7 +165,7 @@ async fn probe(core: &Core, others: &[NodeId]) -> Vec<(NodeId, SeedState)> {
 }
 
 async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<RaftGroupSpec, NodeFailure> {
-    let mut disks = vec![(core.config.node_id, core.identity.node_uuid)];
+    let mut disks = vec![(core.config.node_id, core.lifecycle.identity.node_uuid)];
     disks.extend(
         answers
             .iter()
@@ -189,7 +190,7 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<RaftGroup
         cluster_id,
         founders,
     };
-    *core.founding.lock() = Some(founding.clone());
+    *core.lifecycle.founding.lock() = Some(founding.clone());
     // The other seeds learn of the founding when they next ask. Starting an election before they can vote
     // costs an election timeout, so waiting longer than that gains nothing.
     drop(tokio::time::timeout(READY, others_ready(core, &founding)).await);
@@ -223,7 +224,8 @@ async fn others_ready(core: &Core, founding: &FoundingRecord) {
 async fn join(core: &Core, founding: FoundingRecord) -> Result<Option<RaftGroupSpec>, NodeFailure> {
     adopt(core, founding.cluster_id).await?;
     let me = |founder: &&Founder| {
-        founder.node_id == core.config.node_id && founder.node_uuid == core.identity.node_uuid
+        founder.node_id == core.config.node_id
+            && founder.node_uuid == core.lifecycle.identity.node_uuid
     };
     if let Some(founder) = founding.founders.iter().find(me) {
         return Ok(Some(spec(core, founder.replica_id, &founding)));
@@ -241,7 +243,7 @@ async fn join(core: &Core, founding: FoundingRecord) -> Result<Option<RaftGroupS
 /// Registers with the controller, which answers with this disk's replica of the metadata group.
 pub(crate) async fn ask_for_replica(core: &Core) -> Result<Option<ReplicaId>, NodeFailure> {
     let command = floe_metadata::Command::RegisterNode {
-        node: core.registration.clone(),
+        node: core.lifecycle.registration.clone(),
         at_ms: core.env.clock.wall_ms(),
     };
     let command = Payload::from(floe_metadata::encode(&command));
@@ -300,7 +302,7 @@ fn spec(core: &Core, replica_id: ReplicaId, founding: &FoundingRecord) -> RaftGr
         node_id: founder.node_id,
         node_uuid: founder.node_uuid,
     };
-    *core.founding.lock() = Some(founding.clone());
+    *core.lifecycle.founding.lock() = Some(founding.clone());
     RaftGroupSpec {
         group: RaftGroupId::METADATA,
         kind: LogKind::State,

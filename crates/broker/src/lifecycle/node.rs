@@ -111,7 +111,7 @@ fn start_background_tasks(core: &Arc<Core>) {
     let one = Arc::clone(core);
     core.spawn_until_stop(async move { one.confirmer.run(&one.controller).await });
     let one = Arc::clone(core);
-    core.spawn_until_stop(async move { one.clock.follow(&one.peer_facts).await });
+    core.spawn_until_stop(async move { one.clock.follow(&one.cluster.peer_facts).await });
     core.spawn_until_stop(retention::run(Arc::clone(core)));
     core.spawn_until_stop(node_facts::run(Arc::clone(core)));
     health::start(core);

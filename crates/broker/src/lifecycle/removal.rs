@@ -22,7 +22,7 @@ pub(crate) async fn watch(core: Arc<Core>) {
 
 /// Waits for metadata without this node.
 async fn told(core: &Core) -> NodeFailure {
-    let (node_id, node_uuid) = (core.config.node_id, core.identity.node_uuid);
+    let (node_id, node_uuid) = (core.config.node_id, core.lifecycle.identity.node_uuid);
     let is_removed = |state: &State| state.node(node_id).is_none() && state.is_retired(&node_uuid);
     let removed = core.metadata.wait_for(|view| is_removed(&view.state));
     drop(removed.await);

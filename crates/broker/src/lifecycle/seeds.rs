@@ -32,7 +32,7 @@ pub(crate) struct AwaitedSeed {
 pub(crate) async fn ask(core: &Core, seed: NodeId) -> Option<SeedState> {
     let request = ClusterRequest::ProbeSeed {
         cluster_name: core.config.cluster_name.clone(),
-        seeds: core.seeds.clone(),
+        seeds: core.lifecycle.seeds.clone(),
     };
     let answer = core.raft.cluster_call(seed, request, ANSWER).await;
     let (state, refusal) = match answer {
@@ -44,7 +44,9 @@ pub(crate) async fn ask(core: &Core, seed: NodeId) -> Option<SeedState> {
             (None, None)
         }
     };
-    core.objections.note(seed, refusal, core.env.clock.now());
+    core.lifecycle
+        .objections
+        .note(seed, refusal, core.env.clock.now());
     note_answer(core, seed, state.is_some());
     state
 }
@@ -85,13 +87,22 @@ pub(crate) fn awaited(core: &Core) -> Vec<AwaitedSeed> {
         address: address.clone(),
         why,
     };
-    let has_waited = core.env.clock.now().saturating_sub(core.started_at) >= MISSING_LOGGED_AFTER;
+    let has_waited = core
+        .env
+        .clock
+        .now()
+        .saturating_sub(core.lifecycle.started_at)
+        >= MISSING_LOGGED_AFTER;
     if missing.is_empty() && has_waited && !core.is_lowest_seed() {
         let why = "it founds the cluster once it reaches every other seed; see its log";
-        let founder = core.seeds.first();
+        let founder = core.lifecycle.seeds.first();
         return Vec::from_iter(founder.map(|founder| describe(founder, why.to_owned())));
     }
-    let seeds = core.seeds.iter().filter(|(seed, _)| missing.contains(seed));
+    let seeds = core
+        .lifecycle
+        .seeds
+        .iter()
+        .filter(|(seed, _)| missing.contains(seed));
     seeds
         .map(|seed| describe(seed, core.link_fault(seed.0)))
         .collect()
@@ -103,8 +114,8 @@ pub(crate) async fn check(core: &Core) -> Option<NodeFailure> {
     let mut asked: FuturesUnordered<_> = others.map(|seed| ask(core, seed)).collect();
     while asked.next().await.is_some() {
         let failure = verdict(core);
-        let may_refuse = core.objections.count() + asked.len();
-        if failure.is_some() || 2 * may_refuse <= core.seeds.len() {
+        let may_refuse = core.lifecycle.objections.count() + asked.len();
+        if failure.is_some() || 2 * may_refuse <= core.lifecycle.seeds.len() {
             return failure;
         }
     }
@@ -114,7 +125,7 @@ pub(crate) async fn check(core: &Core) -> Option<NodeFailure> {
 /// Why this node must stop, by what the seeds said last.
 pub(crate) fn verdict(core: &Core) -> Option<NodeFailure> {
     let now = core.env.clock.now();
-    let by_seed = core.objections.all();
+    let by_seed = core.lifecycle.objections.all();
     let lasts = |objection: &Objection| match objection.refusal {
         Refusal::ForeignDisk { .. } | Refusal::DiskInUse { .. } => {
             now.saturating_sub(objection.since) >= REPLACED_LIMIT
@@ -125,13 +136,13 @@ pub(crate) fn verdict(core: &Core) -> Option<NodeFailure> {
     let mut failures: Vec<_> = lasting
         .filter_map(|(seed, objection)| failure(core, *seed, &objection.refusal))
         .collect();
-    let is_most = 2 * failures.len() > core.seeds.len();
+    let is_most = 2 * failures.len() > core.lifecycle.seeds.len();
     failures.pop().filter(|_| is_most)
 }
 
 /// Refusals and missing seeds, as reasons not to be ready.
 pub(crate) fn reasons(core: &Core) -> Vec<NotReadyReason> {
-    let by_seed = core.objections.all();
+    let by_seed = core.lifecycle.objections.all();
     let reason = |(seed, Objection { refusal, .. }): (NodeId, Objection)| {
         let why = failure(core, seed, &refusal)
             .map_or_else(|| refusal.to_string(), |failure| failure.to_string());
@@ -170,10 +181,10 @@ fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> 
             node_id: of,
             expected,
             ..
-        } if *of == node_id => Some(match core.identity.cluster_id {
+        } if *of == node_id => Some(match core.lifecycle.identity.cluster_id {
             Some(_) => NodeFailure::DiskReplaced {
                 node_id,
-                ours: core.identity.node_uuid,
+                ours: core.lifecycle.identity.node_uuid,
                 theirs: *expected,
                 since_ms: None,
             },
@@ -205,7 +216,7 @@ fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> 
 
 /// What it means that the controller refuses this node.
 pub(crate) fn rejected(core: &Core, refusal: floe_metadata::Refusal) -> NodeFailure {
-    let (node_id, node_uuid) = (core.config.node_id, core.identity.node_uuid);
+    let (node_id, node_uuid) = (core.config.node_id, core.lifecycle.identity.node_uuid);
     match refusal {
         floe_metadata::Refusal::DiskReplaced {
             current, since_ms, ..

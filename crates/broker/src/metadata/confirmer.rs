@@ -12,7 +12,7 @@ use floe_model::ErrorCode;
 use floe_rpc::Failure;
 use tokio::sync::{Notify, watch};
 
-use super::controller_client::Controller;
+use super::controller_client::ControllerClient;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// A round that takes longer has failed, and its callers may ask again.
@@ -53,7 +53,7 @@ impl Confirmer {
         }
     }
     /// Makes the rounds. Runs until it is dropped.
-    pub(crate) async fn run(&self, controller: &Controller) {
+    pub(crate) async fn run(&self, controller: &ControllerClient) {
         loop {
             self.wanted.notified().await;
             self.rounds.send_modify(|rounds| rounds.begun += 1);

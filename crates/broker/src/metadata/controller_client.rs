@@ -46,7 +46,7 @@ impl From<ProposalError> for Failure {
 }
 
 /// The way to the controller.
-pub(crate) struct Controller {
+pub(crate) struct ControllerClient {
     node_id: NodeId,
     raft: RaftNode,
     view: MetadataWatch,
@@ -54,7 +54,7 @@ pub(crate) struct Controller {
     group: OnceLock<RaftGroup>,
 }
 
-impl Controller {
+impl ControllerClient {
     pub(crate) fn new(node_id: NodeId, raft: RaftNode, view: MetadataWatch) -> Self {
         Self {
             node_id,

@@ -9,7 +9,7 @@ mod view;
 use std::time::Duration;
 
 pub(crate) use confirmer::Confirmer;
-pub(crate) use controller_client::{Controller, ProposalError};
+pub(crate) use controller_client::{ControllerClient, ProposalError};
 pub(crate) use machine::{MetadataMachine, skip_or_stop};
 pub(crate) use sessions::TrackedSession;
 pub(crate) use view::{MetadataPublisher, MetadataWatch, publisher};

@@ -80,10 +80,15 @@ impl ConnectionGate {
     fn console_record(&self, node: NodeId) -> Option<ScramRecord> {
         let core = &self.broker.core;
         if node == core.config.node_id {
-            return core.logins.console.get().map(|(_, record)| record.clone());
+            return core
+                .security
+                .logins
+                .console
+                .get()
+                .map(|(_, record)| record.clone());
         }
         core.metadata.state().node(node)?;
-        let heard = core.peer_facts.get(node)?;
+        let heard = core.cluster.peer_facts.get(node)?;
         let age = core.env.clock.now().saturating_sub(heard.heard_at);
         let record = heard.facts.console_record;
         record.filter(|_| age <= CONSOLE_RECORD_AGE_MAX)
@@ -122,7 +127,9 @@ impl ClientGate for ConnectionGate {
         };
         let (mechanism, found) = match claim {
             LoginClaim::User(name) => of_user(name),
-            LoginClaim::LocalAdministrator => of_node(self.broker.core.logins.local.get().cloned()),
+            LoginClaim::LocalAdministrator => {
+                of_node(self.broker.core.security.logins.local.get().cloned())
+            }
             LoginClaim::Console { node, .. } => of_node(self.console_record(*node)),
         };
         let record = found.record.clone();

@@ -55,7 +55,7 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
             let session_ended = CancellationToken::new();
             served.metrics.connections.inc();
             let limits = ServerLimits::default();
-            let room = &served.answer_room;
+            let room = &served.fetch_budget;
             let wanted = || room.is_wanted();
             let (me, tls) = (served.identity_now(), served.env.net.tls(Port::Client));
             let read_gate = ReadGate::default();

@@ -32,20 +32,19 @@ impl Broker {
     /// # Errors
     /// The controller did not answer: what is left on a node must not be guessed.
     pub async fn node_states(&self) -> Result<Vec<NodeState>, Failure> {
-        self.check_serving()?;
         let core = &self.core;
-        let state = core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let state = self.confirmed_metadata().await?;
         let now = core.env.clock.now();
         let state_of = |info: floe_rpc::NodeInfo| {
             let node = info.node;
             let own = (node == core.config.node_id).then(|| (node_facts::own(core), 0));
             let said = own.or_else(|| {
-                let heard = core.peer_facts.get(node)?;
+                let heard = core.cluster.peer_facts.get(node)?;
                 Some((heard.facts, heard.clock_offset_ms))
             });
             let facts = said.as_ref().map(|(facts, _)| facts);
             let disk = facts.filter(|facts| facts.disk_size_bytes > 0);
-            let silence = core.peer_facts.silence(node, now);
+            let silence = core.cluster.peer_facts.silence(node, now);
             NodeState {
                 node,
                 rack: info.rack,
@@ -73,9 +72,8 @@ impl Broker {
     /// # Errors
     /// There is no such node, or the controller did not answer.
     pub async fn order_moves(&self, request: OrderMoves) -> Result<MovePlan, Failure> {
-        self.check_serving()?;
         let core = &self.core;
-        let state = core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let state = self.confirmed_metadata().await?;
         let command = match request.what {
             MoveOrder::Node { node, order } => Command::SetWish {
                 node_id: node,
@@ -117,9 +115,8 @@ impl Broker {
     /// # Errors
     /// There is no such node, it runs, it has replicas or a vote, or the controller did not answer.
     pub async fn unregister_node(&self, node_id: NodeId) -> Result<(), Failure> {
-        self.check_serving()?;
         let core = &self.core;
-        let state = core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let state = self.confirmed_metadata().await?;
         let node = state.node(node_id);
         let node = node.ok_or_else(|| metadata_refusal(&Refusal::UnknownNode { node_id }))?;
         let instead = |why: &str| {

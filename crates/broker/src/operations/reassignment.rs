@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use floe_metadata::{Command, Partition, Refusal, Topic};
-use floe_model::{NodeId, PartitionIndex, RequestId, TopicIdPartition, TopicName};
+use floe_model::{NodeId, PartitionIndex, TopicIdPartition, TopicName};
 use floe_rpc::Failure;
 
 use crate::Broker;
-use crate::core::METADATA_TIMEOUT;
 use crate::metadata::ProposalError;
 use crate::topics::plan::{LIMIT_MAX, LIMIT_MIN};
 
@@ -49,9 +48,7 @@ impl Broker {
         };
         let command = Command::MoveReplicas { partition, nodes };
         let limit = limit.clamp(LIMIT_MIN, LIMIT_MAX);
-        // The request id keeps a late duplicate from moving the replicas back to an outdated target.
-        let id = RequestId(self.core.env.rng.bytes16());
-        let proposed = self.core.controller.propose_request(id, &command, limit);
+        let proposed = self.propose_once(&command, limit);
         match proposed.await {
             Ok(_) => Ok(true),
             Err(ProposalError::Refused(Refusal::NotMoving { .. })) => Ok(false),
@@ -64,8 +61,7 @@ impl Broker {
     /// # Errors
     /// The controller did not answer: a move that is not known here must not pass for finished.
     pub async fn moves(&self) -> Result<Vec<PartitionMove>, Failure> {
-        self.check_serving()?;
-        let state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let state = self.confirmed_metadata().await?;
         let moves = state.topics_by_name().flat_map(|topic| {
             let partitions = topic.partitions.iter();
             partitions.filter_map(|partition| moving(topic, partition))

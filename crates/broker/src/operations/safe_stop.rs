@@ -68,7 +68,11 @@ impl Core {
             ..StopVerdict::default()
         };
         let still_runs = |node, incarnation| self.still_runs(node, incarnation);
-        if let Some(other) = self.stop_turn.of_another(asker.node_id, now, still_runs) {
+        if let Some(other) = self
+            .cluster
+            .stop_turn
+            .of_another(asker.node_id, now, still_runs)
+        {
             return Ok(of_another(other));
         }
         let turn = Turn {
@@ -77,19 +81,19 @@ impl Core {
             since: now,
         };
         // Before the others are asked: of all who ask at once only one goes on.
-        if takes_turn && let Err(other) = self.stop_turn.take(turn) {
+        if takes_turn && let Err(other) = self.cluster.stop_turn.take(turn) {
             return Ok(of_another(other));
         }
         let verdict = self.look_at_others(asker.node_id).await;
         if takes_turn && !verdict.is_yes() {
-            self.stop_turn.give_back(turn);
+            self.cluster.stop_turn.give_back(turn);
         }
         Ok(verdict)
     }
 
     fn still_runs(&self, node: NodeId, incarnation: Incarnation) -> bool {
         if node == self.config.node_id {
-            return incarnation == self.identity.incarnation;
+            return incarnation == self.lifecycle.identity.incarnation;
         }
         let process = self.raft.process_at(node);
         self.is_alive(node) && process.is_none_or(|process| process.incarnation == incarnation)
@@ -145,7 +149,7 @@ impl Core {
         let mut behind: BTreeSet<_> = led
             .flat_map(|group| self.lacking_in(&state, &group))
             .collect();
-        let is_opening = *self.unopened.borrow() != Some(0);
+        let is_opening = *self.replicas.unopened.borrow() != Some(0);
         if is_opening || self.draining.is_cancelled() || !self.journal.damaged_groups().is_empty() {
             behind.insert(self.config.node_id);
         }

@@ -163,6 +163,7 @@ fn node_level(core: &Core, node: NodeId) -> NodeLevel {
         node,
         newest: process.map(|process| process.levels.newest),
         build: core
+            .cluster
             .peer_facts
             .get(node)
             .map_or_else(String::new, |said| said.facts.build),

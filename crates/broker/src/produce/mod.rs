@@ -67,7 +67,7 @@ impl Broker {
         timeout_ms: u32,
         free_elsewhere_bytes: impl Fn() -> usize,
     ) -> ProduceAdmission {
-        let room = &self.core.produce_room;
+        let room = &self.core.produce.budget;
         let free_bytes = || (room.bytes_max() - room.bytes_in_use()).min(free_elsewhere_bytes());
         let taking = async {
             account.wait_for_own_requests(free_bytes).await;
@@ -127,7 +127,7 @@ impl Broker {
         &self,
         request: Produce,
     ) -> impl Future<Output = Result<Vec<ProducePartReply>, Failure>> + Send + 'static + use<> {
-        let permit = self.core.produce_room.take(size_bytes(&request.parts));
+        let permit = self.core.produce.budget.take(size_bytes(&request.parts));
         let admission = ProduceAdmission {
             memory: permit.map(Into::into).ok_or_else(|| self.no_produce_room()),
             waited: Duration::ZERO,
@@ -136,7 +136,7 @@ impl Broker {
     }
 
     fn no_produce_room(&self) -> Failure {
-        let room = &self.core.produce_room;
+        let room = &self.core.produce.budget;
         no_produce_room(room.bytes_in_use(), room.bytes_max())
     }
 

@@ -26,7 +26,7 @@ impl Broker {
     /// The controller did not answer, or no ids are left.
     pub async fn init_producer(&self) -> Result<ProducerIdentity, Failure> {
         self.check_serving()?;
-        let ids = &self.core.producer_ids;
+        let ids = &self.core.produce.producer_ids;
         let taken = ids.lock().next();
         let id = match taken {
             Some(id) => id,
@@ -43,7 +43,7 @@ impl Broker {
             }
         };
         Ok(ProducerIdentity {
-            producer_id: ProducerId(id ^ (self.core.producer_id_prefix << 32)),
+            producer_id: ProducerId(id ^ (self.core.produce.producer_id_prefix << 32)),
             producer_epoch: ProducerEpoch(0),
         })
     }

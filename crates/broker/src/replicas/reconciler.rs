@@ -62,7 +62,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             }
         };
         tokio::select! {
-            () = node.look_again.notified() => cursor = LayoutCursor::default(),
+            () = node.replicas.changed.notified() => cursor = LayoutCursor::default(),
             () = changed => {}
         }
     }
@@ -79,7 +79,7 @@ fn peers_of(core: &Core, state: &State) -> BTreeMap<NodeId, PeerAddr> {
     for registration in registrations.filter(|one| one.node_id != core.config.node_id) {
         let addr = registration.peer_addr.clone();
         let configured = peers.remove(&registration.node_id).map(|peer| peer.addr);
-        let told = core.relocations.of(registration);
+        let told = core.lifecycle.relocations.of(registration);
         let peer = PeerAddr {
             other_addr: told
                 .or(configured)
@@ -130,7 +130,7 @@ impl Follower {
         let all_left = self.delete_left(state, &groups).await;
         let wanted = self.wanted(state, &groups);
         let mut remaining = wanted.len();
-        self.core.unopened.send_replace(Some(remaining));
+        self.core.replicas.unopened.send_replace(Some(remaining));
         let core = &self.core;
         let mut openings = stream::iter(wanted)
             .map(|place| async move { (place, open(core, state, place).await) })
@@ -142,7 +142,7 @@ impl Follower {
                     self.opened.insert(place.group, place.replica);
                     self.told.remove(&place.group);
                     remaining -= 1;
-                    core.unopened.send_replace(Some(remaining));
+                    core.replicas.unopened.send_replace(Some(remaining));
                     // Leaders on nodes that joined meanwhile wait to be known.
                     follow_peers(core);
                 }
@@ -157,7 +157,7 @@ impl Follower {
         }
         drop(openings);
         remaining -= self.tell_damaged(damaged).await;
-        self.core.unopened.send_replace(Some(remaining));
+        self.core.replicas.unopened.send_replace(Some(remaining));
         self.delete_dead(state, &groups).await && all_left && remaining == 0
     }
 
@@ -173,7 +173,7 @@ impl Follower {
     /// of wait for their successors.
     fn wanted(&mut self, state: &State, groups: &BTreeSet<RaftGroupId>) -> Vec<Place> {
         let core = &self.core;
-        let (node_id, disk) = (core.config.node_id, core.identity.node_uuid);
+        let (node_id, disk) = (core.config.node_id, core.lifecycle.identity.node_uuid);
         for &group in groups {
             let log = core.journal.group(group);
             if log.is_none_or(|log| log.is_damaged().is_some()) {
@@ -212,8 +212,8 @@ impl Follower {
         let core = &self.core;
         let command = Command::ReportDamaged {
             node_id: core.config.node_id,
-            node_uuid: core.identity.node_uuid,
-            incarnation: core.identity.incarnation,
+            node_uuid: core.lifecycle.identity.node_uuid,
+            incarnation: core.lifecycle.identity.incarnation,
             replicas: damaged.clone(),
         };
         match core.controller.propose(&command, METADATA_TIMEOUT).await {

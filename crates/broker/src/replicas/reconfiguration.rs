@@ -43,7 +43,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut pause = PROGRESS;
     loop {
         // Taken before the state is read, so that the state knows all of these groups.
-        suspects.extend(core.role_changes.take_newly_led());
+        suspects.extend(core.leadership.role_changes.take_newly_led());
         let state = metadata.seen();
         match cursor.advance(&state) {
             LayoutChanges::Unknown => {
@@ -61,7 +61,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             let layout = metadata.wait_for(|view| view.state.layout_version() != layout_version);
             tokio::select! {
                 _ = layout => {}
-                () = core.role_changes.led() => tokio::time::sleep(SWARM).await,
+                () = core.leadership.role_changes.led() => tokio::time::sleep(SWARM).await,
             }
         };
         if done {

@@ -25,9 +25,8 @@ impl Broker {
         node: Option<NodeId>,
         edit: impl FnOnce(&mut MoveRate) + Send,
     ) -> Result<(), Failure> {
-        self.check_serving()?;
         let core = &self.core;
-        let state = core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let state = self.confirmed_metadata().await?;
         let before = said_of(&state, node);
         let mut rate = before;
         edit(&mut rate);

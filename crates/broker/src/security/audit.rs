@@ -16,7 +16,7 @@ use crate::core::{AuditLine, Core, Origin, Rejection};
 
 /// Reports how many lines the rate limits suppressed. Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
-    core.audit_log.run().await;
+    core.security.audit_log.run().await;
 }
 
 /// An authorized administrative change that is in progress. It is logged when the value is dropped.
@@ -148,6 +148,7 @@ impl Broker {
             reason,
         };
         self.core
+            .security
             .audit_log
             .write_rejection(Rejection::Denial, &line);
     }
@@ -172,7 +173,7 @@ impl Broker {
             outcome: "failure",
             reason,
         };
-        let log = &self.core.audit_log;
+        let log = &self.core.security.audit_log;
         log.write_rejection(Rejection::Authentication, &line);
     }
 }

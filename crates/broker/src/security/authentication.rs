@@ -35,7 +35,7 @@ impl Broker {
         let salt = self.core.env.rng.bytes16();
         let iterations = ScramRecord::ITERATIONS_MIN;
         let record = ScramRecord::derive(Mechanism::ScramSha256, password, &salt, iterations);
-        drop(self.core.logins.local.set(record));
+        drop(self.core.security.logins.local.set(record));
     }
 
     /// The secret with which this node's console authenticates on behalf of users whose certificates it has
@@ -43,7 +43,7 @@ impl Broker {
     #[must_use]
     pub fn console_secret(&self) -> &Secret {
         let rng = &self.core.env.rng;
-        let (secret, _) = self.core.logins.console.get_or_init(|| {
+        let (secret, _) = self.core.security.logins.console.get_or_init(|| {
             let secret = Secret::new([rng.bytes16(), rng.bytes16()].concat());
             let (salt, iterations) = (rng.bytes16(), ScramRecord::ITERATIONS_MIN);
             let record = ScramRecord::derive(Mechanism::ScramSha256, &secret, &salt, iterations);
@@ -57,7 +57,7 @@ impl Broker {
     pub fn note_plaintext_login(&self, asker: &Asker, port: &dyn Tls) {
         if port.is_required_when_closed() && self.access_phase() != Some(Phase::Closed) {
             let wall_ms = self.core.env.clock.wall_ms();
-            self.core.access_log.note_plaintext(asker, wall_ms);
+            self.core.security.access_log.note_plaintext(asker, wall_ms);
         }
     }
 
@@ -137,7 +137,7 @@ impl Broker {
 
     async fn fits(&self, (mechanism, record): (Mechanism, FoundRecord), password: Secret) -> bool {
         let core = &self.core;
-        let Ok(_turn) = core.logins.hashing.acquire().await else {
+        let Ok(_turn) = core.security.logins.hashing.acquire().await else {
             return false;
         };
         let hashed = core

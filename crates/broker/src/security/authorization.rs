@@ -249,14 +249,14 @@ impl Broker {
             self.audit_denial(asker, need.operation().name(), &need.resource(), "");
         } else {
             let (now, wall_ms) = (core.env.clock.now(), core.env.clock.wall_ms());
-            core.access_log.let_pass(asker, need, now, wall_ms);
+            core.security.access_log.let_pass(asker, need, now, wall_ms);
         }
     }
 
     /// What a closed cluster would have refused on this node since it started, the first of it.
     #[must_use]
     pub fn let_through(&self) -> Vec<LetThroughRequest> {
-        self.core.access_log.let_through()
+        self.core.security.access_log.let_through()
     }
 }
 

@@ -11,7 +11,7 @@ use floe_access::{
     Resource, Rule, UserName,
 };
 use floe_metadata::Command;
-use floe_model::{ErrorCode, Level, RequestId};
+use floe_model::{ErrorCode, Level};
 use floe_rpc::Failure;
 
 use crate::core::METADATA_TIMEOUT;
@@ -129,9 +129,7 @@ impl Broker {
                 Command::AlterAccess { edits, seed }
             }
         };
-        let (id, controller) = (RequestId(rng.bytes16()), &self.core.controller);
-        let proposed = controller.propose_request(id, &command, METADATA_TIMEOUT);
-        proposed.await?;
+        self.propose_once(&command, METADATA_TIMEOUT).await?;
         Ok(())
     }
 

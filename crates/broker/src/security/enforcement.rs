@@ -230,7 +230,7 @@ impl Core {
         let guard = |node: NodeId| match node == self.config.node_id {
             true => self.peer_guard(),
             false => {
-                let heard = self.peer_facts.get(node);
+                let heard = self.cluster.peer_facts.get(node);
                 heard.map_or(PeerGuard::Nothing, |heard| heard.facts.peer_guard)
             }
         };

@@ -83,6 +83,7 @@ impl Broker {
     fn count(&self, key: QuotaKey, share: QuotaShare, amount: f64, rate: QuotaRate) -> Duration {
         let now = self.core.env.clock.now();
         self.core
+            .security
             .quota_meters
             .count((key, share), amount, rate, now)
     }

@@ -245,7 +245,7 @@ impl Broker {
     async fn keep_on(&self, node: NodeId, groups: Vec<RaftGroupId>) {
         let process = self.core.raft.process_at(node);
         if node == self.core.config.node_id {
-            self.core.chosen_groups.lock().extend(groups);
+            self.core.leadership.chosen_groups.lock().extend(groups);
         } else if process.is_some_and(|process| process.levels.newest >= Level::OPERATIONS) {
             let request = ClusterRequest::KeepLeaders { groups };
             if let Err(error) = self.core.raft.cluster_call(node, request, TRANSFER).await {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use floe_metadata::{
     Command, ConfigEdit, MetadataEffect, NewTopic, Refusal, State, TopicConfig, apply,
 };
-use floe_model::{ErrorCode, NodeId, RequestId, TopicId, TopicName};
+use floe_model::{ErrorCode, NodeId, TopicId, TopicName};
 use floe_rpc::Failure;
 
 use crate::core::METADATA_TIMEOUT;
@@ -264,8 +264,7 @@ impl Broker {
             }
             Intent::CarryOut { limit } => {
                 let limit = limit.clamp(LIMIT_MIN, LIMIT_MAX);
-                let id = RequestId(self.core.env.rng.bytes16());
-                let proposed = self.core.controller.propose_request(id, command, limit);
+                let proposed = self.propose_once(command, limit);
                 let applied = proposed.await?;
                 if let MetadataEffect::TopicCreated { topic_id, .. } = applied {
                     self.wait_for_leaders(topic_id, limit).await;

@@ -1,7 +1,7 @@
 //! Changes how many replicas a topic has.
 
 use floe_metadata::{Command, Refusal, replication};
-use floe_model::{ErrorCode, RequestId, TopicIdPartition};
+use floe_model::{ErrorCode, TopicIdPartition};
 use floe_rpc::{Failure, SetReplication};
 
 use crate::Broker;
@@ -15,9 +15,8 @@ impl Broker {
     /// # Errors
     /// There is no such topic, there are too few nodes, or its settings promise more.
     pub async fn set_replication(&self, request: SetReplication) -> Result<u32, Failure> {
-        self.check_serving()?;
         let core = &self.core;
-        let state = core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
+        let state = self.confirmed_metadata().await?;
         let topic = state.topic_named(&request.topic);
         let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let alive = state
@@ -42,11 +41,7 @@ impl Broker {
                 },
                 nodes: Some(nodes),
             };
-            // The request id keeps a late duplicate from undoing a later change.
-            let id = RequestId(core.env.rng.bytes16());
-            let proposed = core
-                .controller
-                .propose_request(id, &command, METADATA_TIMEOUT);
+            let proposed = self.propose_once(&command, METADATA_TIMEOUT);
             proposed.await?;
             changed += 1;
         }

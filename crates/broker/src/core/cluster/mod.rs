@@ -3,3 +3,18 @@
 pub(super) mod inventory;
 pub(super) mod peer_facts;
 pub(super) mod stop_turn;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::{Inventory, PeerFacts, StopTurn};
+
+#[derive(Default)]
+pub(crate) struct ClusterState {
+    pub(crate) peer_facts: PeerFacts,
+    /// The disk and replica sizes that the nodes last reported, with the time of that request.
+    pub(crate) last_inventory: Mutex<Option<(Duration, Arc<Inventory>)>>,
+    pub(crate) stop_turn: StopTurn,
+}

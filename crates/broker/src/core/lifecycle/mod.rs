@@ -2,3 +2,73 @@
 
 pub(super) mod objections;
 pub(super) mod relocations;
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use floe_env::Env;
+use floe_metadata::NodeRegistration;
+use floe_model::NodeId;
+use floe_rpc::{FoundingRecord, PeerIdentity};
+use parking_lot::Mutex;
+
+use self::relocations::Relocations;
+use super::Objections;
+use crate::NodeConfig;
+
+pub(crate) struct LifecycleState {
+    /// The identity of this process at its start. The cluster id may be assigned later.
+    pub(crate) identity: PeerIdentity,
+    pub(crate) registration: NodeRegistration,
+    /// The configured seeds with their peer addresses, by ascending id. Without seeds, this node alone.
+    pub(crate) seeds: Vec<(NodeId, String)>,
+    /// Nodes other than seeds that contacted this node before it joined a cluster, with their addresses.
+    pub(crate) callers: Mutex<BTreeMap<NodeId, String>>,
+    /// The record of the cluster's formation, which this node returns to peers that probe it.
+    pub(crate) founding: Mutex<Option<FoundingRecord>>,
+    pub(crate) objections: Objections,
+    pub(crate) relocations: Relocations,
+    /// How long it took to open the store.
+    pub(crate) recovered_in: Duration,
+    /// When this process started, by the monotonic clock.
+    pub(crate) started_at: Duration,
+    /// When this process formed the cluster, if it did.
+    pub(crate) founded_at: OnceLock<Duration>,
+}
+
+impl LifecycleState {
+    pub(super) fn new(
+        config: &NodeConfig,
+        env: &Env,
+        identity: PeerIdentity,
+        registration: NodeRegistration,
+        recovered_in: Duration,
+    ) -> Self {
+        Self {
+            seeds: seeds(config, &registration),
+            identity,
+            registration,
+            callers: Mutex::default(),
+            founding: Mutex::default(),
+            objections: Objections::default(),
+            relocations: Relocations::default(),
+            recovered_in,
+            started_at: env.clock.now(),
+            founded_at: OnceLock::new(),
+        }
+    }
+}
+
+fn seeds(config: &NodeConfig, registration: &NodeRegistration) -> Vec<(NodeId, String)> {
+    if config.seeds.is_empty() {
+        return vec![(config.node_id, registration.peer_addr.clone())];
+    }
+    let mut seeds: Vec<_> = config
+        .seeds
+        .iter()
+        .map(|seed| (seed.node_id, seed.peer_addr.clone()))
+        .collect();
+    seeds.sort();
+    seeds
+}

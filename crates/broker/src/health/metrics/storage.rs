@@ -44,7 +44,7 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
         "storage_recovery",
         "Time it took to open the store at the start",
         Unit::Seconds,
-        seconds(core.recovered_in),
+        seconds(core.lifecycle.recovered_in),
     );
     let is_healthy = matches!(&*core.journal.status().borrow(), StoreStatus::Healthy);
     to.register(
@@ -62,12 +62,12 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
         (
             "produce_in_progress",
             "Produce requests in progress",
-            core.produce_room.bytes_in_use() as u64,
+            core.produce.budget.bytes_in_use() as u64,
         ),
         (
             "fetch_in_progress",
             "Records read for clients that have not taken them yet",
-            core.answer_room.bytes_in_use() as u64,
+            core.fetch_budget.bytes_in_use() as u64,
         ),
     ];
     for (name, help, bytes) in in_memory {

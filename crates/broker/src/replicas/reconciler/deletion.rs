@@ -70,7 +70,7 @@ impl Follower {
         let core = &self.core;
         let command = Command::ConfirmDeleted {
             node_id,
-            node_uuid: core.identity.node_uuid,
+            node_uuid: core.lifecycle.identity.node_uuid,
             raft_groups: deleted,
         };
         match core.controller.propose(&command, METADATA_TIMEOUT).await {

@@ -138,7 +138,7 @@ pub(crate) async fn reopen(core: Arc<Core>, group: RaftGroupId) {
             Ok(()) | Err(OpenRaftGroupError::ShuttingDown) => return,
             // Its end here: another one takes its place.
             Err(OpenRaftGroupError::Damaged { .. } | OpenRaftGroupError::OtherReplica { .. }) => {
-                core.look_again.notify_one();
+                core.replicas.changed.notify_one();
                 return;
             }
             Err(error) => tracing::error!(%group, %error, "replica not opened"),
@@ -149,7 +149,7 @@ pub(crate) async fn reopen(core: Arc<Core>, group: RaftGroupId) {
 /// How this node takes part in a group; `None` when its place belongs to another disk.
 fn spec(core: &Core, set: &ReplicaSet, kind: LogKind) -> Option<RaftGroupSpec> {
     let mine = set.kept_on(core.config.node_id)?;
-    if mine.node_uuid != core.identity.node_uuid {
+    if mine.node_uuid != core.lifecycle.identity.node_uuid {
         return None;
     }
     let founding = set.founding.iter().map(|replica| Voter {
