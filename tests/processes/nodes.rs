@@ -64,7 +64,7 @@ async fn a_node_is_drained_and_removed_under_load() {
     let said = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(1));
     assert!(
-        said.contains("3 copies need 3 nodes, and 2 would stay"),
+        said.contains("3 replicas need 3 nodes, but only 2 would remain"),
         "{said}"
     );
     let unknown = cluster.floe(&["node", "remove", "4"]);

@@ -126,7 +126,7 @@ pub struct StuckReplica {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     /// Too few nodes would remain, because each replica needs its own node.
-    #[error("{copies} copies need {copies} nodes, and {nodes} would stay")]
+    #[error("{copies} replicas need {copies} nodes, but only {nodes} would remain")]
     TooFewNodes {
         /// Replicas of the group.
         copies: u32,
@@ -134,20 +134,23 @@ pub enum Obstacle {
         nodes: u32,
     },
     /// Fewer than a majority of the group's replicas are available.
-    #[error("too few of its copies are there to move it; silent: {}", list(silent))]
+    #[error(
+        "no majority of its replicas is available (unavailable: {})",
+        list(silent)
+    )]
     NoMajority {
         /// The nodes of the unavailable replicas.
         silent: Vec<NodeId>,
     },
     /// The move is waiting for unreachable nodes that hold another replica or could receive this
     /// one.
-    #[error("it waits for nodes that are silent: {}", list(nodes))]
+    #[error("waiting for unreachable nodes: {}", list(nodes))]
     Waiting {
         /// The nodes.
         nodes: Vec<NodeId>,
     },
     /// No disk has room for it.
-    #[error("no other node has room for its {} MiB", bytes >> 20)]
+    #[error("no other node has disk space for its {} MiB", bytes >> 20)]
     NoRoom {
         /// Size of the replica.
         bytes: u64,

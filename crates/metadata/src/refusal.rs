@@ -14,22 +14,22 @@ use crate::ConfigError;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// `Form` on a formed cluster.
-    #[error("cluster is formed already")]
+    #[error("the cluster is already formed")]
     AlreadyFormed,
     /// Any other command before `Form`.
-    #[error("cluster is not formed yet")]
+    #[error("the cluster is not formed yet")]
     NotFormed,
     /// The seed list is empty, contains a node id or disk twice, or has a node id out of range.
-    #[error("seed list is empty or names a node, an id out of range or a disk twice")]
+    #[error("the seed list is empty, repeats a node or disk, or has a node id out of range")]
     InvalidSeeds,
     /// A node id outside `1..=i32::MAX`.
-    #[error("node id {node_id} is outside 1..=2147483647")]
+    #[error("node id {node_id} must be between 1 and 2147483647")]
     InvalidNodeId {
         /// The id.
         node_id: NodeId,
     },
     /// The command comes from an older incarnation of the node.
-    #[error("node {node_id} registered with incarnation {known}, newer than {given}")]
+    #[error("node {node_id} is registered with incarnation {known}, which is newer than {given}")]
     StaleIncarnation {
         /// The node.
         node_id: NodeId,
@@ -39,7 +39,7 @@ pub enum Refusal {
         given: Incarnation,
     },
     /// An unknown node presented a disk that has been retired.
-    #[error("disk {node_uuid} was replaced and cannot come back")]
+    #[error("disk {node_uuid} was retired and cannot rejoin the cluster")]
     RetiredDisk {
         /// The disk.
         node_uuid: NodeUuid,
@@ -53,13 +53,13 @@ pub enum Refusal {
         owner: NodeId,
     },
     /// The node is unknown, or is registered with another disk.
-    #[error("node {node_id} is unknown or has another disk")]
+    #[error("node {node_id} is unknown or is registered with a different disk")]
     UnknownNode {
         /// The node.
         node_id: NodeId,
     },
     /// The name is taken.
-    #[error("topic '{name}' exists already")]
+    #[error("topic '{name}' already exists")]
     TopicExists {
         /// The name.
         name: TopicName,
@@ -77,7 +77,7 @@ pub enum Refusal {
         topic_id: TopicId,
     },
     /// The partition count is out of range. The count of an existing topic can only increase.
-    #[error("{given} partitions, allowed are {min} to {max}")]
+    #[error("the partition count must be between {min} and {max}, not {given}")]
     InvalidPartitions {
         /// Asked for.
         given: u32,
@@ -87,7 +87,7 @@ pub enum Refusal {
         max: u32,
     },
     /// Too few or too many replicas.
-    #[error("replication factor {given}, allowed are 1 to {max}")]
+    #[error("the replication factor must be between 1 and {max}, not {given}")]
     InvalidReplication {
         /// Asked for.
         given: u32,
@@ -104,7 +104,7 @@ pub enum Refusal {
         raft_group: RaftGroupId,
     },
     /// The report is older than what is known.
-    #[error("membership report of group {raft_group} is older than what is known")]
+    #[error("the membership report of Raft group {raft_group} is outdated")]
     StaleReport {
         /// The group.
         raft_group: RaftGroupId,
@@ -149,13 +149,13 @@ pub enum Refusal {
         members: u32,
     },
     /// An owner or assignment refers to a member that is not in the group.
-    #[error("'{member_id}' is not a member")]
+    #[error("'{member_id}' is not a member of the group")]
     UnknownMember {
         /// Who.
         member_id: MemberId,
     },
     /// More members than a group may have.
-    #[error("{given} members exceed {max}")]
+    #[error("a group may have at most {max} members, not {given}")]
     TooManyMembers {
         /// Asked for.
         given: u32,
@@ -164,13 +164,13 @@ pub enum Refusal {
     },
     /// The command does not match the group's protocol, such as partition owners for a classic
     /// group.
-    #[error("the command does not fit the kind of the group")]
+    #[error("the command does not match the group's protocol")]
     WrongKind,
     /// A counter has reached its maximum. Ids are never reused.
-    #[error("no ids left")]
+    #[error("an id counter has reached its maximum")]
     Exhausted,
     /// The requested count is zero or too large.
-    #[error("count {given}, allowed are 1 to {max}")]
+    #[error("the count must be between 1 and {max}, not {given}")]
     InvalidCount {
         /// Asked for.
         given: u32,
@@ -178,7 +178,7 @@ pub enum Refusal {
         max: u32,
     },
     /// The requested replica assignment is invalid.
-    #[error("replicas of partition {partition}: {fault}")]
+    #[error("invalid replica assignment for partition {partition}: {fault}")]
     InvalidAssignment {
         /// Index of the partition.
         partition: u32,
@@ -192,13 +192,13 @@ pub enum Refusal {
         partition: TopicIdPartition,
     },
     /// The partition is not being reassigned.
-    #[error("no replica of the partition is on the move")]
+    #[error("the partition is not being reassigned")]
     NotMoving {
         /// The partition.
         partition: TopicIdPartition,
     },
     /// A node presented its old disk, which has been replaced.
-    #[error("disk {node_uuid} was replaced: node {node_id} has disk {current} now")]
+    #[error("disk {node_uuid} was replaced: node {node_id} now has disk {current}")]
     DiskReplaced {
         /// The node.
         node_id: NodeId,
@@ -211,7 +211,7 @@ pub enum Refusal {
     },
     /// The command requires a higher feature level than the cluster has.
     #[error(
-        "the cluster is at level {current}, and this takes level {wanted}: update all nodes, then `floe cluster upgrade`"
+        "this requires feature level {wanted}, but the cluster is at level {current}: upgrade all nodes, then run `floe cluster upgrade`"
     )]
     BelowLevel {
         /// That of the cluster.
@@ -220,13 +220,15 @@ pub enum Refusal {
         wanted: Level,
     },
     /// The replica assignment has changed since the reassignment was planned.
-    #[error("the replicas of group {raft_group} have moved since this was planned")]
+    #[error(
+        "the replica assignment of Raft group {raft_group} has changed since this move was planned"
+    )]
     ReplicasElsewhere {
         /// The group.
         raft_group: RaftGroupId,
     },
     /// The node cannot be removed, because it still has replicas or is a metadata voter.
-    #[error("node {node_id} still has {replicas} replicas{}", if *.votes { " and a vote on metadata" } else { "" })]
+    #[error("node {node_id} still has {replicas} replicas{}", if *.votes { " and is a metadata voter" } else { "" })]
     NodeInUse {
         /// The node.
         node_id: NodeId,
@@ -236,7 +238,7 @@ pub enum Refusal {
         votes: bool,
     },
     /// The voter list does not consist of 1, 3 or 5 distinct, known nodes.
-    #[error("metadata votes are for 1, 3 or 5 nodes of the cluster, each named once")]
+    #[error("the metadata voters must be 1, 3 or 5 distinct nodes of the cluster")]
     InvalidVoters,
     /// A change of users, ACLs or quotas is invalid.
     #[error(transparent)]
@@ -247,10 +249,10 @@ pub enum Refusal {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum AssignmentFault {
     /// The assignment lists no node for the partition.
-    #[error("no node is named")]
+    #[error("no node is listed")]
     NoNode,
     /// Two on one node.
-    #[error("node {node_id} is named twice")]
+    #[error("node {node_id} is listed twice")]
     NodeTwice {
         /// The node.
         node_id: NodeId,
@@ -262,7 +264,7 @@ pub enum AssignmentFault {
         node_id: NodeId,
     },
     /// The number of nodes differs from the topic's replication factor.
-    #[error("{given} nodes are named, the topic has {replication} replicas")]
+    #[error("{given} nodes are listed, but the topic's replication factor is {replication}")]
     Uneven {
         /// Nodes named.
         given: u32,
@@ -270,7 +272,7 @@ pub enum AssignmentFault {
         replication: u32,
     },
     /// The number of assigned partitions differs from the number of new partitions.
-    #[error("{given} new partitions are named instead of {wanted}")]
+    #[error("{given} new partitions are listed instead of {wanted}")]
     Count {
         /// Partitions named.
         given: u32,

@@ -37,7 +37,7 @@ pub fn settings_table() -> String {
         let values = setting.values();
         let since = match *since {
             Level::FIRST => String::new(),
-            level => format!(" From level {level} of the cluster on."),
+            level => format!(" Requires feature level {level}."),
         };
         writeln!(table, "| `{key}` | {values} | {default} | {doc}{since} |")
             .expect("writing to a String cannot fail");

@@ -13,7 +13,7 @@ use crate::CorruptState;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configured timeouts are inconsistent.
-    #[error("raft settings: {reason}")]
+    #[error("invalid Raft settings: {reason}")]
     Settings {
         /// Openraft's error message.
         reason: std::sync::Arc<str>,
@@ -24,7 +24,7 @@ pub enum StartError {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenRaftGroupError {
     /// The journal failed to create or read the group's log.
-    #[error("group {group}: {source}")]
+    #[error("Raft group {group}: {source}")]
     Store {
         /// The group.
         group: RaftGroupId,
@@ -32,7 +32,7 @@ pub enum OpenRaftGroupError {
         source: StoreError,
     },
     /// The local log is damaged. The replica must be replaced under a new replica id.
-    #[error("group {group} is damaged on this node: {damage:?}")]
+    #[error("the replica of Raft group {group} on this node is damaged: {damage:?}")]
     Damaged {
         /// The group.
         group: RaftGroupId,
@@ -40,7 +40,7 @@ pub enum OpenRaftGroupError {
         damage: Damage,
     },
     /// This disk holds a different replica of the group.
-    #[error("group {group} is replica {ours} here, not {asked}")]
+    #[error("this disk holds replica {ours} of Raft group {group}, not replica {asked}")]
     OtherReplica {
         /// The group.
         group: RaftGroupId,
@@ -50,7 +50,7 @@ pub enum OpenRaftGroupError {
         asked: ReplicaId,
     },
     /// The stored state cannot be restored.
-    #[error("group {group}: {source}")]
+    #[error("Raft group {group}: {source}")]
     State {
         /// The group.
         group: RaftGroupId,
@@ -58,7 +58,7 @@ pub enum OpenRaftGroupError {
         source: CorruptState,
     },
     /// The log could not be read back.
-    #[error("group {group}: cannot read its log: {source}")]
+    #[error("cannot read the log of Raft group {group}: {source}")]
     Log {
         /// The group.
         group: RaftGroupId,
@@ -66,7 +66,7 @@ pub enum OpenRaftGroupError {
         source: io::Error,
     },
     /// Raft refused the stored log and vote.
-    #[error("group {group}: raft did not start: {reason}")]
+    #[error("Raft group {group} failed to start: {reason}")]
     Raft {
         /// The group.
         group: RaftGroupId,
@@ -91,7 +91,7 @@ pub enum ProposeError {
         epoch: LeaderEpoch,
     },
     /// Too many bytes are already in flight. The caller may retry on this node.
-    #[error("busy")]
+    #[error("too many bytes are waiting to be committed")]
     Busy,
     /// The disk is full. The caller may retry when space has been freed.
     #[error("disk full")]
@@ -123,7 +123,7 @@ pub enum ReadIndexError {
         leader: Option<NodeId>,
     },
     /// No majority answered in time.
-    #[error("no majority answered")]
+    #[error("no majority of the replicas answered in time")]
     NoQuorum,
     /// The group is closing.
     #[error("shutting down")]
@@ -140,19 +140,19 @@ pub enum ChangeError {
         leader: Option<NodeId>,
     },
     /// The node holds no replica of the group.
-    #[error("node {0} holds no replica")]
+    #[error("node {0} has no voting replica of the group")]
     NoReplica(NodeId),
     /// Another change is under way.
-    #[error("another change of leader or members is under way")]
+    #[error("another leader transfer or membership change is in progress")]
     InProgress,
     /// Raft refused the new set.
-    #[error("refused: {reason}")]
+    #[error("the membership change was refused: {reason}")]
     Refused {
         /// Openraft's error message.
         reason: std::sync::Arc<str>,
     },
     /// The change did not finish in time, but may still take effect.
-    #[error("not finished within {0:?}")]
+    #[error("the change did not finish within {0:?}")]
     Timeout(Duration),
     /// The group is closing.
     #[error("shutting down")]
@@ -169,7 +169,7 @@ pub enum CallError {
     #[error("node {0} cannot be reached")]
     Down(NodeId),
     /// The connection handshake was refused, so the node did not receive the request.
-    #[error("node {node} and this one refuse each other: {refusal}")]
+    #[error("the handshake with node {node} was refused: {refusal}")]
     Refused {
         /// Which node.
         node: NodeId,
@@ -180,7 +180,7 @@ pub enum CallError {
     #[error("no answer from node {0}")]
     NoAnswer(NodeId),
     /// The node answered with a failure.
-    #[error("node {node} answered: {failure:?}")]
+    #[error("node {node} returned an error: {failure:?}")]
     Failed {
         /// Which node.
         node: NodeId,

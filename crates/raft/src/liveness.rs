@@ -165,7 +165,7 @@ impl Liveness {
         let (node, incarnation) = (peer.node_id, peer.incarnation);
         let mut changes = self.detector.runs_on(node, peer.node_uuid);
         if self.detector.incarnation(node) > Some(incarnation) {
-            tracing::error!(%node, "its disk was put back to an older state");
+            tracing::error!(%node, "a peer's disk was restored to an older state");
             changes.extend(self.detector.went_back(node, incarnation));
         }
         changes.extend(self.detector.heard(node, incarnation, now));

@@ -342,7 +342,7 @@ impl RaftNode {
             });
             let all = join_all(transfers.collect::<Vec<_>>());
             if tokio::time::timeout(deadline, all).await.is_err() {
-                tracing::warn!("not all leaderships were taken over in time");
+                tracing::warn!("some leader transfers did not finish before the shutdown deadline");
             }
         })
     }

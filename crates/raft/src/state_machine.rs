@@ -38,7 +38,7 @@ pub trait StateMachine: Send + 'static {
 
 /// An entry that only a newer version of Floe can decode.
 #[derive(Debug, thiserror::Error)]
-#[error("entry {log_id:?} is of a newer build: {reason}")]
+#[error("entry {log_id:?} was written by a newer version of Floe: {reason}")]
 pub struct UnreadableEntry {
     /// The entry.
     pub log_id: LogId,

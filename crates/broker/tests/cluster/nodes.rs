@@ -119,7 +119,7 @@ async fn what_cannot_end_is_refused_before_the_first_move() {
         };
         assert!(!plan.is_ordered);
         let why = plan.stuck[0].why.as_str();
-        assert_eq!(why, "3 copies need 3 nodes, and 2 would stay");
+        assert_eq!(why, "3 replicas need 3 nodes, but only 2 would remain");
         true
     })
     .await;

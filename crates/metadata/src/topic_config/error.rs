@@ -16,7 +16,7 @@ pub enum ConfigError {
         key: String,
     },
     /// Not a whole number.
-    #[error("topic setting '{key}' is a whole number, not '{value}'")]
+    #[error("topic setting '{key}' must be an integer, not '{value}'")]
     NotANumber {
         /// The key.
         key: String,
@@ -24,7 +24,7 @@ pub enum ConfigError {
         value: String,
     },
     /// A number outside the range.
-    #[error("topic setting '{key}' is {value}, allowed are {min} to {max}")]
+    #[error("topic setting '{key}' must be between {min} and {max}, not {value}")]
     OutOfRange {
         /// The key.
         key: String,
@@ -47,7 +47,7 @@ pub enum ConfigError {
         value: String,
     },
     /// Neither `true` nor `false`.
-    #[error("topic setting '{key}' is true or false, not '{value}'")]
+    #[error("topic setting '{key}' must be true or false, not '{value}'")]
     NotABoolean {
         /// The key.
         key: String,
@@ -55,7 +55,7 @@ pub enum ConfigError {
         value: String,
     },
     /// No number from 0 to 1.
-    #[error("topic setting '{key}' is a number from 0 to 1, not '{value}'")]
+    #[error("topic setting '{key}' must be a number from 0 to 1, not '{value}'")]
     NotAFraction {
         /// The key.
         key: String,
@@ -63,7 +63,7 @@ pub enum ConfigError {
         value: String,
     },
     /// Neither `*` nor a list of `partition:node`.
-    #[error("topic setting '{key}' is '*' or a list of partition:node, not '{value}'")]
+    #[error("topic setting '{key}' must be '*' or a list of partition:node, not '{value}'")]
     NotReplicas {
         /// The key.
         key: String,
@@ -71,7 +71,9 @@ pub enum ConfigError {
         value: String,
     },
     /// The value is not a Kafka version, or is older than 0.11, whose record format Floe stores.
-    #[error("topic setting '{key}' is a Kafka version from 0.11 on, as 3.0-IV1, not '{value}'")]
+    #[error(
+        "topic setting '{key}' must be a Kafka version from 0.11 on, such as 3.0-IV1, not '{value}'"
+    )]
     NotAFormatVersion {
         /// The key.
         key: String,
@@ -80,8 +82,8 @@ pub enum ConfigError {
     },
     /// `min.insync.replicas` exceeds the majority that an acknowledgement waits for.
     #[error(
-        "topic setting 'min.insync.replicas' is {value}, allowed are 1 to {majority}: an \
-         acknowledged record is on the disks of a majority of the {replication} replicas, no more"
+        "topic setting 'min.insync.replicas' must be between 1 and {majority}, not {value}: a \
+         record is acknowledged as soon as a majority of the {replication} replicas has it on disk"
     )]
     AboveMajority {
         /// The value.
@@ -92,7 +94,7 @@ pub enum ConfigError {
         majority: u32,
     },
     /// An append or subtract operation was applied to a setting that is not a list.
-    #[error("topic setting '{key}' is no list")]
+    #[error("topic setting '{key}' is not a list")]
     NotAList {
         /// The key.
         key: String,
@@ -101,7 +103,7 @@ pub enum ConfigError {
 
 fn comes_later(key: &str) -> &'static str {
     match setting(key) {
-        Some(_) => " until all nodes are updated: floe cluster upgrade",
+        Some(_) => " at this feature level; upgrade all nodes, then run floe cluster upgrade",
         None => "",
     }
 }

@@ -84,8 +84,9 @@ const fn since(since: Level, setting: Setting) -> Setting {
 
 const NO_TIERS: &str = "No effect: records are never moved to remote storage.";
 const NO_COMPACTION: &str = "No effect: a compacted topic keeps every record.";
-const PACED: &str = "No effect: replicas that catch up are paced by what the others leave free.";
-const SYNCED: &str = "No effect: every acknowledged record is on the disks of a majority already.";
+const PACED: &str = "No effect: replica recovery is throttled automatically.";
+const SYNCED: &str =
+    "No effect: a majority of the replicas syncs every record before it is acknowledged.";
 const LEVEL: &str = "No effect: the codec's own default level is used.";
 
 /// Every setting of a topic.
@@ -95,16 +96,16 @@ pub const SETTINGS: &[Setting] = &[
         "log.cleanup.policy",
         SettingKind::Words(&["delete", "compact"]),
         "delete",
-        "What happens to old records. `delete` removes them by retention.ms and retention.bytes. \
-         `compact` alone keeps every record and refuses records without a key; an empty list \
-         keeps every record.",
+        "How old records are cleaned up. `delete` removes them according to retention.ms and \
+         retention.bytes. `compact` alone keeps every record and rejects records without a key. \
+         An empty list keeps every record.",
     ),
     honoured(
         COMPRESSION_TYPE,
         COMPRESSION_TYPE,
         SettingKind::Choice(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
         "producer",
-        "How batches are stored: `producer` as they came, else in this form.",
+        "The compression of stored batches. `producer` keeps the producer's compression.",
     ),
     kept(
         "compression.gzip.level",
@@ -141,7 +142,7 @@ pub const SETTINGS: &[Setting] = &[
             "",
             SettingKind::Boolean,
             "false",
-            "No effect: there are no share groups, which would write here what they give up.",
+            "No effect: Floe does not support share groups.",
         )),
     ),
     kept(
@@ -149,7 +150,7 @@ pub const SETTINGS: &[Setting] = &[
         "log.segment.delete.delay.ms",
         long(0),
         "60000",
-        "No effect: files go as soon as no reader needs them.",
+        "No effect: files are deleted as soon as no reader needs them.",
     ),
     kept(
         "flush.messages",
@@ -177,7 +178,7 @@ pub const SETTINGS: &[Setting] = &[
         "log.index.interval.bytes",
         int(0, i32::MAX),
         "4096",
-        "No effect: the index is as dense as the segment needs.",
+        "No effect: Floe chooses the index interval itself.",
     ),
     topic_only(kept(
         "leader.replication.throttled.replicas",
@@ -214,8 +215,8 @@ pub const SETTINGS: &[Setting] = &[
             MAX_DECOMPRESSED_MESSAGE_BYTES,
             int(1, i32::MAX - 8),
             "2147483639",
-            "Largest record of a compressed batch in bytes, when decompressed. All records of a \
-             batch together may have 64 MiB.",
+            "The maximum decompressed size of one record in a compressed batch, in bytes. A whole \
+         batch may decompress to at most 64 MiB.",
         ),
     ),
     honoured(
@@ -223,7 +224,7 @@ pub const SETTINGS: &[Setting] = &[
         "message.max.bytes",
         int(0, BATCH_BYTES_MAX as i32),
         "1048588",
-        "Largest record batch in bytes, as stored.",
+        "The maximum size of a record batch as stored, in bytes.",
     ),
     retired(kept(
         "message.downconversion.enable",
@@ -244,29 +245,28 @@ pub const SETTINGS: &[Setting] = &[
         "log.message.timestamp.after.max.ms",
         long(0),
         FOREVER,
-        "How far a record's timestamp may be ahead of the broker's clock, milliseconds.",
+        "How far a record's timestamp may be ahead of the broker's clock, in milliseconds.",
     ),
     honoured(
         TIMESTAMP_BEFORE_MAX,
         "log.message.timestamp.before.max.ms",
         long(0),
         FOREVER,
-        "How far a record's timestamp may be behind the broker's clock, milliseconds.",
+        "How far a record's timestamp may be behind the broker's clock, in milliseconds.",
     ),
     retired(topic_only(kept(
         TIMESTAMP_DIFFERENCE_MAX,
         "",
         long(0),
         FOREVER,
-        "Both message.timestamp.before.max.ms and message.timestamp.after.max.ms, where those \
-         are not set.",
+        "The default for both message.timestamp.before.max.ms and message.timestamp.after.max.ms.",
     ))),
     honoured(
         TIMESTAMP_TYPE,
         "log.message.timestamp.type",
         SettingKind::Choice(&["CreateTime", "LogAppendTime"]),
         "CreateTime",
-        "Whether records carry the time that their producer gave them, or that of the broker.",
+        "Whether records keep the producer's timestamp or get the broker's append time.",
     ),
     kept(
         "min.cleanable.dirty.ratio",
@@ -287,15 +287,16 @@ pub const SETTINGS: &[Setting] = &[
         MIN_INSYNC_REPLICAS,
         int(1, REPLICATION_MAX as i32),
         "1",
-        "Replicas that have a record before acks=all is answered. A majority always has it, so \
-         every value up to the majority is met; a larger one is refused.",
+        "The number of replicas that must have a record before acks=all is answered. Floe \
+         always waits for a majority, so any value up to a majority is met and larger values \
+         are rejected.",
     ),
     kept(
         "preallocate",
         "log.preallocate",
         SettingKind::Boolean,
         "false",
-        "No effect: the journal is written ahead of its use, partition segments are not.",
+        "No effect: the journal is preallocated, and partition segments are not.",
     ),
     since(
         Level::THIRD,
@@ -343,56 +344,57 @@ pub const SETTINGS: &[Setting] = &[
         "log.retention.bytes",
         long(-1),
         "-1",
-        "Bytes of one partition above which its oldest segments are removed; -1 is no bound.",
+        "The partition size in bytes above which the oldest segments are deleted; -1 means no \
+         limit.",
     ),
     honoured(
         RETENTION_MS,
         "log.retention.ms",
         long(-1),
         "604800000",
-        "Milliseconds after which records are removed; -1 keeps them for ever.",
+        "The age in milliseconds at which records are deleted; -1 keeps them forever.",
     ),
     honoured(
         SEGMENT_BYTES,
         "log.segment.bytes",
         int(1 << 20, i32::MAX),
         "134217728",
-        "Bytes at which a partition segment is closed; retention removes whole segments.",
+        "The size in bytes at which a segment is closed. Retention deletes whole segments.",
     ),
     kept(
         "segment.index.bytes",
         "log.index.size.max.bytes",
         int(4, i32::MAX),
         "10485760",
-        "No effect: the index is as large as the segment needs.",
+        "No effect: the index grows with its segment.",
     ),
     kept(
         "segment.jitter.ms",
         "log.roll.jitter.ms",
         long(0),
         "0",
-        "No effect: a segment is closed by an append, not by a clock that many share.",
+        "No effect: appends close segments, so there is no shared timer that needs jitter.",
     ),
     honoured(
         SEGMENT_MS,
         "log.roll.ms",
         long(1),
         "604800000",
-        "Time that the records of one partition segment may span, milliseconds.",
+        "The maximum time span of the records in one segment, in milliseconds.",
     ),
     kept(
         "unclean.leader.election.enable",
         "unclean.leader.election.enable",
         SettingKind::Boolean,
         "false",
-        "No effect: a replica that lacks an acknowledged record never leads.",
+        "No effect: a replica that lacks an acknowledged record is never elected leader.",
     ),
     topic_only(honoured(
         "durability",
         "",
         SettingKind::Choice(&["fsync"]),
         "fsync",
-        "An acknowledged record is on the disks of a majority. Not a setting of Kafka.",
+        "A majority of the replicas syncs each record before it is acknowledged. Specific to Floe.",
     )),
 ];
 

@@ -62,7 +62,7 @@ pub(crate) struct Applier {
 pub(crate) enum RestoreError {
     #[error(transparent)]
     State(#[from] CorruptState),
-    #[error("cannot read the log or state: {0}")]
+    #[error("cannot read the log or the state file: {0}")]
     Log(#[from] io::Error),
 }
 

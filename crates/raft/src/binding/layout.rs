@@ -28,10 +28,10 @@ const VERSION: u8 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LayoutError {
     /// Ends too early.
-    #[error("{0} ends too early")]
+    #[error("the encoded {0} is truncated")]
     Short(&'static str),
     /// Written by another version.
-    #[error("{what} has version {found}")]
+    #[error("the encoded {what} has unsupported version {found}")]
     Version {
         /// Which structure.
         what: &'static str,
@@ -39,7 +39,7 @@ pub(crate) enum LayoutError {
         found: u8,
     },
     /// The membership is inconsistent.
-    #[error("membership names a replica without a home")]
+    #[error("the membership lists a replica without a node")]
     Membership,
 }
 

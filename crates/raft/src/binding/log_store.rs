@@ -305,7 +305,7 @@ fn convert(entries: Vec<Entry>) -> io::Result<Vec<LogEntry>> {
 fn missing(index: LogIndex) -> io::Error {
     io::Error::new(
         io::ErrorKind::NotFound,
-        format!("the term index does not know entry {index}"),
+        format!("entry {index} is missing from the term index"),
     )
 }
 
@@ -383,7 +383,7 @@ impl RaftLogStorage<Types> for LogStore {
         }
         purged.map_err(|error| {
             let group = self.log.id();
-            tracing::error!(%group, ?upto, %error, "purge refused: it would lose entries");
+            tracing::error!(%group, ?upto, %error, "refused to purge entries that no snapshot covers");
             io::Error::other(error)
         })
     }

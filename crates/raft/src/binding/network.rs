@@ -244,7 +244,7 @@ impl ReplicaClient {
         // Openraft's election timer does not know that a restarted replica must have its log
         // checked first.
         if !(self.may_ask)() {
-            return Err(unreachable(&AnyError::error("this replica may not stand")));
+            return Err(unreachable(&AnyError::error("log check pending")));
         }
         let timeout = option.hard_ttl().max(CONTROL_TIMEOUT);
         let term = Term(request.vote.leader_id.term);
@@ -290,7 +290,7 @@ impl ReplicaClient {
         snapshot: SnapshotOf<Types, Bytes>,
     ) -> RpcResult<RaftVote> {
         let Some(last_log_id) = snapshot.meta.last_log_id.as_ref().map(from_raft) else {
-            return Err(unreachable(&AnyError::error("a snapshot of nothing")));
+            return Err(unreachable(&AnyError::error("empty snapshot")));
         };
         let data = snapshot.snapshot;
         // Wait without a timeout: sending a snapshot does not block a purge.
@@ -430,9 +430,9 @@ impl RaftNetworkV2<Types> for ReplicaClient {
             .map_err(|error| failed(&error, RPCTypes::TransferLeader, self.route, timeout))?
         {
             TransferReply::Accepted => Ok(Ok(())),
-            TransferReply::Refused => {
-                Err(unreachable(&AnyError::error("the replica does not stand")))
-            }
+            TransferReply::Refused => Err(unreachable(&AnyError::error(
+                "the target refused the transfer",
+            ))),
         }
     }
 }
@@ -471,7 +471,9 @@ fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
 /// The error for an acknowledgement that the replica sent before it restarted. The acknowledged
 /// data may have been lost.
 fn void() -> RPCError<Types> {
-    unreachable(&AnyError::error("acknowledged before a restart"))
+    unreachable(&AnyError::error(
+        "stale acknowledgement from before a restart",
+    ))
 }
 
 fn failed(error: &LinkError, action: RPCTypes, route: Route, timeout: Duration) -> RPCError<Types> {

@@ -134,7 +134,7 @@ impl RaftGroup {
             }
             (vote, last) = (voted.vote, voted.last_log_id);
         }
-        tracing::error!(group = %self.id(), ?vote, "a leader does not step down");
+        tracing::error!(group = %self.id(), ?vote, "the leader failed to step down after a leader transfer");
         Err(ChangeError::InProgress)
     }
 

@@ -108,7 +108,7 @@ impl RaftGroup {
         Box::pin(async move {
             if !voters.contains(&self.replica.spec.replica_id) {
                 return Err(ChangeError::Refused {
-                    reason: "the leader must hand over first".into(),
+                    reason: "leadership must be transferred before the leader is removed".into(),
                 });
             }
             let voters: BTreeSet<u64> = voters.into_iter().map(|replica| replica.0).collect();

@@ -68,7 +68,7 @@ fn keep_timed(core: &NodeCore) {
         replica.raft.runtime_config().tick(!leads && !led);
         // Do not wait for a group whose queue is full. The next call sends another heartbeat.
         if leads && let Some(Err(error)) = replica.raft.trigger().heartbeat().now_or_never() {
-            tracing::debug!(group = %replica.spec.group, %error, "no heartbeat");
+            tracing::debug!(group = %replica.spec.group, %error, "cannot send a heartbeat");
         }
     }
 }
@@ -178,7 +178,7 @@ async fn check_logs(core: &NodeCore, node: NodeId, link: &PeerLink) {
         .filter(|group| answered.contains(group))
     {
         if let Some(replica) = core.replica(*group) {
-            tracing::error!(%group, %node, "the log on this disk lost entries it had acknowledged");
+            tracing::error!(%group, %node, "the local log has lost acknowledged entries; marking the replica as damaged");
             replica.log.mark_damaged();
             replica.signals.mark_damaged();
         }

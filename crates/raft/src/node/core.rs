@@ -199,7 +199,7 @@ impl NodeCore {
             changed
         });
         if changed {
-            tracing::debug!(%group, ?role, "role");
+            tracing::debug!(%group, ?role, "role changed");
             self.mark_changed(group);
         }
         self.queue_wake.notify_one();

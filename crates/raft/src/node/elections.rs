@@ -83,7 +83,7 @@ async fn heartbeat(core: &NodeCore, group: RaftGroupId) {
     if let Some(replica) = core.replica(group)
         && let Err(error) = replica.raft.trigger().heartbeat().await
     {
-        tracing::debug!(%group, %error, "no heartbeat");
+        tracing::debug!(%group, %error, "cannot send a heartbeat");
     }
 }
 
@@ -105,7 +105,7 @@ async fn confirm(core: &NodeCore, group: RaftGroupId) {
 async fn notify(core: &NodeCore, group: RaftGroupId, former: NodeId) {
     let mut questions = questions_of(core, group).into_iter();
     if let Some((node, question)) = questions.find(|(node, _)| *node == former) {
-        tracing::debug!(%group, %former, "has a successor and does not know");
+        tracing::debug!(%group, %former, "notifying a former leader that it was replaced");
         ask(core, node, vec![question]).await;
     }
 }
@@ -158,9 +158,9 @@ async fn elect(core: &NodeCore, group: RaftGroupId) {
     };
     let mut role = replica.role.subscribe();
     let before = role.borrow_and_update().epoch;
-    tracing::debug!(%group, "stands for leader");
+    tracing::debug!(%group, "starting an election");
     if let Err(error) = replica.raft.trigger().elect(false).await {
-        tracing::debug!(%group, %error, "cannot stand");
+        tracing::debug!(%group, %error, "cannot start an election");
         return;
     }
     let not_ready = RoleState::Leader { ready: false };

@@ -90,7 +90,7 @@ impl NodeCore {
         let log = self.journal.renew_group(group, spec.kind, meta_of(&spec));
         let log = log.await;
         let log = log.map_err(|source| OpenRaftGroupError::Store { group, source })?;
-        tracing::info!(%group, replica = %spec.replica_id, "replica begins anew");
+        tracing::info!(%group, replica = %spec.replica_id, "replacing the replica with an empty one");
         self.run(spec, log, false, machine).await
     }
 
@@ -277,7 +277,7 @@ fn end_of(spec: &RaftGroupSpec, log: &RaftGroupLog) -> Result<LogEnd, OpenRaftGr
 /// Ends openraft's tasks of a replica.
 pub(crate) async fn stop_raft(replica: &Replica) {
     if let Err(error) = replica.raft.shutdown().await {
-        tracing::error!(group = %replica.spec.group, %error, "raft did not stop cleanly");
+        tracing::error!(group = %replica.spec.group, %error, "the Raft replica did not stop cleanly");
     }
 }
 
@@ -304,7 +304,7 @@ async fn watch_role(core: Arc<NodeCore>, replica: Arc<Replica>) {
             changed = server.changed() => changed.map_err(io::Error::other),
         };
         if alive.is_err() && !replica.closed.is_cancelled() {
-            tracing::error!(group = %replica.spec.group, "raft stopped by an error");
+            tracing::error!(group = %replica.spec.group, "the Raft replica stopped because of an error");
             replica.mark_stopped();
             core.refresh(&replica);
             return;

@@ -103,10 +103,12 @@ pub(crate) async fn accept_peers(core: Arc<NodeCore>, mut listener: Box<dyn List
                         drop(place);
                     });
                 }
-                None => tracing::debug!(peer_addr = %connection.peer_addr, "too many connections"),
+                None => {
+                    tracing::debug!(peer_addr = %connection.peer_addr, "too many peer connections")
+                }
             },
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a peer");
+                tracing::warn!(%error, "cannot accept a peer connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

@@ -83,7 +83,7 @@ fn look(core: &NodeCore, group: RaftGroupId, stands: &mut BTreeMap<RaftGroupId, 
     let stuck = now.saturating_sub(stand.since) >= STUCK_AFTER;
     if stuck != std::mem::replace(&mut stand.stuck, stuck) {
         if stuck {
-            tracing::warn!(%group, "proposals get no answer: leadership is withdrawn");
+            tracing::warn!(%group, "proposals are not being committed; suspending leadership");
         }
         let effects = core.liveness.lock().set_stuck(group, stuck, now);
         core.carry_out(&effects);

@@ -93,7 +93,7 @@ fn what_cannot_leave_says_why() {
         "coordinators do with two replicas: {stuck:?}"
     );
     let text = stuck[0].obstacle.to_string();
-    assert_eq!(text, "3 copies need 3 nodes, and 2 would stay");
+    assert_eq!(text, "3 replicas need 3 nodes, but only 2 would remain");
 
     let mut world = four();
     world.add_topic(2, &[&[4]], GIB);
