@@ -1,5 +1,5 @@
-//! Nodes of one process over real loopback TCP, each on a runtime of its own so that it can be
-//! killed, with a network whose directions can be cut one by one.
+//! A test cluster in one process, over loopback TCP. Each node has its own runtime, so that it can
+//! be killed, and each direction of a link can be cut.
 
 mod cut_net;
 mod journalled;
@@ -212,13 +212,13 @@ impl TestCluster {
         machines
     }
 
-    /// As kill -9 does: nothing is flushed, closed or said.
+    /// Kills a node like `kill -9`, without flushing or closing anything.
     pub(crate) fn kill(&mut self, id: NodeId) {
         let mut node = self.nodes.remove(&id).unwrap();
         node.runtime.take().unwrap().shutdown_background();
     }
 
-    /// Stops a node in order but without handing over what it leads.
+    /// Stops a node cleanly, but without transferring its leaderships.
     pub(crate) async fn stop(&mut self, id: NodeId) {
         let mut node = self.nodes.remove(&id).unwrap();
         let (raft, journal) = (node.raft.clone(), node.journal.clone());

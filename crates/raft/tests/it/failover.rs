@@ -1,4 +1,4 @@
-//! Leaders that die, stop or are cut off, and what becomes of their groups.
+//! Failover after a leader crashes, stops or is cut off.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn others_of(count: u32, node: NodeId) -> Vec<NodeId> {
     all.filter(|other| *other != node).collect()
 }
 
-/// A leader that gets no CPU for a moment keeps its right to lead.
+/// A leader that gets no CPU for a moment is not fenced.
 fn patient(node: NodeId) -> RaftConfig {
     RaftConfig {
         suspect_after: Duration::from_millis(1200),
@@ -30,7 +30,8 @@ fn patient(node: NodeId) -> RaftConfig {
     }
 }
 
-/// Nodes whose group has committed "before", its machines, and who leads it.
+/// Starts a cluster whose group has committed "before". Returns it with the state machines and the
+/// leader.
 async fn led(
     count: u32,
 ) -> (
@@ -154,7 +155,8 @@ async fn a_transfer_that_nobody_waits_for_leaves_a_group_that_can_be_written() {
     cluster.propose(GROUP, "after").await;
 }
 
-/// For as long as the detectors need to see it and an election to follow.
+/// Observes the group for long enough that a failure would be detected and an election would
+/// follow.
 async fn commits_under_a_cut(cluster: &TestCluster, cut: &str) {
     let cut_at = Instant::now();
     while cut_at.elapsed() < Duration::from_millis(700) {
@@ -195,15 +197,15 @@ async fn a_leader_whose_proposals_hang_in_the_journals_withdraws() {
         cluster.disks[&node].release();
     }
     cluster.propose(GROUP, "after").await;
-    // Whoever leads has it: its outcome is known, or it is committed all the same.
+    // The new leader has the entry, whether or not the proposer learned the outcome.
     drop(waiting.await.unwrap());
     let (leader, _) = cluster.leader(GROUP).await;
     let end = cluster.group(leader, GROUP).log().durable_log_id();
     assert!(end.is_some());
 }
 
-/// Openraft's default pre-vote says yes for everybody without asking: whoever is cut off would raise its
-/// term again and again, and depose the leader with it when it comes back.
+/// Openraft's default pre-vote succeeds without asking anyone. An isolated node would keep raising
+/// its term and would depose the leader when it returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cut_off_follower_of_a_group_with_timers_comes_back_without_deposing_its_leader() {
     const ELECTION: Duration = Duration::from_millis(600);
@@ -252,7 +254,7 @@ async fn a_proposal_whose_leader_stops_has_an_unknown_outcome() {
     assert!(matches!(outcome, Err(ProposeError::Unknown)), "{outcome:?}");
 }
 
-/// Trap A: with openraft's default leases an idle leader would refuse to write.
+/// With openraft's default leases, an idle leader would refuse writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_leader_still_accepts_writes() {
     let cluster = TestCluster::start_with(3, patient).await;
@@ -264,7 +266,7 @@ async fn an_idle_leader_still_accepts_writes() {
     assert_eq!(cluster.leader(GROUP).await, leader);
 }
 
-/// Trap C: openraft never repeats a failed election by itself.
+/// Openraft never repeats a failed election by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_election_without_a_majority_is_tried_again() {
     let cluster = TestCluster::start_with(3, |node| RaftConfig {
@@ -312,7 +314,7 @@ async fn leadership_moves_on_request_and_at_shutdown() {
     let next_epoch = loop {
         assert!(begun.elapsed() < Duration::from_secs(20), "never moved");
         let (from, _) = cluster.leader(GROUP).await;
-        // Where a follower does not take over in time, anybody may be elected, also the target.
+        // If the target does not take over in time, any voter may be elected.
         let to = if from == target { leader } else { target };
         let moved = cluster.group(from, GROUP).transfer_to(to).await.is_ok();
         let (now, next_epoch) = cluster.leader(GROUP).await;
@@ -332,7 +334,7 @@ async fn leadership_moves_on_request_and_at_shutdown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_follower_of_an_idle_group_takes_over_when_it_is_asked() {
-    // The case is that nothing is sent, so there is no event to wait for.
+    // The test checks that nothing is sent, so there is no event to wait for.
     let idle = || tokio::time::sleep(Duration::from_millis(700));
     let (mut cluster, ..) = led(3).await;
     // On a busy machine any single transfer may take too long.
@@ -366,7 +368,7 @@ async fn a_transfer_to_a_dead_follower_leaves_a_group_that_accepts_writes() {
     cluster.propose(GROUP, "after").await;
 }
 
-/// Whoever gets no answer asks again, while the first transfer goes on.
+/// A caller that gets no answer repeats its request while the first transfer is still running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfers_that_are_asked_for_again_and_again_leave_a_group_that_accepts_writes() {
     let (cluster, _, (leader, _)) = led(3).await;
@@ -387,7 +389,7 @@ async fn transfers_that_are_asked_for_again_and_again_leave_a_group_that_accepts
     cluster.propose(GROUP, "after").await;
 }
 
-/// The vote that ends the transfer must not be for the target: it would take itself for its
+/// The vote that ends a failed transfer must not name the target, which would consider itself a
 /// candidate.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_leader_that_missed_a_transfer_to_itself_follows_again() {

@@ -1,6 +1,6 @@
-//! Groups of replicas on nodes in this process, over real sockets and disks.
+//! Tests of Raft groups on several nodes in one process, with real sockets and disks.
 //!
-//! One binary: openraft is compiled with each that calls it.
+//! They form one binary, because openraft is compiled again for every binary that uses it.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests")]
 
 mod cluster;

@@ -1,4 +1,4 @@
-//! Replicas that are added, promoted and removed, and messages for the wrong ones.
+//! Adding, promoting and removing replicas, and refusing messages for the wrong replica.
 
 use std::collections::BTreeSet;
 

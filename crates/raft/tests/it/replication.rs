@@ -57,7 +57,7 @@ async fn a_proposal_of_another_epoch_is_refused_at_once() {
     cluster.shutdown();
 }
 
-/// What waits for room in openraft's queue could otherwise be overtaken by what comes later.
+/// A proposal that waits for openraft's full queue must not be overtaken by a later one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_is_taken_behind_a_proposal_that_found_the_queue_full() {
     const MORE_THAN_THE_QUEUE_HOLDS: usize = 1500;
@@ -90,11 +90,11 @@ async fn nothing_is_taken_behind_a_proposal_that_found_the_queue_full() {
     cluster.shutdown();
 }
 
-/// Whichever founders are lost before they replicated anything, the others know their group.
+/// Any majority of the founders can start the group, even if the others never replicated anything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_founder_knows_the_founding_members_by_itself() {
     let cluster = TestCluster::start(3).await;
-    // One after the other, so that the first is alone with what it has.
+    // Open the replicas one after the other, so that the first one starts alone.
     for node in [NodeId(3), NodeId(2)] {
         cluster.open_on(node, GROUP, LogKind::Data).await;
         let (group, founders) = (cluster.group(node, GROUP), cluster.founders(GROUP));
@@ -103,8 +103,8 @@ async fn every_founder_knows_the_founding_members_by_itself() {
     }
 }
 
-/// Behind the trimmed start of the leader's log nothing can be replicated: the state at the start
-/// comes as a snapshot, the rest as entries.
+/// A follower behind the trimmed start of the leader's log receives a snapshot, and then the
+/// entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_behind_the_trimmed_log_gets_the_state_at_its_start_and_the_rest() {
     let cluster = TestCluster::start(3).await;
@@ -129,7 +129,8 @@ async fn a_follower_behind_the_trimmed_log_gets_the_state_at_its_start_and_the_r
     until("what comes after", || machine.has("after").then_some(())).await;
 }
 
-/// Openraft purges nothing that it may be sending, and to a node that is down it is sending all.
+/// Openraft does not purge entries that it may be sending, which includes all that a failed node
+/// lacks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_that_are_down_do_not_keep_a_log_from_being_trimmed() {
     let mut cluster = TestCluster::start(5).await;
@@ -150,7 +151,7 @@ async fn followers_that_are_down_do_not_keep_a_log_from_being_trimmed() {
     }
     let group = cluster.group(leader, GROUP);
     fill(&group, epoch).await;
-    // All that may lead when the others come back.
+    // Trim every replica that may become leader when the others return.
     for &node in machines.keys().filter(|node| !down.contains(node)) {
         trim(&cluster.group(node, GROUP)).await;
     }
@@ -170,8 +171,8 @@ async fn followers_that_are_down_do_not_keep_a_log_from_being_trimmed() {
     cluster.shutdown();
 }
 
-/// The same for what is a state only, such as offsets of groups: its log would grow as long as a
-/// node is away.
+/// The log of a `State` group, such as an offsets partition, must also be purged while a node is
+/// down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_is_down_does_not_keep_a_state_group_from_being_purged() {
     fn small(id: NodeId) -> RaftConfig {

@@ -185,8 +185,8 @@ async fn a_follower_that_restarts_under_writes_is_not_taken_for_damaged() {
     }
 }
 
-/// A follower's disk is copied after one life and put back `lives` lives later, in which the
-/// follower acknowledged more.
+/// Copies a follower's disk, and restores the copy after `lives` restarts during which the follower
+/// acknowledged more entries.
 async fn put_a_disk_back(cluster: &mut TestCluster, follower: NodeId, lives: u32, old: &TempDir) {
     for life in 0..lives {
         cluster.start_node(follower).await;
@@ -218,7 +218,7 @@ async fn is_found_damaged(cluster: &TestCluster, follower: NodeId) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_went_back_in_time_is_found_damaged_and_counts_no_more() {
-    // After two lives the disk knows itself as an earlier incarnation than its peers do.
+    // After two restarts, the restored disk has a lower incarnation than the peers have seen.
     for lives in [1, 2] {
         let mut cluster = TestCluster::start(3).await;
         cluster.open(GROUP, LogKind::Data).await;
@@ -236,7 +236,7 @@ async fn a_disk_that_went_back_in_time_is_found_damaged_and_counts_no_more() {
 async fn a_disk_from_before_its_group_had_a_leader_is_found_damaged() {
     let mut cluster = TestCluster::start(3).await;
     let follower = NodeId(3);
-    // Alone it elects nobody: its log has the founding members and nothing else.
+    // The node cannot win an election alone, so its log holds only the founding membership.
     cluster.open_on(follower, GROUP, LogKind::Data).await;
     cluster.stop(follower).await;
     let old = cluster.copy_disk(follower);
@@ -247,7 +247,7 @@ async fn a_disk_from_before_its_group_had_a_leader_is_found_damaged() {
     is_found_damaged(&cluster, follower).await;
 }
 
-/// As where the leader joined the cluster while the follower was away.
+/// This happens when the leader joined the cluster while the follower was down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_does_not_know_its_leader_yet_is_not_taken_for_damaged() {
     let mut cluster = TestCluster::start(3).await;
@@ -264,7 +264,7 @@ async fn a_follower_that_does_not_know_its_leader_yet_is_not_taken_for_damaged()
     cluster.propose(GROUP, "in another epoch").await;
     cluster.start_node(follower).await;
     let machine = cluster.open_on(follower, GROUP, LogKind::Data).await;
-    // The leader has its chance to add to the log.
+    // Give the leader time to append.
     tokio::time::sleep(RaftConfig::new(follower).suspect_after * 2).await;
     cluster.connect();
     cluster.propose(GROUP, "after").await;

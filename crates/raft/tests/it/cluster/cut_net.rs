@@ -1,7 +1,8 @@
-//! TCP whose directions between two nodes can be cut: bytes stall, as if packets were lost.
+//! A TCP network in which each direction between two nodes can be cut, as if packets were lost.
 //!
-//! Only dialled connections are wrapped: the dialler's writes are one direction, its reads the
-//! other, so every connection between two nodes is covered once.
+//! `floe_env`'s chaos network cannot do this: it stalls both directions of the connections that one
+//! node dialed. Here too only dialed connections are wrapped, but their reads and writes stall
+//! separately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

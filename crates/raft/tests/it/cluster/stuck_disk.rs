@@ -1,4 +1,6 @@
-//! A disk whose writes and syncs can be made to hang, as those of a failing device do.
+//! A disk whose writes and syncs hang until the test releases them.
+//!
+//! The slow disk of `floe_env`'s chaos sleeps for a fixed time, so a test could not end the hang.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
