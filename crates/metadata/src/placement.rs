@@ -37,9 +37,9 @@ pub fn place(
     raft_groups: &[RaftGroupId],
 ) -> Vec<Vec<NodeId>> {
     let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
-    for (place, candidate) in candidates.iter().enumerate() {
+    for (index, candidate) in candidates.iter().enumerate() {
         let rack = racks.entry(candidate.rack.as_deref()).or_default();
-        rack.members.push(place);
+        rack.members.push(index);
         rack.before += candidate.replicas;
     }
     let mut racks: Vec<Rack> = racks.into_values().collect();
@@ -56,7 +56,7 @@ pub fn place(
     .balance();
     let name = |set: Vec<usize>| {
         set.into_iter()
-            .map(|place| candidates[place].node_id)
+            .map(|index| candidates[index].node_id)
             .collect()
     };
     sets.into_iter().map(name).collect()
@@ -108,12 +108,12 @@ fn choose(
             .members
             .iter()
             .copied()
-            .filter(|place| !chosen.contains(place));
-        let node = free.min_by_key(|&place| {
+            .filter(|index| !chosen.contains(index));
+        let node = free.min_by_key(|&index| {
             let Candidate {
                 node_id, replicas, ..
-            } = &candidates[place];
-            (given[place], *replicas, scatter(seed, node_id.0.into()))
+            } = &candidates[index];
+            (given[index], *replicas, scatter(seed, node_id.0.into()))
         });
         let Some(node) = node else { break };
         used[rack] += 1;
@@ -148,8 +148,8 @@ impl Leaders<'_> {
     /// the most even result.
     fn balance(&mut self) {
         for set in self.sets.iter_mut() {
-            let first = (0..set.len()).min_by_key(|&place| {
-                let node = set[place];
+            let first = (0..set.len()).min_by_key(|&index| {
+                let node = set[index];
                 (self.given[node], self.candidates[node].leaders)
             });
             if let Some(first) = first {
@@ -170,9 +170,9 @@ impl Leaders<'_> {
     /// chain of replica sets connects them.
     fn relieve(&mut self, start: usize) -> bool {
         let mut led: Vec<Vec<usize>> = vec![Vec::new(); self.given.len()];
-        for (place, set) in self.sets.iter().enumerate() {
+        for (index, set) in self.sets.iter().enumerate() {
             if let Some(&leader) = set.first() {
-                led[leader].push(place);
+                led[leader].push(index);
             }
         }
         // For each visited node, the replica set that it would take over and that set's current
@@ -184,10 +184,10 @@ impl Leaders<'_> {
                 self.shift(start, node, &reached);
                 return true;
             }
-            for &place in &led[node] {
-                for &next in &self.sets[place][1..] {
+            for &index in &led[node] {
+                for &next in &self.sets[index][1..] {
                     if next != start && !reached.contains_key(&next) {
-                        reached.insert(next, (place, node));
+                        reached.insert(next, (index, node));
                         queue.push_back(next);
                     }
                 }
@@ -199,8 +199,8 @@ impl Leaders<'_> {
     fn shift(&mut self, start: usize, end: usize, reached: &BTreeMap<usize, (usize, usize)>) {
         let mut taker = end;
         while taker != start {
-            let (place, giver) = reached[&taker];
-            let set = &mut self.sets[place];
+            let (index, giver) = reached[&taker];
+            let set = &mut self.sets[index];
             if let Some(position) = set.iter().position(|&node| node == taker) {
                 set.swap(0, position);
             }

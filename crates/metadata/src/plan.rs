@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use floe_model::{NodeId, RaftGroupId};
 
-use self::cluster_view::Picture;
+use self::cluster_view::ClusterView;
 use crate::{NodeWish, State};
 
 /// The size in bytes of each known replica. A group's size is that of its largest replica.
@@ -169,34 +169,35 @@ fn list(nodes: &[NodeId]) -> String {
 /// progress.
 #[must_use]
 pub fn next(state: &State, facts: &Facts, sizes: &Sizes) -> Vec<Move> {
-    Picture::of(state, facts, sizes).next()
+    ClusterView::of(state, facts, sizes).next()
 }
 
 /// Predicts all reassignments until the desired state is reached, assuming that the nodes do not
 /// change.
 #[must_use]
 pub fn forecast(state: &State, facts: &Facts, sizes: &Sizes) -> Forecast {
-    let mut paced = Picture::of(state, facts, sizes);
+    let mut paced = ClusterView::of(state, facts, sizes);
     let mut at_once = paced.clone();
     at_once.is_paced = false;
     let forecast = carry_out(&mut at_once);
     // Simulating thousands of moves in small rounds takes seconds, so do it only if disks may fill
     // up and the order matters.
     let mut nodes = at_once.nodes.values();
-    match at_once.is_balancing || nodes.all(|node| node.filled() <= cluster_view::ROOMY) {
+    match at_once.is_balancing || nodes.all(|node| node.filled() <= cluster_view::OPTIONAL_MOVE_MAX)
+    {
         true => forecast,
         false => carry_out(&mut paced),
     }
 }
 
 /// Simulates planning and completing reassignments until none are left.
-fn carry_out(picture: &mut Picture) -> Forecast {
-    let mut moves = picture.under_way();
+fn carry_out(view: &mut ClusterView) -> Forecast {
+    let mut moves = view.under_way();
     loop {
-        picture.settle();
-        let next = picture.next();
+        view.settle();
+        let next = view.next();
         if next.is_empty() {
-            let stuck = picture.stuck();
+            let stuck = view.stuck();
             return Forecast { moves, stuck };
         }
         moves.extend(next);

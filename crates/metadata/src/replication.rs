@@ -41,9 +41,9 @@ pub fn resized(
         while nodes.len() > count.max(1) {
             // Remove replicas on failed or draining nodes first, then those that share a rack, then
             // the last one.
-            let places = 0..nodes.len();
+            let indexes = 0..nodes.len();
             let least =
-                places.max_by_key(|&at| (!takes(nodes[at]), in_rack(&nodes, nodes[at]), at));
+                indexes.max_by_key(|&at| (!takes(nodes[at]), in_rack(&nodes, nodes[at]), at));
             nodes.remove(least?);
         }
         while nodes.len() < count {
@@ -76,9 +76,9 @@ mod tests {
     use crate::{Command, NewTopic, NodeRegistration, apply};
 
     fn cluster(racks: &[&str], replication: u32) -> State {
-        let seed = |(place, rack): (usize, &&str)| NodeRegistration {
-            node_id: NodeId(place as u32 + 1),
-            node_uuid: NodeUuid([place as u8 + 1; 16]),
+        let seed = |(index, rack): (usize, &&str)| NodeRegistration {
+            node_id: NodeId(index as u32 + 1),
+            node_uuid: NodeUuid([index as u8 + 1; 16]),
             incarnation: Incarnation(1),
             client_addr: String::new(),
             peer_addr: String::new(),

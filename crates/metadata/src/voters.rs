@@ -46,15 +46,15 @@ pub fn next(state: &State, candidates: &[Candidate]) -> Option<Vec<NodeId>> {
     let should_go = |node: &NodeId| find(*node).is_none_or(|one| !one.stays || one.is_lost);
 
     // Replace a failed or draining voter if a spare node exists.
-    if let Some(place) = now.iter().position(should_go) {
+    if let Some(index) = now.iter().position(should_go) {
         let others: Vec<NodeId> = now
             .iter()
             .copied()
-            .filter(|&one| one != now[place])
+            .filter(|&one| one != now[index])
             .collect();
-        if let Some(heir) = take_best(&mut spare, &others, find) {
+        if let Some(replacement) = take_best(&mut spare, &others, find) {
             let mut next = now;
-            next[place] = heir;
+            next[index] = replacement;
             return Some(next);
         }
     }
@@ -64,8 +64,8 @@ pub fn next(state: &State, candidates: &[Candidate]) -> Option<Vec<NodeId>> {
     if wanted > now.len() {
         let mut next = now;
         for _ in 0..2 {
-            let heir = take_best(&mut spare, &next, find)?;
-            next.push(heir);
+            let replacement = take_best(&mut spare, &next, find)?;
+            next.push(replacement);
         }
         return Some(next);
     }
@@ -73,8 +73,8 @@ pub fn next(state: &State, candidates: &[Candidate]) -> Option<Vec<NodeId>> {
         let mut next = now;
         for _ in 0..2 {
             // Remove the last failed or draining voter, or else the last voter.
-            let place = next.iter().rposition(should_go).unwrap_or(next.len() - 1);
-            next.remove(place);
+            let index = next.iter().rposition(should_go).unwrap_or(next.len() - 1);
+            next.remove(index);
         }
         return Some(next);
     }
@@ -101,8 +101,8 @@ fn take_best<'a>(
         *used.entry(other.rack.as_deref()).or_default() += 1;
     }
     let load = |one: &Candidate| used.get(&one.rack.as_deref()).copied().unwrap_or(0);
-    let places = 0..spare.len();
-    let best = places.min_by_key(|&place| (load(spare[place]), spare[place].node_id))?;
+    let indexes = 0..spare.len();
+    let best = indexes.min_by_key(|&index| (load(spare[index]), spare[index].node_id))?;
     Some(spare.remove(best).node_id)
 }
 

@@ -33,10 +33,10 @@ use crate::{
 /// The timeout for a majority to confirm the leader for a linearizable read.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the first waiting proposer checks whether the store has capacity again.
-pub(crate) const ROOM_POLL: Duration = Duration::from_millis(2);
+pub(crate) const CAPACITY_POLL: Duration = Duration::from_millis(2);
 /// After this many checks the proposer goes to the back of the queue, because the shortage may
 /// affect only its own group.
-const ROOM_POLLS_MAX: u32 = 25;
+const CAPACITY_POLLS_MAX: u32 = 25;
 
 /// A handle to the local replica of a Raft group. Clones refer to the same replica.
 #[derive(Clone)]
@@ -256,17 +256,17 @@ impl RaftGroup {
         Box::pin(async move {
             // Always sleep once: the proposal may have hit a limit that the loop below does not
             // check.
-            tokio::time::sleep(ROOM_POLL).await;
-            let _first = self.core.room_queue.lock().await;
+            tokio::time::sleep(CAPACITY_POLL).await;
+            let _first = self.core.capacity_queue.lock().await;
             let node_share = size_bytes.min(self.core.config.node_proposal_bytes);
-            for _ in 0..ROOM_POLLS_MAX {
+            for _ in 0..CAPACITY_POLLS_MAX {
                 let is_busy = matches!(self.check_store(size_bytes), Err(ProposeError::Busy))
                     || self.core.budget.available_permits() < node_share;
                 if !is_busy || self.role().serving_epoch().is_none() {
                     return;
                 }
-                tokio::time::sleep(ROOM_POLL).await;
-                self.core.room_polls.fetch_add(1, Ordering::Relaxed);
+                tokio::time::sleep(CAPACITY_POLL).await;
+                self.core.capacity_polls.fetch_add(1, Ordering::Relaxed);
             }
         })
     }

@@ -44,7 +44,7 @@ const ASK_AGAIN: Duration = Duration::from_millis(30);
 /// once.
 const SPREAD: Duration = Duration::from_millis(20);
 /// Spacing between the heartbeats that the groups send to a restarted peer.
-const POKE_PACE: Duration = Duration::from_micros(200);
+const HEARTBEAT_SPACING: Duration = Duration::from_micros(200);
 
 /// The node's view of its peers and groups.
 pub(crate) struct Liveness {
@@ -58,7 +58,7 @@ pub(crate) struct Liveness {
     groups: BTreeMap<RaftGroupId, RaftGroupView>,
     by_leader: BTreeMap<NodeId, BTreeSet<RaftGroupId>>,
     queue: BTreeSet<(Duration, RaftGroupId)>,
-    pokes: BTreeSet<(Duration, RaftGroupId)>,
+    heartbeats: BTreeSet<(Duration, RaftGroupId)>,
     /// The peers that still claim a group although this node knows a later leader epoch.
     former_leaders: BTreeSet<(NodeId, RaftGroupId)>,
     /// For each peer, the groups whose local log end it has not checked since this node restarted.
@@ -66,7 +66,7 @@ pub(crate) struct Liveness {
     /// Every node that has been a peer since this process started.
     met: BTreeSet<NodeId>,
     /// The nodes from which this process accepted metadata entries before they were known as peers.
-    taught_by: BTreeSet<NodeId>,
+    metadata_accepted_from: BTreeSet<NodeId>,
 }
 
 /// What the node must do after an event.
@@ -93,7 +93,7 @@ pub(crate) enum Need {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DueAction {
     /// Ask the voters whether the group is leaderless, and start an election if a majority agrees.
-    Stand(RaftGroupId),
+    Campaign(RaftGroupId),
     /// Send one heartbeat to the group's followers.
     Heartbeat(RaftGroupId),
     /// Ask a majority whether this node is still the leader, and lift the fence if so.
@@ -115,11 +115,11 @@ impl Liveness {
             groups: BTreeMap::new(),
             by_leader: BTreeMap::new(),
             queue: BTreeSet::new(),
-            pokes: BTreeSet::new(),
+            heartbeats: BTreeSet::new(),
             former_leaders: BTreeSet::new(),
             unchecked: BTreeMap::new(),
             met: BTreeSet::new(),
-            taught_by: BTreeSet::new(),
+            metadata_accepted_from: BTreeSet::new(),
         }
     }
 
@@ -263,7 +263,7 @@ impl Liveness {
                 HealthChange::Suspected(node) => self.doubt_groups_of(node, now),
                 HealthChange::Restarted(node) => {
                     self.doubt_groups_of(node, now);
-                    self.poke_groups_on(node, now);
+                    self.schedule_heartbeats_to(node, now);
                 }
                 HealthChange::Heard(_) => {}
                 HealthChange::Reach => self.update_fences(now, &mut effects.fences),
@@ -285,7 +285,7 @@ impl Liveness {
         }
     }
 
-    fn poke_groups_on(&mut self, node: NodeId, now: Duration) {
+    fn schedule_heartbeats_to(&mut self, node: NodeId, now: Duration) {
         let mine: Vec<_> = self
             .by_leader
             .get(&self.me)
@@ -304,8 +304,8 @@ impl Liveness {
                 .iter()
                 .any(|member| member.node_id == node)
             {
-                at += POKE_PACE;
-                move_poke(&mut self.pokes, group, view, Some(at));
+                at += HEARTBEAT_SPACING;
+                schedule_heartbeat(&mut self.heartbeats, group, view, Some(at));
             }
         }
     }
@@ -326,7 +326,7 @@ impl Liveness {
                 leader_incarnation: None,
                 queued: None,
                 refusals: 0,
-                poke: None,
+                heartbeat_at: None,
                 fenced: false,
                 stuck: false,
                 superseded: false,
@@ -341,7 +341,7 @@ impl Liveness {
             return;
         };
         move_queued(&mut self.queue, group, &mut view, None);
-        move_poke(&mut self.pokes, group, &mut view, None);
+        schedule_heartbeat(&mut self.heartbeats, group, &mut view, None);
         if let Some(leader) = view.facts.leader {
             self.unindex(leader, group);
         }
@@ -391,7 +391,7 @@ impl Liveness {
         }
         view.fresh = false;
         let leads = view.facts.leads;
-        let next_poke = match (leads, view.poke) {
+        let next_heartbeat = match (leads, view.heartbeat_at) {
             (true, None) => {
                 let half = self.config.idle_heartbeat / 2;
                 Some(now + self.rng.jitter(half, half))
@@ -399,7 +399,7 @@ impl Liveness {
             (true, Some(at)) => Some(at),
             (false, _) => None,
         };
-        move_poke(&mut self.pokes, group, view, next_poke);
+        schedule_heartbeat(&mut self.heartbeats, group, view, next_heartbeat);
         if before != leader {
             if let Some(before) = before {
                 self.unindex(before, group);
@@ -529,16 +529,16 @@ fn move_queued(
     queue.extend(to.map(|at| (at, group)));
 }
 
-fn move_poke(
-    pokes: &mut BTreeSet<(Duration, RaftGroupId)>,
+fn schedule_heartbeat(
+    heartbeats: &mut BTreeSet<(Duration, RaftGroupId)>,
     group: RaftGroupId,
     view: &mut RaftGroupView,
     to: Option<Duration>,
 ) {
-    if let Some(at) = std::mem::replace(&mut view.poke, to) {
-        pokes.remove(&(at, group));
+    if let Some(at) = std::mem::replace(&mut view.heartbeat_at, to) {
+        heartbeats.remove(&(at, group));
     }
-    pokes.extend(to.map(|at| (at, group)));
+    heartbeats.extend(to.map(|at| (at, group)));
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 
 use self::core::NodeCore;
 use crate::binding::layout;
-use crate::group::ROOM_POLL;
+use crate::group::CAPACITY_POLL;
 use crate::links::Links;
 use crate::{
     CallError, NodeHealth, OpenRaftGroupError, PeerAddr, RaftConfig, RaftGroup, RaftGroupSpec,
@@ -78,7 +78,7 @@ impl RaftNode {
         let links = Links::new(env.clone(), identity);
         let core = Arc::new(NodeCore::new(config, env, journal, links, cluster)?);
         core.spawn(peer_listener::accept_peers(core.clone(), listener));
-        core.spawn(beats::keep_time(core.clone()));
+        core.spawn(beats::run_ticks(core.clone()));
         core.spawn(elections::elect_leaders(core.clone()));
         core.spawn(progress::watch_progress(core.clone()));
         Ok(Self { core })
@@ -169,7 +169,7 @@ impl RaftNode {
     /// capacity.
     #[must_use]
     pub fn waited_for_room_s(&self) -> f64 {
-        self.core.room_polls.load(Ordering::Relaxed) as f64 * ROOM_POLL.as_secs_f64()
+        self.core.capacity_polls.load(Ordering::Relaxed) as f64 * CAPACITY_POLL.as_secs_f64()
     }
 
     /// The address at which each peer is dialed.

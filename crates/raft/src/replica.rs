@@ -149,7 +149,7 @@ impl Replica {
             let leader = leader.filter(|id| *id != self.spec.replica_id.0);
             leader
                 .and_then(|id| membership.get_node(&id))
-                .map(|home| home.node_id)
+                .map(|location| location.node_id)
         };
         let votes = membership
             .voter_ids()
@@ -177,7 +177,7 @@ impl Replica {
             leader,
             epoch: newest,
             leads,
-            may_stand: votes && !stopped && epoch.is_some(),
+            may_campaign: votes && !stopped && epoch.is_some(),
             configs: configs
                 .iter()
                 .map(|config| {
@@ -197,10 +197,10 @@ impl Replica {
 pub(crate) fn members(membership: &StoredMembership) -> Vec<Voter> {
     let nodes = membership.nodes();
     nodes
-        .map(|(id, home)| Voter {
+        .map(|(id, location)| Voter {
             replica_id: ReplicaId(*id),
-            node_id: home.node_id,
-            node_uuid: home.node_uuid,
+            node_id: location.node_id,
+            node_uuid: location.node_uuid,
         })
         .collect()
 }

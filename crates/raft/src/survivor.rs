@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use crate::StateMachine;
 use crate::binding::layout::{self, RaftGroupMeta, RaftGroupState};
 use crate::binding::type_config::{
-    Home, LogEntry, RaftMembership, RaftVote, StoredMembership, invalid_data, to_raft,
+    LogEntry, RaftMembership, RaftVote, ReplicaLocation, StoredMembership, invalid_data, to_raft,
 };
 
 /// The jump in the term. It exceeds the number of elections that the lost replicas can have held.
@@ -112,7 +112,7 @@ async fn take_over(
     known: Term,
 ) -> io::Result<(LogId, RaftMembership)> {
     let identity = journal.identity();
-    let home = Home {
+    let location = ReplicaLocation {
         node_id: identity.node_id,
         node_uuid: identity.node_uuid,
     };
@@ -129,8 +129,8 @@ async fn take_over(
         term: Term(term),
         index: last.map_or(LogIndex(0), |last| last.index.next()),
     };
-    let homes = BTreeMap::from([(me, home)]);
-    let membership = RaftMembership::new(vec![BTreeSet::from([me])], homes);
+    let locations = BTreeMap::from([(me, location)]);
+    let membership = RaftMembership::new(vec![BTreeSet::from([me])], locations);
     let membership = membership.map_err(invalid_data)?;
     let (done, voted) = oneshot::channel();
     let vote = layout::encode_vote(&RaftVote::new(term, me));

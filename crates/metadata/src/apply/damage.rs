@@ -94,9 +94,9 @@ pub(super) fn replace_removed(
     for (removed, successor) in removed.into_iter().zip(successors) {
         state.damaged_replicas.remove_mut(&removed);
         state.update_replica_set(raft_group, |set| {
-            let mut places = set.replicas.iter_mut();
-            if let Some(place) = places.find(|one| one.replica_id == removed) {
-                place.replica_id = successor;
+            let mut replicas = set.replicas.iter_mut();
+            if let Some(replica) = replicas.find(|one| one.replica_id == removed) {
+                replica.replica_id = successor;
             }
         });
     }

@@ -84,14 +84,14 @@ pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Cha
     if rebalance.kind != MembershipKind::Native && !rebalance.owners.is_empty() {
         return Err(Refusal::WrongKind);
     }
-    let stranger = |owner: &&MemberId| !rebalance.members.contains_key(*owner);
-    if let Some(member_id) = rebalance.owners.values().find(stranger) {
+    let is_not_member = |owner: &&MemberId| !rebalance.members.contains_key(*owner);
+    if let Some(member_id) = rebalance.owners.values().find(is_not_member) {
         return Err(Refusal::UnknownMember {
             member_id: member_id.clone(),
         });
     }
     let generation = following(current)?;
-    let (owners, next_token) = hand_out(state, &rebalance.group, rebalance.owners)?;
+    let (owners, next_token) = assign_tokens(state, &rebalance.group, rebalance.owners)?;
     let tokens = owners
         .iter()
         .map(|(&partition, owner)| (partition, owner.token))
@@ -120,7 +120,7 @@ fn following(generation: Generation) -> Result<Generation, Refusal> {
 
 /// Assigns fencing tokens. A partition keeps its token if its owner is unchanged, and otherwise
 /// gets a new one.
-fn hand_out(
+fn assign_tokens(
     state: &State,
     group: &GroupName,
     owners: BTreeMap<TopicIdPartition, MemberId>,

@@ -91,7 +91,7 @@ pub(super) fn relocate(state: &mut State, raft_group: RaftGroupId, nodes: &[Node
         return Ok((MetadataEffect::Done, Reach::Nothing));
     }
     let mut changed = state.clone();
-    let replicas = seat(&mut changed, set, nodes)?;
+    let replicas = assign_replicas(&mut changed, set, nodes)?;
     let moving = moving(set, nodes, state.version + 1);
     changed.update_replica_set(raft_group, |set| {
         (set.replicas, set.moving) = (replicas, moving);
@@ -134,7 +134,11 @@ fn check_count(config: &TopicConfig, given: u32) -> Result<(), Refusal> {
 }
 
 /// The replicas for `nodes`. Existing replicas are reused, and the others get new ids.
-fn seat(state: &mut State, set: &ReplicaSet, nodes: &[NodeId]) -> Result<Vec<Replica>, Refusal> {
+fn assign_replicas(
+    state: &mut State,
+    set: &ReplicaSet,
+    nodes: &[NodeId],
+) -> Result<Vec<Replica>, Refusal> {
     let newcomers = nodes.iter().filter(|&&node| set.kept_on(node).is_none());
     let first = reserve_replicas(state, newcomers.count() as u64)?;
     let mut fresh = (first.0..).map(ReplicaId);

@@ -50,8 +50,8 @@ pub(super) fn form(
         voters: voters as u32,
         formed_at_ms: at_ms,
     });
-    for (place, registration) in seeds.into_iter().enumerate() {
-        admit(state, registration, ReplicaId(place as u64 + 1), at_ms);
+    for (index, registration) in seeds.into_iter().enumerate() {
+        admit(state, registration, ReplicaId(index as u64 + 1), at_ms);
     }
     state.metadata_set.founding = state.metadata_set.replicas[..voters].to_vec();
     let raft_groups: Vec<_> = (0..OFFSETS_PARTITIONS).map(RaftGroupId::offsets).collect();

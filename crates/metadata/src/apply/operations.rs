@@ -28,10 +28,10 @@ pub(super) fn set_voters(state: &mut State, nodes: &[NodeId]) -> Change {
     if !matches!(nodes.len(), 1 | 3 | 5) || distinct.len() != nodes.len() || !are_known {
         return Err(Refusal::InvalidVoters);
     }
-    let place = |node: NodeId| nodes.iter().position(|&one| one == node);
+    let index = |node: NodeId| nodes.iter().position(|&one| one == node);
     let mut replicas = state.metadata_set.replicas.clone();
     // Stable: the others keep their order.
-    replicas.sort_by_key(|one| place(one.node_id).unwrap_or(nodes.len()));
+    replicas.sort_by_key(|one| index(one.node_id).unwrap_or(nodes.len()));
     let voters = Some(nodes.len() as u32);
     if replicas == state.metadata_set.replicas && voters == state.operations.voters {
         return Ok((MetadataEffect::Done, Reach::Nothing));
@@ -52,7 +52,7 @@ pub(super) fn set_wish(state: &mut State, node_id: NodeId, wish: NodeWish) -> Ch
     let reach = match wish {
         NodeWish::Stay => {
             wishes.remove(&node_id);
-            desired_state::call_back(state, node_id)
+            desired_state::cancel_moves_off(state, node_id)
         }
         NodeWish::Drain | NodeWish::Remove => {
             wishes.insert(node_id, wish);

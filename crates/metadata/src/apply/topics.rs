@@ -84,7 +84,7 @@ pub(super) fn create(
 /// Returns the effective replication factor for `given`, and the highest one that the cluster
 /// allows.
 fn replication_of(state: &State, given: Option<u32>) -> (u32, u32) {
-    let max = REPLICATION_MAX.min(takers(state).count() as u32);
+    let max = REPLICATION_MAX.min(staying_nodes(state).count() as u32);
     (given.unwrap_or(REPLICATION_DEFAULT.min(max)), max)
 }
 
@@ -228,7 +228,7 @@ fn grow_at(state: &mut State, topic: &mut Topic, nodes: &[Vec<NodeId>]) -> Resul
             .map_err(|fault| Refusal::InvalidAssignment { partition, fault })?;
     }
     let raft_groups = next_raft_groups(state, nodes.len() as u32)?;
-    let sets = seat(state, nodes.to_vec(), &raft_groups)?;
+    let sets = assign_replicas(state, nodes.to_vec(), &raft_groups)?;
     add(state, topic, sets);
     Ok(())
 }
@@ -252,11 +252,11 @@ pub(super) fn check_nodes(state: &State, nodes: &[NodeId]) -> Result<(), Assignm
     if nodes.is_empty() {
         return Err(AssignmentFault::NoNode);
     }
-    for (place, &node_id) in nodes.iter().enumerate() {
+    for (index, &node_id) in nodes.iter().enumerate() {
         if state.node(node_id).is_none() {
             return Err(AssignmentFault::UnknownNode { node_id });
         }
-        if nodes[..place].contains(&node_id) {
+        if nodes[..index].contains(&node_id) {
             return Err(AssignmentFault::NodeTwice { node_id });
         }
     }
@@ -290,11 +290,11 @@ pub(super) fn place(
     raft_groups: &[RaftGroupId],
 ) -> Result<Vec<ReplicaSet>, Refusal> {
     let placed = placement::place(&candidates(state), replication, raft_groups);
-    seat(state, placed, raft_groups)
+    assign_replicas(state, placed, raft_groups)
 }
 
 /// Replica sets for new Raft groups on these nodes.
-fn seat(
+fn assign_replicas(
     state: &mut State,
     placed: Vec<Vec<NodeId>>,
     raft_groups: &[RaftGroupId],
@@ -345,7 +345,7 @@ pub fn places_alive(
 }
 
 /// The nodes that may receive new replicas, which excludes draining nodes.
-fn takers(state: &State) -> impl Iterator<Item = &NodeRecord> {
+fn staying_nodes(state: &State) -> impl Iterator<Item = &NodeRecord> {
     let stays = |node: &&NodeRecord| state.wish(node.registration.node_id) == NodeWish::Stay;
     state.nodes().filter(stays)
 }
@@ -368,5 +368,5 @@ fn candidates(state: &State) -> Vec<Candidate> {
             leaders,
         }
     };
-    takers(state).map(candidate).collect()
+    staying_nodes(state).map(candidate).collect()
 }

@@ -19,7 +19,9 @@ use std::collections::BTreeMap;
 use floe_model::NodeId;
 
 use super::Cause;
-use super::cluster_view::{HALF_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
+use super::cluster_view::{
+    ClusterView, HALF_FULL, Node, OPTIONAL_MOVE_MAX, RaftGroupPlacement, parts,
+};
 use super::constraints::replaced;
 use super::counts::Counts;
 
@@ -28,11 +30,11 @@ pub(super) const EVEN: u64 = 20_000;
 /// Replicas smaller than this are ignored when disk usage is balanced.
 pub(super) const BYTES_MIN: u64 = 1 << 20;
 
-impl Picture {
+impl ClusterView {
     pub(super) fn balance(&mut self) {
-        for place in 0..self.groups.len() {
-            if let Some(to) = self.over_racks(&self.groups[place]) {
-                self.begin(place, to, Cause::Racks);
+        for index in 0..self.groups.len() {
+            if let Some(to) = self.over_racks(&self.groups[index]) {
+                self.begin(index, to, Cause::Racks);
             }
         }
         for step in [Self::even_disks, Self::even_replicas, Self::even_leaders] {
@@ -60,7 +62,7 @@ impl Picture {
             return None;
         }
         let is_allowed = |target: &Node| self.in_rack(&others, target) < in_rack;
-        let target = self.target(group, &others, ROOMY, is_allowed)?;
+        let target = self.target(group, &others, OPTIONAL_MOVE_MAX, is_allowed)?;
         Some(replaced(&group.nodes, source, target))
     }
 
@@ -68,28 +70,28 @@ impl Picture {
     /// emptier disk. Each replica is considered once.
     fn even_disks(&mut self) {
         let mut left: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-        let mut places: Vec<usize> = (0..self.groups.len()).collect();
-        places.retain(|&place| self.groups[place].bytes >= BYTES_MIN);
-        places.sort_by_key(|&place| self.groups[place].bytes);
-        for place in places {
-            for &node in &self.groups[place].nodes {
-                left.entry(node).or_default().push(place);
+        let mut indexes: Vec<usize> = (0..self.groups.len()).collect();
+        indexes.retain(|&index| self.groups[index].bytes >= BYTES_MIN);
+        indexes.sort_by_key(|&index| self.groups[index].bytes);
+        for index in indexes {
+            for &node in &self.groups[index].nodes {
+                left.entry(node).or_default().push(index);
             }
         }
-        let filled = |picture: &Self, id: NodeId| {
-            let node = picture.nodes.get(&id).filter(|node| takes_part(node));
+        let filled = |view: &Self, id: NodeId| {
+            let node = view.nodes.get(&id).filter(|node| takes_part(node));
             node.map(Node::will_be_filled)
         };
         let mut counts = Counts::of_replicas(&self.groups);
         loop {
-            let sources = left.iter_mut().filter(|(_, places)| !places.is_empty());
+            let sources = left.iter_mut().filter(|(_, indexes)| !indexes.is_empty());
             let fullest = sources.max_by_key(|(id, _)| (filled(self, **id), **id));
-            let Some((&source, places)) = fullest else {
+            let Some((&source, indexes)) = fullest else {
                 return;
             };
-            let Some(place) = places.pop() else { return };
-            if let Some(to) = self.to_emptier(&self.groups[place], source, &counts) {
-                self.begin_counted(place, to, Cause::Disks, &mut counts);
+            let Some(index) = indexes.pop() else { return };
+            if let Some(to) = self.to_emptier(&self.groups[index], source, &counts) {
+                self.begin_counted(index, to, Cause::Disks, &mut counts);
             }
         }
     }
@@ -119,7 +121,7 @@ impl Picture {
                 && 2 * shift < 3 * gap
                 && takes_part(node)
                 && !group.nodes.contains(id)
-                && node.has_room(group.bytes, ROOMY)
+                && node.has_space(group.bytes, OPTIONAL_MOVE_MAX)
                 && self.in_rack(&others, node) <= in_rack
         };
         let closer = self.nodes.iter().filter(is_closer);

@@ -17,7 +17,7 @@ const WHOLE: u64 = 1_000_000;
 /// Replicas are moved off a disk that is fuller than this, and no move may fill a disk beyond it.
 pub(super) const NEARLY_FULL: u64 = WHOLE / 100 * 90;
 /// An optional move may fill the target disk up to this level.
-pub(super) const ROOMY: u64 = WHOLE / 100 * 80;
+pub(super) const OPTIONAL_MOVE_MAX: u64 = WHOLE / 100 * 80;
 /// Up to this, balancing cares more about replica counts than about disk usage.
 pub(super) const HALF_FULL: u64 = WHOLE / 2;
 /// When the target disk of a move gets fuller than this, the move is redirected.
@@ -86,7 +86,7 @@ impl Node {
 
     /// Whether the disk usage stays within `limit` after adding `bytes`, ignoring pending
     /// deletions.
-    pub(super) fn has_room(&self, bytes: u64, limit: u64) -> bool {
+    pub(super) fn has_space(&self, bytes: u64, limit: u64) -> bool {
         let used = self.used_bytes + self.incoming_bytes + bytes;
         parts(used, self.size_bytes) <= limit
     }
@@ -181,7 +181,7 @@ impl RaftGroupPlacement {
 
 /// The cluster as the planner sees it.
 #[derive(Clone)]
-pub(super) struct Picture {
+pub(super) struct ClusterView {
     pub(super) nodes: BTreeMap<NodeId, Node>,
     pub(super) groups: Vec<RaftGroupPlacement>,
     pub(super) gone_after: Duration,
@@ -195,7 +195,7 @@ pub(super) struct Picture {
     pub(super) is_held_up: bool,
 }
 
-impl Picture {
+impl ClusterView {
     pub(super) fn of(state: &State, facts: &Facts, sizes: &Sizes) -> Self {
         let node = |node: &crate::NodeRecord| {
             let node_id = node.registration.node_id;
@@ -204,7 +204,7 @@ impl Picture {
             (node_id, Node::new(rack, state.wish(node_id), condition))
         };
         let sets = state.replica_sets();
-        let mut picture = Self {
+        let mut view = Self {
             nodes: state.nodes().map(node).collect(),
             groups: sets
                 .map(|set| RaftGroupPlacement::new(state, set, sizes))
@@ -216,15 +216,15 @@ impl Picture {
             planned: Vec::new(),
             is_held_up: false,
         };
-        for group in &picture.groups {
+        for group in &view.groups {
             for node in &group.nodes {
-                if let Some(node) = picture.nodes.get_mut(node) {
+                if let Some(node) = view.nodes.get_mut(node) {
                     node.replicas += 1;
                 }
             }
         }
-        picture.charge_all();
-        picture
+        view.charge_all();
+        view
     }
 
     pub(super) fn has_planned(&self) -> bool {
@@ -262,8 +262,8 @@ impl Picture {
     }
 
     /// Plans a reassignment of the group at `index`, unless one of its nodes is too busy.
-    pub(super) fn begin(&mut self, place: usize, to: Vec<NodeId>, cause: Cause) {
-        let group = &self.groups[place];
+    pub(super) fn begin(&mut self, index: usize, to: Vec<NodeId>, cause: Cause) {
+        let group = &self.groups[index];
         let added = to.iter().filter(|node| !group.nodes.contains(node));
         let added: Vec<NodeId> = added.copied().collect();
         if !added.iter().all(|&node| self.can_take(group, node)) {
@@ -287,7 +287,7 @@ impl Picture {
                 node.replicas = node.replicas.saturating_sub(1);
             }
         }
-        let group = &mut self.groups[place];
+        let group = &mut self.groups[index];
         self.planned.push(Move {
             raft_group: group.raft_group,
             from,
@@ -300,7 +300,7 @@ impl Picture {
             from: before,
             leaving,
         });
-        self.charge(place);
+        self.charge(index);
     }
 
     /// Whether both the node and the group's leader, which sends the data, have capacity for
@@ -316,8 +316,8 @@ impl Picture {
 
     /// Accounts for a reassignment's disk space and load. If its target is unreachable, only the
     /// space counts.
-    fn charge(&mut self, place: usize) {
-        let group = &self.groups[place];
+    fn charge(&mut self, index: usize) {
+        let group = &self.groups[index];
         for id in group.added() {
             let goes_on = self.nodes.get(&id).is_some_and(|node| node.is_there);
             if let Some(node) = self.nodes.get_mut(&id) {
@@ -340,15 +340,15 @@ impl Picture {
         for node in self.nodes.values_mut() {
             (node.incoming_bytes, node.outgoing_bytes, node.load) = (0, 0, 0);
         }
-        for place in 0..self.groups.len() {
-            self.charge(place);
+        for index in 0..self.groups.len() {
+            self.charge(index);
         }
     }
 
     /// Simulates the completion of all reassignments, except those whose target is unreachable.
     pub(super) fn settle(&mut self) {
-        for place in 0..self.groups.len() {
-            let group = &self.groups[place];
+        for index in 0..self.groups.len() {
+            let group = &self.groups[index];
             let added = group.added();
             let goes_on = added.iter().all(|&node| self.is_there(node));
             let Some(under_way) = group.under_way.clone().filter(|_| goes_on) else {
@@ -359,7 +359,7 @@ impl Picture {
                     node.used_bytes += group.lacking(*id);
                 }
             }
-            let group = &mut self.groups[place];
+            let group = &mut self.groups[index];
             for id in &under_way.leaving {
                 let deleted = group.present.remove(id).unwrap_or(0);
                 if let Some(node) = self.nodes.get_mut(id) {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use floe_model::NodeId;
 
-use super::cluster_view::{FULL, NEARLY_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
+use super::cluster_view::{
+    ClusterView, FULL, NEARLY_FULL, Node, OPTIONAL_MOVE_MAX, RaftGroupPlacement, parts,
+};
 use super::{Cause, Move, Obstacle, StuckReplica};
 
 /// The replication factor of an offsets partition, once the cluster has enough nodes.
@@ -13,7 +15,7 @@ pub(super) const COORDINATOR_REPLICAS: usize = 3;
 /// Target disks are compared in steps of 10%, so that similarly full disks share the new replicas.
 const TENTH: u64 = 100_000;
 
-impl Picture {
+impl ClusterView {
     /// The moves to begin in this round.
     pub(super) fn next(&mut self) -> Vec<Move> {
         self.is_held_up = false;
@@ -57,8 +59,8 @@ impl Picture {
 
     /// Replaces every replica for which `is_left` holds.
     fn leave(&mut self, is_left: impl Fn(&RaftGroupPlacement, NodeId) -> bool, cause: Cause) {
-        for place in 0..self.groups.len() {
-            let group = &self.groups[place];
+        for index in 0..self.groups.len() {
+            let group = &self.groups[index];
             let left = group.nodes.iter().copied();
             let left: Vec<NodeId> = left.filter(|&node| is_left(group, node)).collect();
             if left.is_empty() || group.under_way.is_some() || !self.may_move(group, &left) {
@@ -66,7 +68,7 @@ impl Picture {
             }
             let to = self.successors(group, &left);
             if to != group.nodes {
-                self.begin(place, to, cause);
+                self.begin(index, to, cause);
             }
         }
     }
@@ -114,7 +116,7 @@ impl Picture {
         let is_fit = |node: &Node| {
             node.stays
                 && node.is_there
-                && node.has_room(group.bytes, filled_max)
+                && node.has_space(group.bytes, filled_max)
                 && is_allowed(node)
         };
         let nodes = self
@@ -149,8 +151,8 @@ impl Picture {
     fn complete_coordinators(&mut self) {
         let takes = |node: &&Node| node.stays && node.is_there;
         let there = self.nodes.values().filter(takes).count();
-        for place in 0..self.groups.len() {
-            let group = &self.groups[place];
+        for index in 0..self.groups.len() {
+            let group = &self.groups[index];
             let is_short = group.is_coordinator && group.nodes.len() < COORDINATOR_REPLICAS;
             let is_ready = || group.under_way.is_none() && self.may_move(group, &group.nodes);
             if !is_short || there < COORDINATOR_REPLICAS || !is_ready() {
@@ -166,7 +168,7 @@ impl Picture {
             let first: Vec<_> = coordinators.filter_map(|one| one.nodes.first()).collect();
             to.sort_by_key(|node| first.iter().filter(|first| **first == node).count());
             if to.len() == COORDINATOR_REPLICAS {
-                self.begin(place, to, Cause::TooFew);
+                self.begin(index, to, Cause::TooFew);
             }
         }
     }
@@ -174,8 +176,8 @@ impl Picture {
     /// Redirects reassignments whose target is unreachable, full or draining, if they are still
     /// needed.
     fn redirect(&mut self) {
-        for place in 0..self.groups.len() {
-            let group = &self.groups[place];
+        for index in 0..self.groups.len() {
+            let group = &self.groups[index];
             let Some(under_way) = &group.under_way else {
                 continue;
             };
@@ -195,7 +197,7 @@ impl Picture {
             unfit.retain(is_unfit);
             let to = self.successors(group, &unfit);
             if to != group.nodes {
-                self.begin(place, to, Cause::TargetLost);
+                self.begin(index, to, Cause::TargetLost);
             }
         }
     }
@@ -204,9 +206,9 @@ impl Picture {
     fn relieve_disks(&mut self) {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
         for node_id in nodes {
-            while let Some((place, to)) = self.relief(node_id) {
-                self.begin(place, to, Cause::DiskFull);
-                if self.groups[place].under_way.is_none() {
+            while let Some((index, to)) = self.relief(node_id) {
+                self.begin(index, to, Cause::DiskFull);
+                if self.groups[index].under_way.is_none() {
                     break;
                 }
             }
@@ -232,7 +234,9 @@ impl Picture {
             },
         );
         let mut moves = movable.into_iter();
-        moves.find_map(|(place, group)| Some((place, self.elsewhere(group, node_id, ROOMY)?)))
+        moves.find_map(|(index, group)| {
+            Some((index, self.elsewhere(group, node_id, OPTIONAL_MOVE_MAX)?))
+        })
     }
 
     /// Whether the group has a replica on `node`, all its replicas are available, and it is not

@@ -13,7 +13,9 @@ use floe_model::{NodeId, TopicId};
 
 use super::Cause;
 use super::balance::{BYTES_MIN, EVEN, takes_part};
-use super::cluster_view::{HALF_FULL, Node, Picture, ROOMY, RaftGroupPlacement, parts};
+use super::cluster_view::{
+    ClusterView, HALF_FULL, Node, OPTIONAL_MOVE_MAX, RaftGroupPlacement, parts,
+};
 use super::constraints::replaced;
 
 /// The maximum number of preferred leader changes per round. Each costs a metadata command and a
@@ -34,10 +36,10 @@ impl Counts {
     }
 
     /// Counts only the first `positions` nodes of each group.
-    fn of_first(groups: &[RaftGroupPlacement], places: usize) -> Self {
+    fn of_first(groups: &[RaftGroupPlacement], positions: usize) -> Self {
         let mut counts = Self::default();
         for group in groups {
-            for &node in group.nodes.iter().take(places) {
+            for &node in group.nodes.iter().take(positions) {
                 counts.add(group, node, 1);
             }
         }
@@ -90,11 +92,11 @@ impl Counts {
 /// even the topic out, the second also neutral moves, and the third any move.
 const TOPIC_GAPS: [i64; 3] = [2, 1, i64::MIN];
 
-impl Picture {
+impl ClusterView {
     /// Plans a move, unless its nodes are busy, and updates the replica counts.
     pub(super) fn begin_counted(
         &mut self,
-        place: usize,
+        index: usize,
         to: Vec<NodeId>,
         cause: Cause,
         counts: &mut Counts,
@@ -104,9 +106,9 @@ impl Picture {
                 counts.add(group, node, change);
             }
         };
-        count(&self.groups[place], -1);
-        self.begin(place, to, cause);
-        count(&self.groups[place], 1);
+        count(&self.groups[index], -1);
+        self.begin(index, to, cause);
+        count(&self.groups[index], 1);
     }
 
     pub(super) fn even_replicas(&mut self) {
@@ -114,8 +116,8 @@ impl Picture {
         let targets = self.nodes.iter().filter(|(_, node)| takes_load(node));
         let targets: Vec<NodeId> = targets.map(|(&id, _)| id).collect();
         for topic_gap_min in TOPIC_GAPS {
-            for place in 0..self.groups.len() {
-                let group = &self.groups[place];
+            for index in 0..self.groups.len() {
+                let group = &self.groups[index];
                 if !self.is_movable(group) {
                     continue;
                 }
@@ -126,7 +128,7 @@ impl Picture {
                 let fits = |source, target| self.fits(group, source, target);
                 if let Some((source, target)) = counts.best(group, pairs, topic_gap_min, fits) {
                     let to = replaced(&group.nodes, source, target);
-                    self.begin_counted(place, to, Cause::Replicas, &mut counts);
+                    self.begin_counted(index, to, Cause::Replicas, &mut counts);
                 }
             }
             if self.has_planned() || self.is_held_up {
@@ -160,7 +162,7 @@ impl Picture {
             most.saturating_sub(least) <= EVEN
         };
         self.in_rack(&others, to) <= self.in_rack(&others, from)
-            && to.has_room(group.bytes, ROOMY)
+            && to.has_space(group.bytes, OPTIONAL_MOVE_MAX)
             && (group.bytes < BYTES_MIN
                 || filled <= HALF_FULL
                 || filled < from.will_be_filled()
@@ -171,17 +173,17 @@ impl Picture {
         let mut counts = Counts::of_first(&self.groups, 1);
         let mut changes = 0;
         for topic_gap_min in TOPIC_GAPS {
-            for place in 0..self.groups.len() {
+            for index in 0..self.groups.len() {
                 if self.is_paced && changes == LEADER_CHANGES_MAX {
                     return;
                 }
-                let group = &self.groups[place];
+                let group = &self.groups[index];
                 let pairs = self.leader_changes(group);
                 let best = counts.best(group, pairs, topic_gap_min, |_, _| true);
                 if let Some((source, target)) = best {
                     counts.add(group, source, -1);
                     counts.add(group, target, 1);
-                    self.prefer(place, target);
+                    self.prefer(index, target);
                     changes += 1;
                 }
             }
@@ -190,8 +192,8 @@ impl Picture {
             }
         }
         for is_coordinator in [false, true] {
-            for (place, node) in self.leader_chain(&counts, is_coordinator) {
-                self.prefer(place, node);
+            for (index, node) in self.leader_chain(&counts, is_coordinator) {
+                self.prefer(index, node);
             }
         }
     }
@@ -208,10 +210,10 @@ impl Picture {
             .map(|&follower| (group.nodes[0], follower))
     }
 
-    fn prefer(&mut self, place: usize, leader: NodeId) {
-        let mut to = self.groups[place].nodes.clone();
+    fn prefer(&mut self, index: usize, leader: NodeId) {
+        let mut to = self.groups[index].nodes.clone();
         to.sort_by_key(|&node| node != leader);
-        self.begin(place, to, Cause::Leaders);
+        self.begin(index, to, Cause::Leaders);
     }
 
     /// Finds a chain of leader changes for the case that the busiest and the idlest node share no
@@ -219,9 +221,9 @@ impl Picture {
     fn leader_chain(&self, counts: &Counts, is_coordinator: bool) -> Vec<(usize, NodeId)> {
         let mut edges: BTreeMap<NodeId, BTreeMap<NodeId, usize>> = BTreeMap::new();
         let groups = self.groups.iter().enumerate();
-        for (place, group) in groups.filter(|(_, group)| group.is_coordinator == is_coordinator) {
+        for (index, group) in groups.filter(|(_, group)| group.is_coordinator == is_coordinator) {
             for (source, target) in self.leader_changes(group) {
-                edges.entry(source).or_default().insert(target, place);
+                edges.entry(source).or_default().insert(target, index);
             }
         }
         let led = |node| counts.of_kind(is_coordinator, node);
@@ -233,15 +235,15 @@ impl Picture {
             while let Some(mut node) = queue.pop_front() {
                 if led(node) + 2 <= led(start) {
                     let mut chain = Vec::new();
-                    while let Some(&(place, giver)) = reached.get(&node) {
-                        chain.push((place, node));
+                    while let Some(&(index, giver)) = reached.get(&node) {
+                        chain.push((index, node));
                         node = giver;
                     }
                     return chain;
                 }
-                for (&next, &place) in edges.get(&node).into_iter().flatten() {
+                for (&next, &index) in edges.get(&node).into_iter().flatten() {
                     if next != start && !reached.contains_key(&next) {
-                        reached.insert(next, (place, node));
+                        reached.insert(next, (index, node));
                         queue.push_back(next);
                     }
                 }

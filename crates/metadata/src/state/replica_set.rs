@@ -124,8 +124,8 @@ impl ReplicaSet {
             return Some(std::mem::replace(wanted, successor));
         }
         let leaving = &mut self.moving.as_mut()?.leaving;
-        let place = leaving.iter().position(|replica| replica.node_id == node)?;
-        Some(leaving.remove(place))
+        let index = leaving.iter().position(|replica| replica.node_id == node)?;
+        Some(leaving.remove(index))
     }
 
     /// Stores a leader report if it is newer than the known one, and returns whether it was stored.

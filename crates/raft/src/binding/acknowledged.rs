@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledgements {
     /// One entry per replica. A group has only a few replicas, so a vector is enough.
-    replicas: Mutex<Vec<Promise>>,
+    replicas: Mutex<Vec<Acknowledgement>>,
     /// The newest round of read confirmations.
     round: AtomicU64,
     round_answered: Notify,
@@ -34,14 +34,14 @@ pub(crate) struct Acknowledgements {
 
 /// The counters at the time when a request was sent to a replica.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct RequestStamp {
     /// The number of times that the replica's log had been checked after a restart.
     checks: u64,
     round: u64,
 }
 
 #[derive(Debug)]
-struct Promise {
+struct Acknowledgement {
     replica: ReplicaId,
     /// The newest term in which the replica acknowledged a vote or an append.
     term: Term,
@@ -59,10 +59,10 @@ struct Promise {
 impl Acknowledgements {
     /// Captures the current counters. Call this before sending a vote request or an append to
     /// `replica`.
-    pub(crate) fn ask(&self, replica: ReplicaId) -> Asked {
+    pub(crate) fn ask(&self, replica: ReplicaId) -> RequestStamp {
         let replicas = self.replicas.lock();
         let known = replicas.iter().find(|known| known.replica == replica);
-        Asked {
+        RequestStamp {
             checks: known.map_or(0, |known| known.checks),
             round: self.round.load(Ordering::SeqCst),
         }
@@ -74,11 +74,11 @@ impl Acknowledgements {
     }
 
     /// Records that `replica` answered an append and accepted this node as the leader of `term`.
-    pub(crate) fn note_followed(&self, replica: ReplicaId, asked: Asked, term: Term) {
+    pub(crate) fn note_followed(&self, replica: ReplicaId, asked: RequestStamp, term: Term) {
         let mut replicas = self.replicas.lock();
-        let promised = entry(&mut replicas, replica);
-        if promised.followed < (term, asked.round) {
-            promised.followed = (term, asked.round);
+        let acknowledgement = entry(&mut replicas, replica);
+        if acknowledgement.followed < (term, asked.round) {
+            acknowledgement.followed = (term, asked.round);
             self.round_answered.notify_waiters();
         }
     }
@@ -95,7 +95,8 @@ impl Acknowledgements {
             let answered = self.round_answered.notified();
             let followers: Vec<_> = {
                 let replicas = self.replicas.lock();
-                let is_fresh = |one: &&Promise| one.followed.0 >= term && one.followed.1 >= round;
+                let is_fresh =
+                    |one: &&Acknowledgement| one.followed.0 >= term && one.followed.1 >= round;
                 replicas
                     .iter()
                     .filter(is_fresh)
@@ -114,15 +115,15 @@ impl Acknowledgements {
     pub(crate) fn note_vote(
         &self,
         replica: ReplicaId,
-        asked: Asked,
+        asked: RequestStamp,
         term: Term,
         voted_at: Option<LogId>,
     ) -> bool {
         let counts = self.note(replica, asked, term, None);
         let mut replicas = self.replicas.lock();
-        let promised = entry(&mut replicas, replica);
-        if counts && promised.term == term {
-            promised.voted_at = voted_at;
+        let acknowledgement = entry(&mut replicas, replica);
+        if counts && acknowledgement.term == term {
+            acknowledgement.voted_at = voted_at;
         }
         counts
     }
@@ -132,19 +133,23 @@ impl Acknowledgements {
     pub(crate) fn note(
         &self,
         replica: ReplicaId,
-        asked: Asked,
+        asked: RequestStamp,
         term: Term,
         end: Option<LogId>,
     ) -> bool {
         let mut replicas = self.replicas.lock();
-        let promised = entry(&mut replicas, replica);
-        if promised.checks != asked.checks {
+        let acknowledgement = entry(&mut replicas, replica);
+        if acknowledgement.checks != asked.checks {
             return false;
         }
-        if term > promised.term {
-            (promised.term, promised.end, promised.voted_at) = (term, end, None);
-        } else if term == promised.term {
-            promised.end = promised.end.max(end);
+        if term > acknowledgement.term {
+            (
+                acknowledgement.term,
+                acknowledgement.end,
+                acknowledgement.voted_at,
+            ) = (term, end, None);
+        } else if term == acknowledgement.term {
+            acknowledgement.end = acknowledgement.end.max(end);
         }
         true
     }
@@ -160,19 +165,20 @@ impl Acknowledgements {
     /// Whether a restarted replica has lost a vote or entries that it acknowledged to this node.
     pub(crate) fn is_lost(&self, restarted: &LogEnd) -> bool {
         let mut replicas = self.replicas.lock();
-        let promised = entry(&mut replicas, restarted.replica);
-        promised.checks += 1;
+        let acknowledgement = entry(&mut replicas, restarted.replica);
+        acknowledgement.checks += 1;
         // Compare logs only within one term: a later leader may have truncated the acknowledged
         // entries.
-        restarted.term < promised.term
-            || (restarted.term == promised.term && restarted.last_log_id < promised.end)
+        restarted.term < acknowledgement.term
+            || (restarted.term == acknowledgement.term
+                && restarted.last_log_id < acknowledgement.end)
     }
 }
 
-fn entry(replicas: &mut Vec<Promise>, replica: ReplicaId) -> &mut Promise {
-    let place = replicas.iter().position(|known| known.replica == replica);
-    let place = place.unwrap_or_else(|| {
-        replicas.push(Promise {
+fn entry(replicas: &mut Vec<Acknowledgement>, replica: ReplicaId) -> &mut Acknowledgement {
+    let index = replicas.iter().position(|known| known.replica == replica);
+    let index = index.unwrap_or_else(|| {
+        replicas.push(Acknowledgement {
             replica,
             term: Term(0),
             end: None,
@@ -182,7 +188,7 @@ fn entry(replicas: &mut Vec<Promise>, replica: ReplicaId) -> &mut Promise {
         });
         replicas.len() - 1
     });
-    &mut replicas[place]
+    &mut replicas[index]
 }
 
 #[cfg(test)]

@@ -185,13 +185,13 @@ impl RaftGroupTasks {
         let mut bits = 0;
         for task in std::mem::take(&mut *self.shared.spawned.lock()) {
             let free = self.slots.iter().position(|slot| slot.task.is_none());
-            let place = free.unwrap_or(self.slots.len());
-            if place == TASKS_MAX {
+            let index = free.unwrap_or(self.slots.len());
+            if index == TASKS_MAX {
                 spawn_alone(task);
                 continue;
             }
-            let bit = 1 << place;
-            if place == self.slots.len() {
+            let bit = 1 << index;
+            if index == self.slots.len() {
                 let waker = TaskWaker {
                     shared: Arc::clone(&self.shared),
                     bit,
@@ -201,7 +201,7 @@ impl RaftGroupTasks {
                     task: None,
                 });
             }
-            self.slots[place].task = Some(task);
+            self.slots[index].task = Some(task);
             bits |= bit;
         }
         bits
@@ -213,9 +213,9 @@ impl RaftGroupTasks {
             ready &= !SPAWNED;
         }
         while ready != 0 {
-            let place = ready.trailing_zeros() as usize;
+            let index = ready.trailing_zeros() as usize;
             ready &= ready - 1;
-            let slot = &mut self.slots[place];
+            let slot = &mut self.slots[index];
             let mut context = Context::from_waker(&slot.waker);
             if let Some(task) = &mut slot.task
                 && task.as_mut().poll(&mut context).is_ready()

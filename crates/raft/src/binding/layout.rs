@@ -20,7 +20,9 @@ use openraft::vote::RaftLeaderId as _;
 
 use crate::Voter;
 
-use super::type_config::{Home, RaftMembership, RaftVote, StoredMembership, from_raft, to_raft};
+use super::type_config::{
+    RaftMembership, RaftVote, ReplicaLocation, StoredMembership, from_raft, to_raft,
+};
 
 const VERSION: u8 = 1;
 
@@ -84,10 +86,10 @@ pub(crate) fn encode_membership(membership: &RaftMembership) -> Bytes {
             out.extend_from_slice(&replica.to_le_bytes());
         }
     }
-    let homes: Vec<_> = membership.nodes().collect();
-    out.extend_from_slice(&count16(homes.len()).to_le_bytes());
-    for (replica, home) in homes {
-        put_home(&mut out, *replica, home.node_id, home.node_uuid);
+    let locations: Vec<_> = membership.nodes().collect();
+    out.extend_from_slice(&count16(locations.len()).to_le_bytes());
+    for (replica, location) in locations {
+        put_location(&mut out, *replica, location.node_id, location.node_uuid);
     }
     out.into()
 }
@@ -109,15 +111,15 @@ pub(crate) fn decode_membership(mut bytes: &[u8]) -> Result<RaftMembership, Layo
         }
         configs.push(config);
     }
-    let mut homes = BTreeMap::new();
+    let mut locations = BTreeMap::new();
     for _ in 0..bytes.try_get_u16_le().map_err(|_| SHORT)? {
-        let (replica, node_id, node_uuid) = get_home(&mut bytes).ok_or(SHORT)?;
-        homes.insert(replica, Home { node_id, node_uuid });
+        let (replica, node_id, node_uuid) = get_location(&mut bytes).ok_or(SHORT)?;
+        locations.insert(replica, ReplicaLocation { node_id, node_uuid });
     }
-    if configs.is_empty() && homes.is_empty() {
+    if configs.is_empty() && locations.is_empty() {
         return Ok(RaftMembership::default());
     }
-    RaftMembership::new(configs, homes).map_err(|_| LayoutError::Membership)
+    RaftMembership::new(configs, locations).map_err(|_| LayoutError::Membership)
 }
 
 /// A group's state after an entry was applied, as stored in state files and snapshots.
@@ -186,7 +188,7 @@ pub(crate) fn encode_meta(meta: &RaftGroupMeta) -> Bytes {
     out.push(u8::from(meta.timers));
     out.extend_from_slice(&count16(meta.founders.len()).to_le_bytes());
     for founder in &meta.founders {
-        put_home(
+        put_location(
             &mut out,
             founder.replica_id.0,
             founder.node_id,
@@ -203,7 +205,7 @@ pub(crate) fn decode_meta(mut bytes: &[u8]) -> Result<RaftGroupMeta, LayoutError
     let timers = bytes.try_get_u8().map_err(|_| SHORT)? != 0;
     let mut founders = Vec::new();
     for _ in 0..bytes.try_get_u16_le().map_err(|_| SHORT)? {
-        let (replica, node_id, node_uuid) = get_home(&mut bytes).ok_or(SHORT)?;
+        let (replica, node_id, node_uuid) = get_location(&mut bytes).ok_or(SHORT)?;
         founders.push(Voter {
             replica_id: ReplicaId(replica),
             node_id,
@@ -217,13 +219,13 @@ pub(crate) fn decode_meta(mut bytes: &[u8]) -> Result<RaftGroupMeta, LayoutError
     })
 }
 
-fn put_home(out: &mut Vec<u8>, replica: u64, node_id: NodeId, node_uuid: NodeUuid) {
+fn put_location(out: &mut Vec<u8>, replica: u64, node_id: NodeId, node_uuid: NodeUuid) {
     out.extend_from_slice(&replica.to_le_bytes());
     out.extend_from_slice(&node_id.0.to_le_bytes());
     out.extend_from_slice(&node_uuid.0);
 }
 
-fn get_home(bytes: &mut &[u8]) -> Option<(u64, NodeId, NodeUuid)> {
+fn get_location(bytes: &mut &[u8]) -> Option<(u64, NodeId, NodeUuid)> {
     let replica = bytes.try_get_u64_le().ok()?;
     let node_id = NodeId(bytes.try_get_u32_le().ok()?);
     let mut uuid = [0; 16];
@@ -237,13 +239,17 @@ mod tests {
     use super::*;
 
     fn membership() -> RaftMembership {
-        let home = |n: u32| Home {
+        let location = |n: u32| ReplicaLocation {
             node_id: NodeId(n),
             node_uuid: NodeUuid([n as u8; 16]),
         };
         let configs = vec![BTreeSet::from([1001]), BTreeSet::from([1001, 1002])];
-        let homes = BTreeMap::from([(1001, home(1)), (1002, home(2)), (1003, home(3))]);
-        RaftMembership::new(configs, homes).unwrap()
+        let locations = BTreeMap::from([
+            (1001, location(1)),
+            (1002, location(2)),
+            (1003, location(3)),
+        ]);
+        RaftMembership::new(configs, locations).unwrap()
     }
 
     #[test]

@@ -27,7 +27,8 @@ use tokio::sync::oneshot;
 
 use super::layout;
 use super::type_config::{
-    Home, LogEntry, RaftLogId, RaftMembership, RaftVote, Types, from_raft, invalid_data, to_raft,
+    LogEntry, RaftLogId, RaftMembership, RaftVote, ReplicaLocation, Types, from_raft, invalid_data,
+    to_raft,
 };
 use crate::{LocallyDurableEntry, Voter};
 
@@ -85,16 +86,16 @@ impl LogStore {
         if self.last_log_id().is_some() {
             return Ok(());
         }
-        let homes = founders.iter().map(|founder| {
-            let home = Home {
+        let locations = founders.iter().map(|founder| {
+            let location = ReplicaLocation {
                 node_id: founder.node_id,
                 node_uuid: founder.node_uuid,
             };
-            (founder.replica_id.0, home)
+            (founder.replica_id.0, location)
         });
-        let homes: BTreeMap<u64, Home> = homes.collect();
-        let voters = homes.keys().copied().collect();
-        let membership = RaftMembership::new(vec![voters], homes).map_err(invalid_data)?;
+        let locations: BTreeMap<u64, ReplicaLocation> = locations.collect();
+        let voters = locations.keys().copied().collect();
+        let membership = RaftMembership::new(vec![voters], locations).map_err(invalid_data)?;
         let first = LogId {
             term: Term(0),
             index: LogIndex(0),

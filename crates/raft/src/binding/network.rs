@@ -38,7 +38,7 @@ use self::appends::{Append, Appends};
 use super::acknowledged::Acknowledgements;
 use super::layout;
 use super::log_store::LogStore;
-use super::type_config::{Home, RaftLogId, RaftVote, Types, from_raft, to_raft};
+use super::type_config::{RaftLogId, RaftVote, ReplicaLocation, Types, from_raft, to_raft};
 use crate::links::Links;
 use crate::liveness::Need;
 use crate::recovery::Recovery;
@@ -54,7 +54,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 const PARKED_CHECK: Duration = Duration::from_secs(3);
 
 /// A condition on the local replica that is evaluated on demand.
-pub(crate) type Fact = Arc<dyn Fn() -> bool + Send + Sync>;
+pub(crate) type Predicate = Arc<dyn Fn() -> bool + Send + Sync>;
 
 /// Reports how much the group's commits depend on the replica on a given node.
 pub(crate) type NeedOf = Arc<dyn Fn(NodeId) -> Need + Send + Sync>;
@@ -72,24 +72,24 @@ pub(crate) struct RaftGroupNetwork {
     pub(crate) store: LogStore,
     pub(crate) clock: Arc<dyn Clock>,
     /// Whether the local replica may request votes.
-    pub(crate) may_ask: Fact,
+    pub(crate) may_request_votes: Predicate,
     pub(crate) need_of: NeedOf,
     /// Whether the local log holds entries that should have been purged by now.
-    pub(crate) purge_overdue: Fact,
+    pub(crate) purge_overdue: Predicate,
 }
 
 impl RaftNetworkFactory<Types> for RaftGroupNetwork {
     type Network = ReplicaClient;
 
-    async fn new_client(&mut self, target: u64, home: &Home) -> ReplicaClient {
+    async fn new_client(&mut self, target: u64, location: &ReplicaLocation) -> ReplicaClient {
         ReplicaClient {
             route: Route {
                 group: self.group,
                 from: self.replica_id,
                 to: ReplicaId(target),
-                to_node_uuid: home.node_uuid,
+                to_node_uuid: location.node_uuid,
             },
-            home: *home,
+            location: *location,
             links: self.links.clone(),
             transfers: self.transfers.clone(),
             recovery: self.recovery.clone(),
@@ -98,7 +98,7 @@ impl RaftNetworkFactory<Types> for RaftGroupNetwork {
             clock: self.clock.clone(),
             probed: AtomicU64::new(0),
             is_doubted: AtomicBool::new(false),
-            may_ask: self.may_ask.clone(),
+            may_request_votes: self.may_request_votes.clone(),
             need_of: self.need_of.clone(),
             purge_overdue: self.purge_overdue.clone(),
         }
@@ -108,7 +108,7 @@ impl RaftNetworkFactory<Types> for RaftGroupNetwork {
 /// The client for one remote replica.
 pub(crate) struct ReplicaClient {
     route: Route,
-    home: Home,
+    location: ReplicaLocation,
     links: Arc<Links>,
     transfers: Arc<AtomicU64>,
     recovery: Arc<Recovery>,
@@ -121,15 +121,15 @@ pub(crate) struct ReplicaClient {
     /// Set when the replica reports a conflict, after which its earlier acknowledgements are not
     /// trusted.
     is_doubted: AtomicBool,
-    may_ask: Fact,
+    may_request_votes: Predicate,
     need_of: NeedOf,
-    purge_overdue: Fact,
+    purge_overdue: Predicate,
 }
 
 impl ReplicaClient {
     fn link(&self) -> RpcResult<PeerLink> {
         self.links
-            .get(self.home.node_id)
+            .get(self.location.node_id)
             .ok_or_else(|| unreachable(&LinkError::Down))
     }
 
@@ -139,7 +139,7 @@ impl ReplicaClient {
     /// `Unreachable` when a purge is overdue, because openraft purges only while no append is in
     /// flight. The replica later receives a snapshot instead of the purged entries.
     async fn up(&self) -> RpcResult<PeerLink> {
-        let mut up = std::pin::pin!(self.links.up(self.home.node_id));
+        let mut up = std::pin::pin!(self.links.up(self.location.node_id));
         loop {
             match tokio::time::timeout(PARKED_CHECK, up.as_mut()).await {
                 Ok(link) => return Ok(link),
@@ -222,7 +222,7 @@ impl ReplicaClient {
             if let Ok(upto) = &result {
                 let upto = upto.as_ref().map(from_raft);
                 if !acknowledged.note(to, asked, term, upto) {
-                    return Err(void());
+                    return Err(stale_acknowledgement());
                 }
             }
             Ok(result)
@@ -243,7 +243,7 @@ impl ReplicaClient {
         };
         // Openraft's election timer does not know that a restarted replica must have its log
         // checked first.
-        if !(self.may_ask)() {
+        if !(self.may_request_votes)() {
             return Err(unreachable(&AnyError::error("log check pending")));
         }
         let timeout = option.hard_ttl().max(CONTROL_TIMEOUT);
@@ -273,7 +273,7 @@ impl ReplicaClient {
                     let shared = last_log_id.filter(|end| self.has_in_term(*end, term));
                     let to = self.route.to;
                     if !self.acknowledged.note_vote(to, asked, term, shared) {
-                        return Err(void());
+                        return Err(stale_acknowledgement());
                     }
                 }
                 Ok(VoteResponse::new(vote, last_log_id.map(to_raft), granted))
@@ -294,7 +294,7 @@ impl ReplicaClient {
         };
         let data = snapshot.snapshot;
         // Wait without a timeout: sending a snapshot does not block a purge.
-        let link = self.links.up(self.home.node_id).await;
+        let link = self.links.up(self.location.node_id).await;
         let transfer_id = self.transfers.fetch_add(1, Ordering::Relaxed);
         let term = Term(vote.leader_id.term);
         let (to, asked) = (self.route.to, self.acknowledged.ask(self.route.to));
@@ -322,7 +322,7 @@ impl ReplicaClient {
                     // A reply with a higher term means that the replica rejected the snapshot.
                     let taken = vote.leader_id.term == term.0;
                     if taken && !self.acknowledged.note(to, asked, term, Some(last_log_id)) {
-                        return Err(void());
+                        return Err(stale_acknowledgement());
                     }
                     return Ok(vote);
                 }
@@ -470,7 +470,7 @@ fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
 
 /// The error for an acknowledgement that the replica sent before it restarted. The acknowledged
 /// data may have been lost.
-fn void() -> RPCError<Types> {
+fn stale_acknowledgement() -> RPCError<Types> {
     unreachable(&AnyError::error(
         "stale acknowledgement from before a restart",
     ))

@@ -29,11 +29,11 @@ impl openraft::RaftTypeConfig for Types {
     type D = Command;
     type R = Option<AppliedEntry>;
     type NodeId = u64;
-    type Node = Home;
+    type Node = ReplicaLocation;
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
     type Vote = openraft::Vote<Self::LeaderId>;
-    type Payload = EntryPayload<Command, u64, Home>;
+    type Payload = EntryPayload<Command, u64, ReplicaLocation>;
     type Entry = LogEntry;
     type AsyncRuntime = RaftGroupRuntime;
     type Responder<T>
@@ -49,12 +49,12 @@ impl openraft::RaftTypeConfig for Types {
 
 pub(crate) type RaftLogId = LogIdOf<Types>;
 pub(crate) type RaftVote = VoteOf<Types>;
-pub(crate) type RaftMembership = openraft::Membership<u64, Home>;
+pub(crate) type RaftMembership = openraft::Membership<u64, ReplicaLocation>;
 pub(crate) type StoredMembership = StoredMembershipOf<Types>;
 
 /// The node and disk of a replica. They are fixed when the replica is added to a group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Home {
+pub(crate) struct ReplicaLocation {
     pub(crate) node_id: NodeId,
     pub(crate) node_uuid: NodeUuid,
 }
@@ -93,7 +93,7 @@ pub(crate) struct LogEntry {
     log_id: RaftLogId,
     base_offset: Offset,
     appended_at_ms: i64,
-    payload: EntryPayload<Command, u64, Home>,
+    payload: EntryPayload<Command, u64, ReplicaLocation>,
 }
 
 /// The value of an offset that the journal has not assigned yet.
@@ -107,7 +107,7 @@ impl fmt::Display for LogEntry {
 
 impl RaftEntry for LogEntry {
     type CommittedLeaderId = CommittedLeaderIdOf<Types>;
-    type Payload = EntryPayload<Command, u64, Home>;
+    type Payload = EntryPayload<Command, u64, ReplicaLocation>;
 
     fn new(log_id: RaftLogId, payload: Self::Payload) -> Self {
         let appended_at_ms = match &payload {

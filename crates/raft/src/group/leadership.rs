@@ -58,7 +58,7 @@ impl RaftGroup {
             // Run the transfer in its own task. If it were cancelled halfway, the leader would
             // accept no writes.
             self.core.spawn(async move {
-                let handed_over = group.hand_over(voter, before.epoch, role).await;
+                let handed_over = group.run_transfer(voter, before.epoch, role).await;
                 drop(turn);
                 drop(done.send(handed_over));
             });
@@ -66,7 +66,7 @@ impl RaftGroup {
         })
     }
 
-    async fn hand_over(
+    async fn run_transfer(
         &self,
         voter: Voter,
         epoch: LeaderEpoch,
@@ -85,7 +85,7 @@ impl RaftGroup {
             let over = role.wait_for(|role| role.epoch > epoch);
             let over = tokio::time::timeout(TRANSFER_RETRY, over).await;
             match over.map(|seen| seen.is_ok()) {
-                Ok(true) => return self.see_successor(role).await,
+                Ok(true) => return self.await_new_leader(role).await,
                 Ok(false) => return Err(ChangeError::ShuttingDown),
                 Err(_) => {}
             }
@@ -95,7 +95,7 @@ impl RaftGroup {
     }
 
     /// Waits until a leader of the new term is known.
-    async fn see_successor(&self, mut role: watch::Receiver<Role>) -> Result<(), ChangeError> {
+    async fn await_new_leader(&self, mut role: watch::Receiver<Role>) -> Result<(), ChangeError> {
         let limit = TRANSFER_RETRY * TRANSFER_TRIES;
         let led = role.wait_for(|role| role.leader.is_some());
         let leader = match tokio::time::timeout(limit, led).await {

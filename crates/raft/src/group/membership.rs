@@ -14,7 +14,7 @@ use openraft::metrics::RaftMetrics;
 use openraft::raft::Precondition;
 
 use super::{Member, RaftGroup, other_leader};
-use crate::binding::type_config::{Home, Types, from_raft};
+use crate::binding::type_config::{ReplicaLocation, Types, from_raft};
 use crate::replica::members;
 use crate::{ChangeError, Voter};
 
@@ -82,14 +82,14 @@ impl RaftGroup {
     /// See [`ChangeError`].
     pub fn add_learner(&self, learner: Voter) -> BoxFuture<'_, Result<(), ChangeError>> {
         Box::pin(async move {
-            let home = Home {
+            let location = ReplicaLocation {
                 node_id: learner.node_id,
                 node_uuid: learner.node_uuid,
             };
             let change = self
                 .replica
                 .raft
-                .add_learner(learner.replica_id.0, home, false);
+                .add_learner(learner.replica_id.0, location, false);
             self.changed(change).await
         })
     }

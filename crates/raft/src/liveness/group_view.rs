@@ -21,7 +21,7 @@ pub(crate) struct RaftGroupFacts {
     pub(crate) leads: bool,
     /// Whether this replica may start an election: it is a voter and is neither damaged nor
     /// stopped.
-    pub(crate) may_stand: bool,
+    pub(crate) may_campaign: bool,
     /// The voters of each configuration. There are two configurations during joint consensus.
     pub(crate) configs: Vec<BTreeSet<ReplicaId>>,
     /// Every member's home.
@@ -30,7 +30,7 @@ pub(crate) struct RaftGroupFacts {
 
 impl RaftGroupFacts {
     /// The home of a replica.
-    pub(crate) fn home(&self, replica: ReplicaId) -> Option<(NodeId, NodeUuid)> {
+    pub(crate) fn location(&self, replica: ReplicaId) -> Option<(NodeId, NodeUuid)> {
         let member = self
             .members
             .iter()
@@ -40,14 +40,17 @@ impl RaftGroupFacts {
 
     pub(crate) fn has_voter_on(&self, node: NodeId) -> bool {
         let mut voters = self.configs.iter().flatten();
-        voters.any(|replica| self.home(*replica).is_some_and(|(home, _)| home == node))
+        voters.any(|replica| {
+            self.location(*replica)
+                .is_some_and(|(location, _)| location == node)
+        })
     }
 
     /// Whether the replicas for which `counts` holds are a majority of every config.
     pub(crate) fn is_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         !self.configs.is_empty()
             && self.configs.iter().all(|config| {
-                let nodes = config.iter().filter_map(|replica| self.home(*replica));
+                let nodes = config.iter().filter_map(|replica| self.location(*replica));
                 let votes = nodes.filter(|(node, _)| counts(*node)).count();
                 votes > config.len() / 2
             })
@@ -94,7 +97,7 @@ pub(crate) struct RaftGroupView {
     /// How often the other voters have replied that the leader is alive since the group was queued.
     pub(crate) refusals: u32,
     /// When the group's next heartbeat is due.
-    pub(crate) poke: Option<Duration>,
+    pub(crate) heartbeat_at: Option<Duration>,
     /// This replica is the leader but must not serve. It lost contact with a majority, and no
     /// majority has confirmed its leadership since.
     pub(crate) fenced: bool,

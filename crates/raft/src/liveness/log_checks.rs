@@ -31,7 +31,7 @@ impl Liveness {
     /// even if it is otherwise unreachable, because a check after the vote would wrongly report
     /// lost data.
     pub(crate) fn may_vote_for(&mut self, group: RaftGroupId, node: NodeId) -> bool {
-        self.may_vote(group) && self.may_take_from(group, node)
+        self.may_vote(group) && self.may_accept_from(group, node)
     }
 
     /// Whether this replica may accept entries, a snapshot or a vote request from `node`.
@@ -39,7 +39,7 @@ impl Liveness {
     /// Normally `node` must have checked the log first, which requires it to be a known peer. The
     /// metadata group also accepts from unknown nodes, because this node learns its peers from the
     /// metadata. The check by such a node is then skipped.
-    pub(crate) fn may_take_from(&mut self, group: RaftGroupId, node: NodeId) -> bool {
+    pub(crate) fn may_accept_from(&mut self, group: RaftGroupId, node: NodeId) -> bool {
         if self.met.contains(&node) {
             return !self.is_unchecked(group, node);
         }
@@ -49,7 +49,7 @@ impl Liveness {
         }
         let is_needed = group == RaftGroupId::METADATA;
         if is_needed {
-            self.taught_by.insert(node);
+            self.metadata_accepted_from.insert(node);
         }
         is_needed
     }
@@ -90,7 +90,7 @@ impl Liveness {
         let restarted = self.groups.iter();
         let restarted = restarted.filter(|(_, view)| view.restarted_with.is_some());
         let mut groups: BTreeSet<_> = restarted.map(|(group, _)| *group).collect();
-        if self.taught_by.contains(&node) {
+        if self.metadata_accepted_from.contains(&node) {
             groups.remove(&RaftGroupId::METADATA);
         }
         if !groups.is_empty() {

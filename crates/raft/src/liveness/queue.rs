@@ -10,8 +10,8 @@ use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 
 use super::group_view::{RaftGroupFacts, RaftGroupView};
 use super::{
-    ASK_AGAIN, DueAction, Effects, FOUNDING_STAGGER, Liveness, SPREAD, STAGGER, move_poke,
-    move_queued,
+    ASK_AGAIN, DueAction, Effects, FOUNDING_STAGGER, Liveness, SPREAD, STAGGER, move_queued,
+    schedule_heartbeat,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ impl Liveness {
     }
 
     /// Whether a candidate on `node` may bypass this replica's leader lease.
-    pub(crate) fn lets_pass(&self, group: RaftGroupId, node: NodeId, now: Duration) -> bool {
+    pub(crate) fn may_bypass_lease(&self, group: RaftGroupId, node: NodeId, now: Duration) -> bool {
         let leader = self.groups.get(&group).and_then(|view| view.facts.leader);
         // The current leader may always be re-elected, because that displaces no other leader.
         leader == Some(node) || self.is_leaderless(group, now)
@@ -166,15 +166,15 @@ impl Liveness {
             && at <= now
         {
             self.queue.pop_first();
-            if let Some(what) = self.look(group, now) {
+            if let Some(what) = self.check_group(group, now) {
                 due.push(what);
             }
         }
         while due.len() < max
-            && let Some(&(at, group)) = self.pokes.first()
+            && let Some(&(at, group)) = self.heartbeats.first()
             && at <= now
         {
-            self.pokes.pop_first();
+            self.heartbeats.pop_first();
             if let Some(view) = self.groups.get_mut(&group) {
                 // A superseded leader retries soon, because the voter that knows the new leader may
                 // be unreachable now.
@@ -184,8 +184,8 @@ impl Liveness {
                     self.config.idle_heartbeat / 2
                 };
                 let next = now + self.rng.jitter(half, half);
-                view.poke = None;
-                move_poke(&mut self.pokes, group, view, Some(next));
+                view.heartbeat_at = None;
+                schedule_heartbeat(&mut self.heartbeats, group, view, Some(next));
                 due.push(DueAction::Heartbeat(group));
             }
         }
@@ -193,7 +193,7 @@ impl Liveness {
     }
 
     /// Checks a group that was taken from the queue, and requeues it if necessary.
-    fn look(&mut self, group: RaftGroupId, now: Duration) -> Option<DueAction> {
+    fn check_group(&mut self, group: RaftGroupId, now: Duration) -> Option<DueAction> {
         let view = self.groups.get_mut(&group)?;
         view.queued = None;
         let view = self.groups.get(&group)?;
@@ -208,9 +208,9 @@ impl Liveness {
             Doubt::Leaderless if view.facts.leads && !self.may_lead(group, view) => return None,
             Doubt::Leaderless if view.facts.leads => (retry, Some(DueAction::Confirm(group))),
             Doubt::Until(at) => (at + self.rng.jitter(self.turn(group, view), SPREAD), None),
-            Doubt::Leaderless if view.facts.may_stand => (
+            Doubt::Leaderless if view.facts.may_campaign => (
                 retry,
-                self.may_vote(group).then_some(DueAction::Stand(group)),
+                self.may_vote(group).then_some(DueAction::Campaign(group)),
             ),
             // The group is queued again when its facts change, for example when this replica
             // becomes a voter.
@@ -250,7 +250,7 @@ impl Liveness {
     /// - The voter has not heard of this leader yet. The heartbeat informs it.
     /// - The voter lost an election and is a term ahead. Its reply leads to a new election.
     /// - The voter's log ends in a later epoch. This leader has been replaced and fences itself.
-    pub(crate) fn is_not_known_to_lead(
+    pub(crate) fn note_unaware_voter(
         &mut self,
         group: RaftGroupId,
         log_ends_in: Option<LeaderEpoch>,
@@ -260,7 +260,7 @@ impl Liveness {
         if let Some(view) = self.groups.get_mut(&group)
             && view.facts.leads
         {
-            move_poke(&mut self.pokes, group, view, Some(now));
+            schedule_heartbeat(&mut self.heartbeats, group, view, Some(now));
             view.superseded |= log_ends_in > Some(view.facts.epoch);
             self.check_fence(group, now, &mut effects.fences);
         }
@@ -268,7 +268,7 @@ impl Liveness {
     }
 
     /// Starts an election at once, because the peer that wanted to campaign has a shorter log.
-    pub(crate) fn stand_soon(&mut self, group: RaftGroupId, now: Duration) {
+    pub(crate) fn campaign_now(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group) {
             move_queued(&mut self.queue, group, view, Some(now));
         }
@@ -276,7 +276,7 @@ impl Liveness {
 
     pub(crate) fn next_due(&self) -> Option<Duration> {
         let first = |queue: &BTreeSet<(Duration, RaftGroupId)>| queue.first().map(|(at, _)| *at);
-        match (first(&self.queue), first(&self.pokes)) {
+        match (first(&self.queue), first(&self.heartbeats)) {
             (Some(a), Some(b)) => Some(a.min(b)),
             (a, b) => a.or(b),
         }

@@ -53,7 +53,7 @@ fn facts(leader: Option<NodeId>, epoch: i32) -> RaftGroupFacts {
         leader,
         epoch: LeaderEpoch(epoch),
         leads: leader == Some(ME),
-        may_stand: true,
+        may_campaign: true,
         configs: vec![members.iter().map(|member| member.replica_id).collect()],
         members,
     }
@@ -121,7 +121,7 @@ fn a_suspected_nodes_groups_are_leaderless_and_due_at_this_nodes_turn() {
     live_until(&mut liveness, Some(OTHER), 0, 450);
     assert!(liveness.suspects(OTHER));
     let group_of = |due: DueAction| match due {
-        DueAction::Stand(group) => group,
+        DueAction::Campaign(group) => group,
         other => panic!("{other:?}"),
     };
     let at_once: BTreeSet<_> = liveness
@@ -165,7 +165,7 @@ fn a_leader_without_a_claim_has_a_grace_and_then_is_replaced() {
     assert_eq!(liveness.due(ms(299), 10), []);
     assert_eq!(
         liveness.due(ms(300) + 2 * STAGGER + SPREAD, 10),
-        [DueAction::Stand(GROUP)]
+        [DueAction::Campaign(GROUP)]
     );
 }
 
@@ -289,7 +289,7 @@ fn a_claim_by_another_node_than_the_known_leader_keeps_the_group_in_the_queue() 
         .step_by(50)
         .flat_map(|at| liveness.due(ms(at), 10))
         .collect();
-    assert!(due.contains(&DueAction::Stand(GROUP)));
+    assert!(due.contains(&DueAction::Campaign(GROUP)));
 }
 
 #[test]
@@ -359,7 +359,7 @@ fn a_new_group_is_first_stood_for_by_its_preferred_leader() {
         let mut liveness = liveness();
         liveness.open(group, None);
         liveness.update(group, new_group([ME, OTHER, THIRD]), ms(0));
-        assert_eq!(liveness.due(ms(0), 10), [DueAction::Stand(group)]);
+        assert_eq!(liveness.due(ms(0), 10), [DueAction::Campaign(group)]);
     }
 }
 
@@ -370,13 +370,13 @@ fn a_new_group_is_stood_for_by_the_next_when_the_preferred_leader_does_not() {
     let unread = RaftGroupFacts {
         members: Vec::new(),
         configs: Vec::new(),
-        may_stand: false,
+        may_campaign: false,
         ..new_group([OTHER, ME, THIRD])
     };
     liveness.update(GROUP, unread, ms(0));
     liveness.update(GROUP, new_group([OTHER, ME, THIRD]), ms(1));
     assert_eq!(liveness.due(ms(2900), 10), []);
-    assert_eq!(liveness.due(ms(3001), 10), [DueAction::Stand(GROUP)]);
+    assert_eq!(liveness.due(ms(3001), 10), [DueAction::Campaign(GROUP)]);
 }
 
 #[test]
@@ -432,7 +432,7 @@ fn a_peer_met_later_checks_what_was_restarted_before() {
     }
     assert!(liveness.may_vote(GROUP));
     liveness.add_peer(LATE, ms(0));
-    assert!(!liveness.may_take_from(GROUP, LATE) && liveness.may_take_from(new, LATE));
+    assert!(!liveness.may_accept_from(GROUP, LATE) && liveness.may_accept_from(new, LATE));
     assert!(!liveness.may_vote(GROUP) && liveness.may_vote(new));
     assert_eq!(liveness.logs_to_check(LATE, 10), [log_end(GROUP)]);
     drop(liveness.remove_peer(LATE, ms(0)));
@@ -470,13 +470,13 @@ fn a_peer_that_is_removed_and_added_again_does_not_look_again() {
     drop(liveness.remove_peer(THIRD, ms(0)));
     liveness.add_peer(OTHER, ms(1));
     liveness.add_peer(THIRD, ms(1));
-    assert!(liveness.may_take_from(GROUP, OTHER) && !liveness.may_take_from(GROUP, THIRD));
+    assert!(liveness.may_accept_from(GROUP, OTHER) && !liveness.may_accept_from(GROUP, THIRD));
     assert_eq!(liveness.logs_to_check(THIRD, 10), [log_end(GROUP)]);
 }
 
 #[test]
 fn a_restarted_replica_takes_nothing_from_nodes_that_it_does_not_know() {
-    const STRANGER: NodeId = NodeId(4);
+    const UNKNOWN_NODE: NodeId = NodeId(4);
     let (new, metadata) = (RaftGroupId(1001), RaftGroupId::METADATA);
     let mut liveness = liveness();
     liveness.open(GROUP, Some(log_end(GROUP)));
@@ -485,13 +485,16 @@ fn a_restarted_replica_takes_nothing_from_nodes_that_it_does_not_know() {
     for node in [OTHER, THIRD] {
         liveness.checked(node, [GROUP, metadata].into_iter());
     }
-    assert!(!liveness.may_take_from(GROUP, STRANGER) && !liveness.may_vote_for(GROUP, STRANGER));
-    assert!(liveness.may_take_from(new, STRANGER));
+    assert!(
+        !liveness.may_accept_from(GROUP, UNKNOWN_NODE)
+            && !liveness.may_vote_for(GROUP, UNKNOWN_NODE)
+    );
+    assert!(liveness.may_accept_from(new, UNKNOWN_NODE));
     // A node learns its peers from the metadata, so the metadata group accepts from unknown nodes.
-    assert!(liveness.may_take_from(metadata, STRANGER));
-    liveness.add_peer(STRANGER, ms(0));
-    assert_eq!(liveness.logs_to_check(STRANGER, 10), [log_end(GROUP)]);
-    assert!(liveness.may_take_from(metadata, STRANGER));
+    assert!(liveness.may_accept_from(metadata, UNKNOWN_NODE));
+    liveness.add_peer(UNKNOWN_NODE, ms(0));
+    assert_eq!(liveness.logs_to_check(UNKNOWN_NODE, 10), [log_end(GROUP)]);
+    assert!(liveness.may_accept_from(metadata, UNKNOWN_NODE));
 }
 
 #[test]
@@ -568,11 +571,11 @@ fn a_leader_that_a_voter_does_not_follow_sends_a_heartbeat() {
     liveness.update(GROUP, facts(Some(ME), 1), ms(0));
     assert_eq!(liveness.due(ms(100), 10), []);
     let same = Some(LeaderEpoch(1));
-    let effects = liveness.is_not_known_to_lead(GROUP, same, ms(100));
+    let effects = liveness.note_unaware_voter(GROUP, same, ms(100));
     assert_eq!(effects, Effects::default());
     assert_eq!(liveness.due(ms(100), 10), [DueAction::Heartbeat(GROUP)]);
     liveness.update(GROUP, facts(Some(OTHER), 2), ms(150));
-    liveness.is_not_known_to_lead(GROUP, same, ms(200));
+    liveness.note_unaware_voter(GROUP, same, ms(200));
     assert_eq!(liveness.due(ms(200), 10), []);
 }
 
@@ -605,7 +608,7 @@ fn a_leader_whose_voter_has_entries_of_a_later_epoch_is_fenced_until_it_follows(
     let mut liveness = liveness();
     liveness.open(GROUP, None);
     liveness.update(GROUP, facts(Some(ME), 1), ms(0));
-    let effects = liveness.is_not_known_to_lead(GROUP, Some(LeaderEpoch(2)), ms(100));
+    let effects = liveness.note_unaware_voter(GROUP, Some(LeaderEpoch(2)), ms(100));
     assert_eq!(effects.fences, [GROUP]);
     assert!(!liveness.confirmed(GROUP, LeaderEpoch(1)));
     // The first heartbeat gets no answer, so it is repeated.

@@ -32,7 +32,7 @@ const CHECK_MAX: usize = 1000;
 
 /// Runs the node's tick until the node stops. Each tick drives the failure detector and triggers
 /// the beats.
-pub(crate) async fn keep_time(core: Arc<NodeCore>) {
+pub(crate) async fn run_ticks(core: Arc<NodeCore>) {
     let period = core.config.beat_interval;
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -49,7 +49,7 @@ pub(crate) async fn keep_time(core: Arc<NodeCore>) {
         // Send the heartbeats half a tick early rather than a whole tick late.
         if now + period / 2 >= heartbeat_at {
             heartbeat_at = now + core.config.heartbeat_interval();
-            keep_timed(&core);
+            tick_timed_groups(&core);
         }
     }
 }
@@ -58,7 +58,7 @@ pub(crate) async fn keep_time(core: Arc<NodeCore>) {
 /// openraft's election timer only if the leader was not heard since the last call. The timer thus
 /// resumes within two heartbeat intervals of the leader's last message, before the leader's lease
 /// ends.
-fn keep_timed(core: &NodeCore) {
+fn tick_timed_groups(core: &NodeCore) {
     for replica in core.timed() {
         let leads = matches!(
             replica.role.borrow().state,
@@ -151,7 +151,7 @@ async fn beat(
     core.carry_out(&effects);
     for Claim { group, epoch } in successors {
         let mut liveness = core.liveness.lock();
-        let effects = liveness.is_not_known_to_lead(group, Some(epoch), now);
+        let effects = liveness.note_unaware_voter(group, Some(epoch), now);
         drop(liveness);
         core.carry_out(&effects);
         core.queue_wake.notify_one();
@@ -166,9 +166,9 @@ async fn check_logs(core: &NodeCore, node: NodeId, link: &PeerLink) {
     if open.is_empty() {
         return;
     }
-    let question = LastLogIds { logs: open.clone() };
+    let request = LastLogIds { logs: open.clone() };
     let call = link.control(CHECK_TIMEOUT, |api, ctx| async move {
-        api.last_log_ids(ctx, question).await
+        api.last_log_ids(ctx, request).await
     });
     let Ok(reply) = call.await else { return };
     let answered = core.liveness.lock().still_unchecked(node, &open);

@@ -29,7 +29,7 @@ use crate::{RaftConfig, RoleState, StartError};
 
 /// The number of locks that serialize opening and closing. Groups that map to different locks open
 /// concurrently.
-const OPENING_LANES: usize = 32;
+const OPENING_LOCKS: usize = 32;
 
 pub(crate) struct NodeCore {
     pub(crate) config: RaftConfig,
@@ -60,9 +60,9 @@ pub(crate) struct NodeCore {
     pub(crate) recovery: Arc<Recovery>,
     /// Held by the one proposer that polls the store for capacity. The other proposers wait for
     /// this lock.
-    pub(crate) room_queue: tokio::sync::Mutex<()>,
+    pub(crate) capacity_queue: tokio::sync::Mutex<()>,
     /// The total number of polls that found no capacity.
-    pub(crate) room_polls: AtomicU64,
+    pub(crate) capacity_polls: AtomicU64,
     pub(crate) openings: Vec<tokio::sync::Mutex<()>>,
     openraft_configs: BTreeMap<(LogKind, bool), Arc<openraft::Config>>,
     pub(crate) stop: CancellationToken,
@@ -111,9 +111,9 @@ impl NodeCore {
             healths: watch::Sender::default(),
             transfers: Arc::default(),
             recovery: Arc::new(recovery),
-            room_queue: tokio::sync::Mutex::default(),
-            room_polls: AtomicU64::new(0),
-            openings: (0..OPENING_LANES)
+            capacity_queue: tokio::sync::Mutex::default(),
+            capacity_polls: AtomicU64::new(0),
+            openings: (0..OPENING_LOCKS)
                 .map(|_| tokio::sync::Mutex::default())
                 .collect(),
             openraft_configs,

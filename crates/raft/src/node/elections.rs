@@ -39,7 +39,7 @@ pub(crate) async fn elect_leaders(core: Arc<NodeCore>) {
     // Each action has a timeout, so that a stuck group does not block the others.
     let mut work: FuturesUnordered<Timeout<BoxFuture<'_, ()>>> = FuturesUnordered::new();
     loop {
-        let has_room = loop {
+        let has_capacity = loop {
             if (waves.len() + 1) * WAVE + work.len() > AT_ONCE {
                 break false;
             }
@@ -49,8 +49,8 @@ pub(crate) async fn elect_leaders(core: Arc<NodeCore>) {
             }
             let mut leaderless = Vec::new();
             for due in due {
-                let errand = match due {
-                    DueAction::Stand(group) => {
+                let action = match due {
+                    DueAction::Campaign(group) => {
                         leaderless.push(group);
                         continue;
                     }
@@ -58,7 +58,7 @@ pub(crate) async fn elect_leaders(core: Arc<NodeCore>) {
                     DueAction::Confirm(group) => confirm(core, group).boxed(),
                     DueAction::Notify(group, former) => notify(core, group, former).boxed(),
                 };
-                work.push(timeout(WORK_TIMEOUT, errand));
+                work.push(timeout(WORK_TIMEOUT, action));
             }
             if !leaderless.is_empty() {
                 waves.push(candidates(core, leaderless));
@@ -73,8 +73,8 @@ pub(crate) async fn elect_leaders(core: Arc<NodeCore>) {
                 work.extend(candidates.into_iter().map(elect));
             }
             Some(_) = work.next(), if !work.is_empty() => {}
-            () = core.queue_wake.notified(), if has_room => {}
-            () = tokio::time::sleep(wait), if has_room => {}
+            () = core.queue_wake.notified(), if has_capacity => {}
+            () = tokio::time::sleep(wait), if has_capacity => {}
         }
     }
 }
@@ -103,25 +103,25 @@ async fn confirm(core: &NodeCore, group: RaftGroupId) {
 /// Informs a former leader that it has been replaced, by asking whether its group is leaderless.
 /// The request carries this replica's last log id, which shows the newer epoch.
 async fn notify(core: &NodeCore, group: RaftGroupId, former: NodeId) {
-    let mut questions = questions_of(core, group).into_iter();
-    if let Some((node, question)) = questions.find(|(node, _)| *node == former) {
+    let mut requests = leaderless_requests(core, group).into_iter();
+    if let Some((node, request)) = requests.find(|(node, _)| *node == former) {
         tracing::debug!(%group, %former, "notifying a former leader that it was replaced");
-        ask(core, node, vec![question]).await;
+        ask(core, node, vec![request]).await;
     }
 }
 
 /// Asks the other voters, with one call per node, whether `groups` are leaderless. Returns the
 /// groups for which a majority agrees.
 async fn candidates(core: &NodeCore, mut groups: Vec<RaftGroupId>) -> Vec<RaftGroupId> {
-    let mut questions: BTreeMap<NodeId, Vec<LeaderlessQuestion>> = BTreeMap::new();
+    let mut requests: BTreeMap<NodeId, Vec<LeaderlessQuestion>> = BTreeMap::new();
     for group in &groups {
-        for (node, question) in questions_of(core, *group) {
-            questions.entry(node).or_default().push(question);
+        for (node, request) in leaderless_requests(core, *group) {
+            requests.entry(node).or_default().push(request);
         }
     }
-    let asked = questions
+    let asked = requests
         .into_iter()
-        .map(|(node, questions)| ask(core, node, questions));
+        .map(|(node, requests)| ask(core, node, requests));
     let mut agreeing: BTreeMap<RaftGroupId, BTreeSet<NodeId>> = BTreeMap::new();
     let mut shorter = BTreeSet::new();
     for (node, verdicts) in join_all(asked).await {
@@ -140,13 +140,13 @@ async fn candidates(core: &NodeCore, mut groups: Vec<RaftGroupId>) -> Vec<RaftGr
     groups.retain(|group| {
         let agreed = agreeing.remove(group).unwrap_or_default();
         let mut liveness = core.liveness.lock();
-        let may_stand = liveness.is_majority(*group, &agreed);
-        if shorter.contains(group) && !may_stand {
+        let may_campaign = liveness.is_majority(*group, &agreed);
+        if shorter.contains(group) && !may_campaign {
             liveness.yield_turn(*group, core.now());
-        } else if !may_stand {
+        } else if !may_campaign {
             liveness.ask_again(*group, core.now());
         }
-        may_stand
+        may_campaign
     });
     groups
 }
@@ -170,7 +170,7 @@ async fn elect(core: &NodeCore, group: RaftGroupId) {
 }
 
 /// Builds the "is this group leaderless?" request for each other voter that is not suspected.
-fn questions_of(core: &NodeCore, group: RaftGroupId) -> Vec<(NodeId, LeaderlessQuestion)> {
+fn leaderless_requests(core: &NodeCore, group: RaftGroupId) -> Vec<(NodeId, LeaderlessQuestion)> {
     let Some(replica) = core.replica(group) else {
         return Vec::new();
     };
@@ -201,18 +201,17 @@ fn questions_of(core: &NodeCore, group: RaftGroupId) -> Vec<(NodeId, LeaderlessQ
 async fn ask(
     core: &NodeCore,
     node: NodeId,
-    questions: Vec<LeaderlessQuestion>,
+    requests: Vec<LeaderlessQuestion>,
 ) -> (NodeId, Vec<(RaftGroupId, LeaderlessVerdict)>) {
-    let groups: Vec<_> = questions
-        .iter()
-        .map(|question| question.route.group)
-        .collect();
+    let groups: Vec<_> = requests.iter().map(|request| request.route.group).collect();
     let Some(link) = core.links.get(node) else {
         return (node, Vec::new());
     };
-    let question = AgreeLeaderless { questions };
+    let request = AgreeLeaderless {
+        questions: requests,
+    };
     let call = link.control(AGREE_TIMEOUT, |api, ctx| async move {
-        api.agree_leaderless(ctx, question).await
+        api.agree_leaderless(ctx, request).await
     });
     let verdicts = call.await.map(|reply| reply.verdicts).unwrap_or_default();
     (node, groups.into_iter().zip(verdicts).collect())

@@ -32,10 +32,10 @@ use crate::replica::{Replica, Signals};
 use crate::{OpenRaftGroupError, RaftGroupSpec, Role, StateMachine};
 
 impl NodeCore {
-    fn lane(&self, group: RaftGroupId) -> &tokio::sync::Mutex<()> {
-        let lanes = self.openings.len() as u64;
-        let lane = usize::try_from(group.0 % lanes).unwrap_or(0);
-        &self.openings[lane]
+    fn opening_lock(&self, group: RaftGroupId) -> &tokio::sync::Mutex<()> {
+        let locks = self.openings.len() as u64;
+        let index = usize::try_from(group.0 % locks).unwrap_or(0);
+        &self.openings[index]
     }
 
     pub(crate) async fn open_group(
@@ -44,7 +44,7 @@ impl NodeCore {
         machine: Box<dyn StateMachine>,
     ) -> Result<Arc<Replica>, OpenRaftGroupError> {
         let group = spec.group;
-        let _alone = self.lane(group).lock().await;
+        let _alone = self.opening_lock(group).lock().await;
         if self.stop.is_cancelled() {
             return Err(OpenRaftGroupError::ShuttingDown);
         }
@@ -64,7 +64,7 @@ impl NodeCore {
         machine: Box<dyn StateMachine>,
     ) -> Result<Arc<Replica>, OpenRaftGroupError> {
         let group = spec.group;
-        let _alone = self.lane(group).lock().await;
+        let _alone = self.opening_lock(group).lock().await;
         if self.stop.is_cancelled() {
             return Err(OpenRaftGroupError::ShuttingDown);
         }
@@ -160,7 +160,7 @@ impl NodeCore {
         })?;
         let acknowledged = Arc::new(Acknowledgements::default());
         let core = Arc::downgrade(self);
-        let may_ask = move || {
+        let may_request_votes = move || {
             let core = core.upgrade();
             core.is_some_and(|core| core.liveness.lock().may_vote(group))
         };
@@ -182,7 +182,7 @@ impl NodeCore {
             acknowledged: acknowledged.clone(),
             store: store.clone(),
             clock: self.env.clock.clone(),
-            may_ask: Arc::new(may_ask),
+            may_request_votes: Arc::new(may_request_votes),
             need_of: Arc::new(need_of),
             purge_overdue: Arc::new(move || {
                 let start = of_log.log_start().map_or(LogIndex(0), |id| id.index.next());
@@ -219,12 +219,12 @@ impl NodeCore {
 
     /// Stops a replica; its log stays.
     pub(crate) async fn close_group(&self, group: RaftGroupId) {
-        let _alone = self.lane(group).lock().await;
+        let _alone = self.opening_lock(group).lock().await;
         self.close(group).await;
     }
 
     pub(crate) async fn delete_group(&self, group: RaftGroupId) -> Result<(), StoreError> {
-        let _alone = self.lane(group).lock().await;
+        let _alone = self.opening_lock(group).lock().await;
         self.close(group).await;
         self.journal.delete_group(group).await
     }

@@ -28,13 +28,13 @@ use super::service::PeerService;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The maximum number of connections that have not completed the handshake, which takes at most two
 /// seconds. At the limit, the oldest one is closed.
-const STRANGERS_MAX: usize = 256;
+const UNIDENTIFIED_MAX: usize = 256;
 /// The maximum number of connections. Each peer needs three, so this allows a few hundred nodes.
 const CONNECTIONS_MAX: usize = 1024;
 
 /// The accepted connections.
 pub(crate) struct PeerConnections {
-    strangers: Strangers,
+    unidentified: Strangers,
     all: Arc<Semaphore>,
     /// The newest connection of each peer on each channel.
     newest: Mutex<BTreeMap<(NodeId, Channel), PeerConnection>>,
@@ -51,7 +51,7 @@ struct PeerConnection {
 impl PeerConnections {
     pub(crate) fn new() -> Self {
         Self {
-            strangers: Strangers::new(STRANGERS_MAX),
+            unidentified: Strangers::new(UNIDENTIFIED_MAX),
             all: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             newest: Mutex::default(),
         }
@@ -59,8 +59,8 @@ impl PeerConnections {
 
     /// Admits a new connection if the connection limit allows it, and registers it as unidentified.
     fn admit(&self, stop: CancellationToken) -> Option<(OwnedSemaphorePermit, StrangerPlace)> {
-        let place = self.all.clone().try_acquire_owned().ok()?;
-        Some((place, self.strangers.enter(stop)))
+        let permit = self.all.clone().try_acquire_owned().ok()?;
+        Some((permit, self.unidentified.enter(stop)))
     }
 
     /// Registers a connection after its handshake, and closes the peer's previous one on the same
@@ -96,11 +96,11 @@ pub(crate) async fn accept_peers(core: Arc<NodeCore>, mut listener: Box<dyn List
         let stop = core.stop.child_token();
         match accepted {
             Ok(connection) => match core.connections.admit(stop.clone()) {
-                Some((place, stranger)) => {
-                    let serving = serve(core.clone(), connection, stranger, stop);
+                Some((permit, unidentified)) => {
+                    let serving = serve(core.clone(), connection, unidentified, stop);
                     core.spawn(async move {
                         serving.await;
-                        drop(place);
+                        drop(permit);
                     });
                 }
                 None => {
@@ -118,7 +118,7 @@ pub(crate) async fn accept_peers(core: Arc<NodeCore>, mut listener: Box<dyn List
 async fn serve(
     core: Arc<NodeCore>,
     connection: Connection,
-    stranger: StrangerPlace,
+    unidentified: StrangerPlace,
     stop: CancellationToken,
 ) {
     let (me, peer_addr) = (core.links.me(), connection.peer_addr);
@@ -126,7 +126,7 @@ async fn serve(
     let _ended = stop.clone().drop_guard();
     let verify = |peer: &PeerIdentity, _: Channel| core.admit(peer);
     let make_handler = |peer: PeerIdentity, channel: Channel| {
-        drop(stranger);
+        drop(unidentified);
         core.connections.identified(&peer, channel, &stop);
         core.links.note_caller(&peer);
         // A handshake is a sign of life, and it reveals a restart earlier than the first beat does.
@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn silent_strangers_keep_no_node_from_connecting() {
         let connections = PeerConnections::new();
-        let stops: Vec<_> = (0..=STRANGERS_MAX)
+        let stops: Vec<_> = (0..=UNIDENTIFIED_MAX)
             .map(|_| CancellationToken::new())
             .collect();
         let held: Vec<_> = stops
@@ -236,7 +236,7 @@ mod tests {
         let places = (0..CONNECTIONS_MAX).map(|_| {
             connections
                 .admit(CancellationToken::new())
-                .map(|(place, _)| place)
+                .map(|(permit, _)| permit)
         });
         let places: Vec<_> = places.collect();
         assert!(places.iter().all(Option::is_some));

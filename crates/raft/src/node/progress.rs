@@ -15,7 +15,7 @@ use super::core::NodeCore;
 use crate::replica::Replica;
 
 /// How often the groups with unanswered proposals are checked.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A leader counts as stuck if it has unanswered proposals and applies nothing for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
@@ -43,7 +43,7 @@ struct ProgressMark {
 }
 
 pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
-    let mut stands = BTreeMap::new();
+    let mut marks = BTreeMap::new();
     loop {
         if core.waiting.lock().is_empty() {
             tokio::select! {
@@ -53,35 +53,39 @@ pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
         }
         tokio::select! {
             () = core.stop.cancelled() => return,
-            () = tokio::time::sleep(LOOK_INTERVAL) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         let waiting: Vec<_> = core.waiting.lock().iter().copied().collect();
         for group in waiting {
-            look(&core, group, &mut stands);
+            check_progress(&core, group, &mut marks);
         }
     }
 }
 
-fn look(core: &NodeCore, group: RaftGroupId, stands: &mut BTreeMap<RaftGroupId, ProgressMark>) {
+fn check_progress(
+    core: &NodeCore,
+    group: RaftGroupId,
+    marks: &mut BTreeMap<RaftGroupId, ProgressMark>,
+) {
     let now = core.now();
     let replica = core.replica(group);
     let Some(replica) = replica.filter(|replica| !replica.is_stopped()) else {
         core.waiting.lock().remove(&group);
-        stands.remove(&group);
+        marks.remove(&group);
         return;
     };
     let applied = replica.signals.applied_count();
-    let stand = stands.entry(group).or_insert(ProgressMark {
+    let mark = marks.entry(group).or_insert(ProgressMark {
         applied,
         since: now,
         stuck: false,
     });
     let quiet = core.is_quiet(&replica);
-    if quiet || stand.applied != applied {
-        (stand.applied, stand.since) = (applied, now);
+    if quiet || mark.applied != applied {
+        (mark.applied, mark.since) = (applied, now);
     }
-    let stuck = now.saturating_sub(stand.since) >= STUCK_AFTER;
-    if stuck != std::mem::replace(&mut stand.stuck, stuck) {
+    let stuck = now.saturating_sub(mark.since) >= STUCK_AFTER;
+    if stuck != std::mem::replace(&mut mark.stuck, stuck) {
         if stuck {
             tracing::warn!(%group, "proposals are not being committed; suspending leadership");
         }
@@ -90,7 +94,7 @@ fn look(core: &NodeCore, group: RaftGroupId, stands: &mut BTreeMap<RaftGroupId, 
         core.queue_wake.notify_one();
     }
     if quiet && !stuck {
-        stands.remove(&group);
+        marks.remove(&group);
         core.waiting.lock().remove(&group);
         replica.signals.watched.store(false, Ordering::Release);
         // A proposal may have arrived between the check and the store above, so check again.

@@ -24,7 +24,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeader
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 
 use super::core::NodeCore;
-use super::snapshot_inbox::Piece;
+use super::snapshot_inbox::ChunkOutcome;
 use crate::binding::layout::{self, LayoutError};
 use crate::binding::type_config::{LogEntry, Types, from_raft, to_raft};
 use crate::replica::Replica;
@@ -103,12 +103,12 @@ impl PeerService {
             return AppendAttempt::Refused(AppendOutcome::Damaged);
         }
         let (group, sender) = (replica.spec.group, self.peer.node_id);
-        if !self.core.liveness.lock().may_take_from(group, sender) {
+        if !self.core.liveness.lock().may_accept_from(group, sender) {
             return AppendAttempt::Refused(AppendOutcome::Busy);
         }
         // When the store has no capacity, drop the entries but still process the term and commit
         // position. Entries that waited inside openraft would fill the memory.
-        let left_out = !request.entries.is_empty() && !self.has_room(&replica, &request);
+        let left_out = !request.entries.is_empty() && !self.has_capacity(&replica, &request);
         if left_out {
             request.entries.clear();
         }
@@ -138,7 +138,7 @@ impl PeerService {
         queue_now(append.boxed()).map_or_else(AppendAttempt::Refused, AppendAttempt::Queued)
     }
 
-    fn has_room(&self, replica: &Replica, request: &AppendEntries) -> bool {
+    fn has_capacity(&self, replica: &Replica, request: &AppendEntries) -> bool {
         let (log, size_bytes) = (&replica.log, request.size_bytes() as u64);
         if log.kind() != LogKind::Data {
             return true;
@@ -191,7 +191,7 @@ impl PeerService {
             .core
             .liveness
             .lock()
-            .lets_pass(group, self.peer.node_id, now);
+            .may_bypass_lease(group, self.peer.node_id, now);
         // The transfer flag bypasses the day-long leader lease. Raft's checks of log and term still
         // apply.
         vote_request.leadership_transfer = request.leadership_transfer || passes;
@@ -210,17 +210,17 @@ impl PeerService {
         }
     }
 
-    fn verdict(&self, question: &LeaderlessQuestion) -> LeaderlessVerdict {
-        let Ok(replica) = self.voter(&question.route) else {
+    fn verdict(&self, request: &LeaderlessQuestion) -> LeaderlessVerdict {
+        let Ok(replica) = self.voter(&request.route) else {
             return LeaderlessVerdict::MayNotVote;
         };
         let now = self.core.now();
-        let group = question.route.group;
+        let group = request.route.group;
         let mut liveness = self.core.liveness.lock();
-        if !liveness.lets_pass(group, self.peer.node_id, now) {
-            let asker_ends = question.last_log_id.map(|id| id.term);
-            let asker_ends = asker_ends.and_then(LeaderEpoch::from_term);
-            let effects = liveness.is_not_known_to_lead(group, asker_ends, now);
+        if !liveness.may_bypass_lease(group, self.peer.node_id, now) {
+            let candidate_epoch = request.last_log_id.map(|id| id.term);
+            let candidate_epoch = candidate_epoch.and_then(LeaderEpoch::from_term);
+            let effects = liveness.note_unaware_voter(group, candidate_epoch, now);
             drop(liveness);
             self.core.carry_out(&effects);
             self.core.queue_wake.notify_one();
@@ -230,8 +230,8 @@ impl PeerService {
             .log
             .last_log_id()
             .or_else(|| replica.log.log_start());
-        if ours > question.last_log_id {
-            liveness.stand_soon(group, now);
+        if ours > request.last_log_id {
+            liveness.campaign_now(group, now);
             drop(liveness);
             self.core.queue_wake.notify_one();
             return LeaderlessVerdict::LongerLog;
@@ -250,7 +250,7 @@ impl PeerService {
             return SnapshotReply::UnknownReplica;
         };
         let (group, sender) = (chunk.route.group, self.peer.node_id);
-        let unchecked = !self.core.liveness.lock().may_take_from(group, sender);
+        let unchecked = !self.core.liveness.lock().may_accept_from(group, sender);
         let full = matches!(*self.core.store_status.borrow(), StoreStatus::Full { .. });
         if unchecked || full || replica.is_stopped() {
             return SnapshotReply::Failed;
@@ -259,14 +259,14 @@ impl PeerService {
             return SnapshotReply::Failed;
         };
         let transfer = (chunk.route.from, chunk.transfer_id);
-        let piece = {
+        let received = {
             let mut inbox = replica.inbox.lock();
             inbox.take(transfer, chunk.offset_bytes, chunk.total_bytes, &chunk.data)
         };
-        let snapshot = match piece {
-            Piece::More => return SnapshotReply::Accepted(chunk.vote),
-            Piece::Restart => return SnapshotReply::Restart,
-            Piece::Whole(snapshot) => snapshot,
+        let snapshot = match received {
+            ChunkOutcome::More => return SnapshotReply::Accepted(chunk.vote),
+            ChunkOutcome::Restart => return SnapshotReply::Restart,
+            ChunkOutcome::Whole(snapshot) => snapshot,
         };
         let Ok(state) = layout::decode_state(&snapshot) else {
             return SnapshotReply::Failed;
@@ -364,10 +364,7 @@ impl PeerApi for PeerService {
     }
 
     async fn agree_leaderless(self, _: Context, request: AgreeLeaderless) -> AgreeLeaderlessReply {
-        let verdicts = request
-            .questions
-            .iter()
-            .map(|question| self.verdict(question));
+        let verdicts = request.questions.iter().map(|one| self.verdict(one));
         AgreeLeaderlessReply {
             verdicts: verdicts.collect(),
         }

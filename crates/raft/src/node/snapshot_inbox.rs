@@ -16,7 +16,7 @@ pub(crate) struct SnapshotInbox {
 
 /// The result of receiving a chunk.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Piece {
+pub(crate) enum ChunkOutcome {
     /// The chunk was accepted, and more chunks follow.
     More,
     /// The chunk completed the snapshot.
@@ -34,7 +34,7 @@ impl SnapshotInbox {
         offset: u64,
         total: u64,
         data: &[u8],
-    ) -> Piece {
+    ) -> ChunkOutcome {
         if offset == 0 {
             self.transfer = Some(transfer);
             self.bytes.clear();
@@ -43,14 +43,14 @@ impl SnapshotInbox {
         let continues = self.transfer == Some(transfer) && offset == self.bytes.len() as u64;
         if !continues || end > total || total > SNAPSHOT_BYTES_MAX {
             *self = Self::default();
-            return Piece::Restart;
+            return ChunkOutcome::Restart;
         }
         self.bytes.extend_from_slice(data);
         if end < total {
-            return Piece::More;
+            return ChunkOutcome::More;
         }
         self.transfer = None;
-        Piece::Whole(std::mem::take(&mut self.bytes).freeze())
+        ChunkOutcome::Whole(std::mem::take(&mut self.bytes).freeze())
     }
 }
 
@@ -64,24 +64,24 @@ mod tests {
     #[test]
     fn pieces_in_order_make_a_whole() {
         let mut inbox = SnapshotInbox::default();
-        assert_eq!(inbox.take(A, 0, 5, b"abc"), Piece::More);
+        assert_eq!(inbox.take(A, 0, 5, b"abc"), ChunkOutcome::More);
         assert_eq!(
             inbox.take(A, 3, 5, b"de"),
-            Piece::Whole(Bytes::from_static(b"abcde"))
+            ChunkOutcome::Whole(Bytes::from_static(b"abcde"))
         );
     }
 
     #[test]
     fn gaps_strangers_and_excess_restart() {
         let mut inbox = SnapshotInbox::default();
-        assert_eq!(inbox.take(A, 3, 5, b"de"), Piece::Restart);
-        assert_eq!(inbox.take(A, 0, 5, b"abc"), Piece::More);
-        assert_eq!(inbox.take(B, 3, 5, b"de"), Piece::Restart);
-        assert_eq!(inbox.take(A, 0, 5, b"abc"), Piece::More);
-        assert_eq!(inbox.take(A, 3, 5, b"def"), Piece::Restart);
+        assert_eq!(inbox.take(A, 3, 5, b"de"), ChunkOutcome::Restart);
+        assert_eq!(inbox.take(A, 0, 5, b"abc"), ChunkOutcome::More);
+        assert_eq!(inbox.take(B, 3, 5, b"de"), ChunkOutcome::Restart);
+        assert_eq!(inbox.take(A, 0, 5, b"abc"), ChunkOutcome::More);
+        assert_eq!(inbox.take(A, 3, 5, b"def"), ChunkOutcome::Restart);
         assert_eq!(
             inbox.take(A, 0, SNAPSHOT_BYTES_MAX + 1, b"a"),
-            Piece::Restart
+            ChunkOutcome::Restart
         );
     }
 }

@@ -134,7 +134,7 @@ impl TestCluster {
             (raft.unwrap(), journal, ours.node_uuid)
         });
         let (raft, journal, uuid) = started.await.unwrap();
-        self.cuts.place(id, self.ports[&id].addr().to_string());
+        self.cuts.register(id, self.ports[&id].addr().to_string());
         self.uuids.insert(id, uuid);
         let runtime = Some(runtime);
         let node = TestNode {

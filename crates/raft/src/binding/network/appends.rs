@@ -60,7 +60,7 @@ impl AppendRead {
     fn new(client: &ReplicaClient, append: Append, last: LogId, is_throttled: bool) -> Self {
         let next = append.prev.map_or(LogIndex(0), |prev| prev.index.next());
         let (store, recovery) = (client.store.clone(), client.recovery.clone());
-        let peer = client.home.node_id;
+        let peer = client.location.node_id;
         let piece = async move {
             let read = |bytes_max| store.read_unread(next..last.index.next(), bytes_max);
             recovery.next_piece(peer, is_throttled, read).await
@@ -250,7 +250,7 @@ where
         if log.kind() != LogKind::Data || self.growth.covers_piece(log.size_bytes()) {
             return false;
         }
-        match (client.need_of)(client.home.node_id) {
+        match (client.need_of)(client.location.node_id) {
             Need::None => true,
             Need::Voter => {
                 let (log, now) = (log.progress(), client.clock.now());

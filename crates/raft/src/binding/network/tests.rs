@@ -136,15 +136,15 @@ async fn client(env: &Env, addr: String, log: RaftGroupLog) -> ReplicaClient {
         acknowledged: Arc::default(),
         store,
         clock: env.clock.clone(),
-        may_ask: Arc::new(|| true),
+        may_request_votes: Arc::new(|| true),
         need_of: Arc::new(|_| Need::Voter),
         purge_overdue: Arc::new(|| false),
     };
-    let home = Home {
+    let location = ReplicaLocation {
         node_id: NodeId(2),
         node_uuid: NodeUuid([2; 16]),
     };
-    network.new_client(2, &home).await
+    network.new_client(2, &location).await
 }
 
 fn leader() -> RaftVote {

@@ -17,7 +17,7 @@ use floe_model::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Which directions are cut. Clones share it.
 #[derive(Clone, Default)]
@@ -28,7 +28,7 @@ pub(crate) struct Cuts {
 #[derive(Default)]
 struct State {
     cut: BTreeSet<(NodeId, NodeId)>,
-    places: BTreeMap<String, NodeId>,
+    nodes_by_addr: BTreeMap<String, NodeId>,
 }
 
 impl Cuts {
@@ -46,8 +46,8 @@ impl Cuts {
         self.state.lock().unwrap().cut.clear();
     }
 
-    pub(crate) fn place(&self, node: NodeId, addr: String) {
-        self.state.lock().unwrap().places.insert(addr, node);
+    pub(crate) fn register(&self, node: NodeId, addr: String) {
+        self.state.lock().unwrap().nodes_by_addr.insert(addr, node);
     }
 
     pub(crate) fn net(&self, me: NodeId, inner: Arc<dyn Net>) -> Arc<dyn Net> {
@@ -71,12 +71,19 @@ type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 impl Net for CutNet {
     fn connect<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Connection>> {
         Box::pin(async move {
-            let peer = self.cuts.state.lock().unwrap().places.get(addr).copied();
+            let peer = self
+                .cuts
+                .state
+                .lock()
+                .unwrap()
+                .nodes_by_addr
+                .get(addr)
+                .copied();
             let Some(peer) = peer else {
                 return self.inner.connect(addr).await;
             };
             while self.cuts.is_cut(self.me, peer) || self.cuts.is_cut(peer, self.me) {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             let connection = self.inner.connect(addr).await?;
             let stream = CutStream {
@@ -116,7 +123,7 @@ fn wait_for_heal(
     context: &mut Context<'_>,
 ) -> Poll<()> {
     while cuts.is_cut(from, to) {
-        let sleep = pause.get_or_insert_with(|| Box::pin(tokio::time::sleep(LOOK_AGAIN)));
+        let sleep = pause.get_or_insert_with(|| Box::pin(tokio::time::sleep(POLL_INTERVAL)));
         ready!(sleep.as_mut().poll(context));
         *pause = None;
     }
