@@ -54,7 +54,7 @@ fn a_topic_is_altered_within_its_rules_and_deleted_for_good() {
         (
             &["topic", "alter", "t", "--partitions", "3"],
             2,
-            &["4", "only grow"],
+            &["4", "only increase"],
         ),
         (
             &["topic", "alter", "t", "--set", "retention.mss=1"],

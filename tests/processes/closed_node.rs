@@ -311,13 +311,13 @@ fn a_closed_node_asks_nodes_for_certificates_from_its_start_though_that_was_opti
     let listener = format!("listeners.peer={}", peer.addr());
     let mut closed = ClosedNode::start(&["tls.peer=optional", &listener]);
     let knock = || floe(&peer.addr().to_string(), &["topic", "list"], b"");
-    refused(&knock(), 1, &["TLS only"]);
+    refused(&knock(), 1, &["requires TLS"]);
     drop(closed.node);
     let state = fs::read_to_string(closed.home.path().join("data/access.state"));
     assert_eq!(state.unwrap(), "closed\n");
     closed.set.retain(|pair| pair != "access.closed=true");
     closed.node = Node::start_set(closed.home.path(), &closed.set);
-    refused(&knock(), 1, &["TLS only"]);
+    refused(&knock(), 1, &["requires TLS"]);
     closed.as_root("access open", b"");
     // The ports follow in a moment.
     assert!((0..500).any(|_| closed.node.floe(&["topic", "list"], b"").status.success()));

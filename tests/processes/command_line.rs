@@ -247,9 +247,9 @@ fn a_reader_without_a_group_takes_new_partitions_in() {
 fn a_port_that_is_not_for_clients_is_named() {
     let cluster = Cluster::up(1);
     let ports = [
-        (cluster.peer_addr(1), 1, "for other nodes"),
-        (cluster.http_addr(1), 1, "for metrics"),
-        (cluster.kafka_addr(1), 4, "for Kafka clients"),
+        (cluster.peer_addr(1), 1, "the peer port"),
+        (cluster.http_addr(1), 1, "the HTTP port"),
+        (cluster.kafka_addr(1), 4, "the Kafka port"),
     ];
     for (addr, code, words) in ports {
         let output = cluster.floe(&["topic", "list", "--server", &addr]);

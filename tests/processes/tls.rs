@@ -91,7 +91,7 @@ fn floe_writes_and_reads_over_tls_and_says_what_is_wrong_with_a_certificate() {
     refused(
         &node.floe(&["topic", "list"], b""),
         1,
-        &["TLS only", "--ca FILE"],
+        &["requires TLS", "--ca FILE"],
     );
     let output = node.floe(&["topic", "list", "--ca", &foreign], b"");
     refused(&output, 1, &["not signed by an authority", "--ca FILE"]);
@@ -220,7 +220,7 @@ async fn a_running_cluster_changes_over_to_tls_while_people_write_and_read() {
     // Renewed while it runs.
     cert(certs.path(), &for_all);
     let deadline = Instant::now() + Duration::from_secs(20);
-    while !log_of(&cluster, 2).contains("a new certificate is used") {
+    while !log_of(&cluster, 2).contains("loaded a new certificate") {
         assert!(
             Instant::now() < deadline,
             "the new certificate is not found"

@@ -240,14 +240,14 @@ mod tests {
             text(&failure).contains("2000000 bytes exceeds max.message.bytes, which is 1048576")
         );
         let replication = Refusal::InvalidReplication { given: 5, max: 3 };
-        assert!(text(&metadata_refusal(&replication)).contains("5 replicas, allowed are 1 to 3"));
+        assert!(text(&metadata_refusal(&replication)).contains("is 5, but must be between 1 and 3"));
         let config = Refusal::InvalidConfig(ConfigError::NotANumber {
             key: "retention.ms".to_owned(),
             value: "soon".to_owned(),
         });
         let failure = metadata_refusal(&config);
         assert_eq!(failure.code, ErrorCode::InvalidConfig);
-        assert!(text(&failure).contains("'retention.ms' is a whole number, not 'soon'"));
+        assert!(text(&failure).contains("'retention.ms' must be an integer, not 'soon'"));
     }
 
     #[test]

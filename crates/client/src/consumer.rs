@@ -87,7 +87,7 @@ impl Consumer {
             if builder.topics.is_empty() {
                 return Err(Cause::Option {
                     option: "topics",
-                    range: "at least one",
+                    range: "a list of at least one topic",
                 }
                 .into());
             }
@@ -191,7 +191,7 @@ impl Consumer {
         start: Start,
     ) -> Result<(), Error> {
         if self.shared.group.is_some() {
-            let (option, range) = ("group", "none where partitions are chosen");
+            let (option, range) = ("the consumer", "built without a group to use assign");
             return Err(Cause::Option { option, range }.into());
         }
         choose(

@@ -84,9 +84,9 @@ pub(crate) enum Cause {
     },
     #[error("connection to {addr} was lost, outcome unknown")]
     ConnectionLost { addr: String },
-    #[error("no answer from {addr} within {} ms, outcome unknown", .after.as_millis())]
+    #[error("no response from {addr} within {} ms, outcome unknown", .after.as_millis())]
     NoAnswer { addr: String, after: Duration },
-    #[error("not finished within {} ms{}{}", .after.as_millis(), doubt(*.is_unsure), LastErrorText(.last.as_ref()))]
+    #[error("timed out after {} ms{}{}", .after.as_millis(), doubt(*.is_unsure), LastErrorText(.last.as_ref()))]
     DeadlineExceeded {
         after: Duration,
         /// Whether an attempt may have taken effect.
@@ -94,14 +94,14 @@ pub(crate) enum Cause {
         #[source]
         last: Option<Error>,
     },
-    #[error("{refusal}, and outcome unknown: an attempt before had no answer")]
+    #[error("{refusal}; outcome unknown, because an earlier attempt got no response")]
     Entangled {
         #[source]
         refusal: Error,
     },
-    #[error("the node at {addr} runs an older build, which does not know the question")]
+    #[error("the node at {addr} runs an older build, which does not support this request")]
     OlderBuild { addr: String },
-    #[error("request exceeds the largest frame")]
+    #[error("the request exceeds the maximum frame size")]
     RequestTooLarge,
     #[error("invalid name '{name}'")]
     Name {
@@ -111,7 +111,7 @@ pub(crate) enum Cause {
     },
     #[error(transparent)]
     UserName(InvalidUserName),
-    #[error("record of {size_bytes} bytes exceeds {limit_bytes}")]
+    #[error("record of {size_bytes} bytes exceeds the limit of {limit_bytes} bytes")]
     RecordTooLarge {
         size_bytes: usize,
         limit_bytes: usize,
@@ -121,17 +121,17 @@ pub(crate) enum Cause {
         option: &'static str,
         range: &'static str,
     },
-    #[error("the topic has {partition_count} partitions only")]
+    #[error("the topic has only {partition_count} partitions")]
     NoSuchPartition { partition_count: u32 },
     #[error("no such node: {node}")]
     NoSuchNode { node: NodeId },
-    #[error("no leader is known")]
+    #[error("the partition has no known leader")]
     NoLeader,
-    #[error("not assigned to this consumer")]
+    #[error("the partition is not assigned to this consumer")]
     NotAssigned,
     #[error("this consumer has no group to commit to")]
     NoGroup,
-    #[error("the group gave the partition to another member")]
+    #[error("the group reassigned the partition to another member")]
     Lost,
     #[error("offset {offset} is outside {log_start_offset}..{high_watermark}")]
     OutOfRange {
@@ -145,11 +145,11 @@ pub(crate) enum Cause {
         #[source]
         source: BatchError,
     },
-    #[error("the node's answer does not fit the request")]
+    #[error("the node's response does not match the request")]
     Answer,
-    #[error("closed")]
+    #[error("the producer, consumer or client is closed")]
     Closed,
-    #[error("the operating system has no random numbers")]
+    #[error("the operating system's random number generator failed")]
     Randomness(#[source] io::Error),
     #[cfg(feature = "tls")]
     #[error("{0}")]
@@ -452,10 +452,10 @@ impl fmt::Display for Attempt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { addr, error } = self;
         let port = match &**error {
-            ConnectError::Refused(Refusal::WrongListener) => "; the port for other nodes",
-            ConnectError::Refused(Refusal::Http) => "; the port for metrics",
+            ConnectError::Refused(Refusal::WrongListener) => "; this is the peer port",
+            ConnectError::Refused(Refusal::Http) => "; this is the HTTP port",
             // The Kafka listener closes the connection on a native handshake, without a response.
-            ConnectError::Io(error) if is_hang_up(error) => "; the port for Kafka clients?",
+            ConnectError::Io(error) if is_hang_up(error) => "; is this the Kafka port?",
             _ => "",
         };
         write!(f, "{addr} ({error}{port})")
@@ -500,7 +500,7 @@ struct LastErrorText<'a>(Option<&'a Error>);
 impl fmt::Display for LastErrorText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Some(error) => write!(f, ", last: {error}"),
+            Some(error) => write!(f, ", last error: {error}"),
             None => Ok(()),
         }
     }

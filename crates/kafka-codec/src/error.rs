@@ -7,7 +7,7 @@ use crate::ApiKey;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes end inside a value.
-    #[error("{wanted} bytes wanted at byte {at}, {remaining} left")]
+    #[error("expected {wanted} bytes at byte {at}, but only {remaining} remain")]
     Truncated {
         /// Where the value starts.
         at: usize,
@@ -23,7 +23,7 @@ pub enum DecodeError {
         at: usize,
     },
     /// A length is invalid for its type.
-    #[error("length {length} at byte {at}")]
+    #[error("invalid length {length} at byte {at}")]
     BadLength {
         /// Where the value starts.
         at: usize,
@@ -31,7 +31,7 @@ pub enum DecodeError {
         length: i64,
     },
     /// An array claims more elements than the remaining bytes can hold.
-    #[error("{count} elements at byte {at}, {remaining} bytes left")]
+    #[error("array of {count} elements at byte {at}, but only {remaining} bytes remain")]
     CountBeyondInput {
         /// The position after the count.
         at: usize,
@@ -41,7 +41,7 @@ pub enum DecodeError {
         remaining: usize,
     },
     /// A field is null, but is not nullable in this version.
-    #[error("null at byte {at}")]
+    #[error("unexpected null at byte {at}")]
     UnexpectedNull {
         /// The position of the null.
         at: usize,
@@ -70,7 +70,7 @@ pub enum DecodeError {
         limit: usize,
     },
     /// The version is not served.
-    #[error("{api:?} has no version {version} here")]
+    #[error("version {version} of {api:?} is not supported")]
     UnsupportedVersion {
         /// The API.
         api: ApiKey,
@@ -78,7 +78,7 @@ pub enum DecodeError {
         version: i16,
     },
     /// A consumer protocol message has a negative version.
-    #[error("consumer protocol of version {version}")]
+    #[error("invalid consumer protocol version {version}")]
     NegativeVersion {
         /// The version stated.
         version: i16,
@@ -101,7 +101,7 @@ pub enum EncodeError {
         bytes: usize,
     },
     /// The version is not served.
-    #[error("{api:?} has no version {version} here")]
+    #[error("version {version} of {api:?} is not supported")]
     UnsupportedVersion {
         /// The API.
         api: ApiKey,

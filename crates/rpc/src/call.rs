@@ -20,7 +20,7 @@ use crate::limits::TTL_MAX;
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// No answer in time; the outcome is unknown.
-    #[error("no answer in time")]
+    #[error("timed out waiting for a response")]
     Timeout,
     /// The connection is gone; the outcome is unknown.
     #[error("connection lost")]

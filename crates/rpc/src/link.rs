@@ -76,22 +76,22 @@ pub enum LinkState {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
     /// There is no connection; the message was not sent.
-    #[error("link down")]
+    #[error("not connected to the peer")]
     Down,
     /// No answer in time; the outcome is unknown.
-    #[error("no answer in time")]
+    #[error("timed out waiting for a response")]
     Timeout,
     /// The connection was lost; the outcome is unknown.
     #[error("connection lost")]
     Closed,
     /// The link's queue is full; the message was not sent.
-    #[error("link full")]
+    #[error("the send queue for the peer is full")]
     Full,
     /// The message is larger than a frame; it was not sent.
     #[error("message too large")]
     TooLarge,
     /// The peer's handler failed.
-    #[error("peer failed")]
+    #[error("the peer failed to process the request")]
     Failed,
     /// The handshake was refused; the message was not sent.
     #[error("refused: {0}")]

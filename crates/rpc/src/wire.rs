@@ -29,28 +29,28 @@ const VERSION: u8 = 1;
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
     /// Another format version.
-    #[error("format version {found}, this build reads {VERSION}")]
+    #[error("unsupported format version {found}; this build supports version {VERSION}")]
     Version {
         /// The version byte.
         found: u8,
     },
     /// No bytes at all.
-    #[error("no bytes")]
+    #[error("the input is empty")]
     Empty,
     /// The value exceeds the size limit.
-    #[error("more than {limit_bytes} bytes")]
+    #[error("the value exceeds the limit of {limit_bytes} bytes")]
     TooLarge {
         /// Bytes allowed.
         limit_bytes: usize,
     },
     /// Not this type's encoding.
-    #[error("undecodable: {0}")]
+    #[error("decoding failed: {0}")]
     Undecodable(DecodeError),
     /// The value's `Serialize` implementation failed.
-    #[error("unencodable: {0}")]
+    #[error("encoding failed: {0}")]
     Unencodable(EncodeError),
     /// Bytes follow the value.
-    #[error("{count} bytes follow the value")]
+    #[error("{count} trailing bytes after the value")]
     TrailingBytes {
         /// How many.
         count: usize,

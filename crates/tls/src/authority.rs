@@ -22,10 +22,10 @@ const BEGINS_BEFORE: Duration = Duration::hours(1);
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
     /// The CA's files are invalid, or the key does not belong to the certificate.
-    #[error("these are not the certificate and the key of one authority")]
+    #[error("the files are not a CA certificate and its private key")]
     NoAuthority,
     /// The certificate could not be generated, for example because a name is invalid.
-    #[error("no certificate: {0}")]
+    #[error("cannot issue the certificate: {0}")]
     Refused(#[from] rcgen::Error),
 }
 

@@ -114,7 +114,7 @@ impl Certificates {
             .as_ref()
             .filter(|fault| told.fault.as_ref() != Some(fault))
         {
-            tracing::warn!(%cert, %fault, "the new certificate is not used; the one before goes on");
+            tracing::warn!(%cert, %fault, "the new certificate was rejected; the previous one stays in use");
         }
         told.fault = fault;
         let ends_at_s = self.in_use.load().credentials.facts.ends_at_s;
@@ -122,7 +122,7 @@ impl Certificates {
         if left_s < NOTICE_S && told.on_day != today {
             told.on_day = today;
             let on = day_of(ends_at_s);
-            tracing::warn!(%cert, %on, "the certificate ends: renew it, and it is used at once");
+            tracing::warn!(%cert, %on, "the certificate expires on this date; renew it, and the node reloads it automatically");
         }
     }
 
@@ -134,16 +134,16 @@ impl Certificates {
         }
         let (facts, now_s) = (&found.credentials.facts, self.now_s());
         if now_s > facts.ends_at_s {
-            return Err(format!("it ended on {}", day_of(facts.ends_at_s)));
+            return Err(format!("it expired on {}", day_of(facts.ends_at_s)));
         }
         if now_s < facts.begins_at_s {
-            return Err(format!("it begins on {} only", day_of(facts.begins_at_s)));
+            return Err(format!("it is not valid before {}", day_of(facts.begins_at_s)));
         }
         if now_s <= in_use.credentials.facts.ends_at_s {
             self.check_renewal(&in_use.credentials, &found.credentials)?;
         }
         let (cert, on) = (self.files.cert.display(), day_of(facts.ends_at_s));
-        tracing::info!(%cert, %on, "a new certificate is used, which ends on this day");
+        tracing::info!(%cert, %on, "loaded a new certificate, which expires on this date");
         self.in_use.store(Arc::new(found));
         Ok(())
     }
@@ -156,7 +156,7 @@ impl Certificates {
         }
         let missing = self.missing(renewed);
         if missing.len() > self.missing(current).len() {
-            return Err(format!("it is not for {}", missing.join(", ")));
+            return Err(format!("it is not valid for {}", missing.join(", ")));
         }
         let known = self.objections(current);
         let is_new = |objection: &Objection| match objection {
@@ -279,14 +279,14 @@ impl Certificates {
         let (begin, end) = (day_of(facts.begins_at_s), day_of(facts.ends_at_s));
         if now_s > facts.ends_at_s {
             warnings.push(format!(
-                "the certificate in {cert} ended on {end}: others refuse it"
+                "the certificate in {cert} expired on {end}: clients and nodes will reject it"
             ));
         } else if now_s < facts.begins_at_s {
             warnings.push(format!(
-                "the certificate in {cert} begins on {begin} only: others refuse it"
+                "the certificate in {cert} is not valid before {begin}: clients and nodes will reject it"
             ));
         } else if facts.ends_at_s - now_s < NOTICE_S {
-            warnings.push(format!("the certificate in {cert} ends on {end}"));
+            warnings.push(format!("the certificate in {cert} expires on {end}"));
         }
         let missing = self.missing(&in_use.credentials);
         if !missing.is_empty() {
@@ -297,10 +297,10 @@ impl Certificates {
             let missing = missing.join(", ");
             warnings.push(match self.holder {
                 Holder::Hosts { .. } => format!(
-                    "the certificate in {cert} is for {names}, not for {missing}, where clients are told to connect: they refuse it"
+                    "the certificate in {cert} is for {names}, not for {missing}, which the node advertises: clients will reject it"
                 ),
                 Holder::Node(_) => {
-                    format!("the certificate in {cert} is not for {missing}: the nodes talk without TLS")
+                    format!("the certificate in {cert} is not valid for {missing}: connections between nodes are not encrypted")
                 }
             });
         }

@@ -78,7 +78,7 @@ pub(crate) fn server_name(addr: &str) -> Result<ServerName<'static>, TlsError> {
     let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
     let host = host.trim_matches(['[', ']']);
     ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Protocol {
-        reason: format!("'{host}' is no name that a certificate can have"),
+        reason: format!("'{host}' is not a valid host name for a certificate"),
     })
 }
 

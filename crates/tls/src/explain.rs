@@ -19,7 +19,7 @@ pub(crate) fn explain(error: io::Error) -> TlsError {
         Some(Error::InvalidMessage(_)) => TlsError::NotTls,
         Some(Error::InvalidCertificate(fault)) => TlsError::Certificate(fault_of(fault)),
         Some(Error::NoCertificatesPresented) => TlsError::Certificate(CertificateFault::Other {
-            reason: "it showed none".to_owned(),
+            reason: "it presented none".to_owned(),
         }),
         Some(Error::AlertReceived(alert)) => TlsError::Refused {
             reason: reason_of(*alert),
@@ -27,7 +27,7 @@ pub(crate) fn explain(error: io::Error) -> TlsError {
         Some(Error::PeerIncompatible(
             PeerIncompatible::NoCertificateRequestSignatureSchemesInCommon,
         )) => TlsError::Protocol {
-            reason: "no signatures that both know".to_owned(),
+            reason: "the two sides have no signature scheme in common".to_owned(),
         },
         Some(other) => TlsError::Protocol {
             reason: other.to_string(),
@@ -114,18 +114,18 @@ fn defect_of(error: &CertificateError) -> String {
 fn reason_of(alert: AlertDescription) -> String {
     let reason = match alert {
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-            "it does not know who signed the certificate it was shown"
+            "it does not trust the CA that issued the certificate"
         }
-        AlertDescription::CertificateExpired => "it takes the certificate it was shown for expired",
+        AlertDescription::CertificateExpired => "it reports that the certificate has expired",
         AlertDescription::BadCertificate
         | AlertDescription::CertificateUnknown
         | AlertDescription::UnsupportedCertificate => {
-            "it does not accept the certificate it was shown"
+            "it does not accept the certificate"
         }
-        AlertDescription::CertificateRequired => "it wants to see a certificate",
-        AlertDescription::ProtocolVersion => "it speaks other versions of TLS",
+        AlertDescription::CertificateRequired => "it requires a client certificate",
+        AlertDescription::ProtocolVersion => "it supports no TLS version that this side offers",
         AlertDescription::HandshakeFailure => {
-            "it shares no cipher with this side, or wants a certificate"
+            "it has no cipher in common with this side, or requires a client certificate"
         }
         other => return format!("{other:?}"),
     };
@@ -153,7 +153,7 @@ fn day(time: UnixTime) -> String {
 pub(crate) fn day_of(at_s: i64) -> String {
     let at = OffsetDateTime::from_unix_timestamp(at_s);
     at.map_or_else(
-        |_| "a day beyond all calendars".to_owned(),
+        |_| "a date that is out of range".to_owned(),
         |at| at.date().to_string(),
     )
 }

@@ -34,19 +34,19 @@ pub enum FileFault {
         source: io::Error,
     },
     /// The file contains no PEM certificate.
-    #[error("{} has no certificate in PEM form", .path.display())]
+    #[error("{} contains no certificate in PEM format", .path.display())]
     NoCertificate {
         /// The file.
         path: PathBuf,
     },
     /// The file contains no unencrypted PEM private key.
-    #[error("{} has no private key in PEM form, or one with a password", .path.display())]
+    #[error("{} contains no private key in PEM format, or the key is encrypted", .path.display())]
     NoKey {
         /// The file.
         path: PathBuf,
     },
     /// The key does not belong to the certificate.
-    #[error("the key in {} is not that of the certificate in {}", .key.display(), .cert.display())]
+    #[error("the key in {} does not match the certificate in {}", .key.display(), .cert.display())]
     ForeignKey {
         /// The file of the key.
         key: PathBuf,

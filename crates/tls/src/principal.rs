@@ -64,14 +64,14 @@ pub enum Case {
 pub enum InvalidPrincipalRules {
     /// The text is not a rule.
     #[error(
-        "'{rest}' is no rule: CN, or DEFAULT and RULE:PATTERN/REPLACEMENT/ with commas between"
+        "'{rest}' is not a valid rule: expected CN, or a comma-separated list of DEFAULT and RULE:PATTERN/REPLACEMENT/"
     )]
     NoRule {
         /// The input from the point of failure.
         rest: String,
     },
     /// The pattern is not a valid regular expression.
-    #[error("'{pattern}' is no pattern")]
+    #[error("'{pattern}' is not a valid regular expression")]
     Pattern {
         /// The pattern.
         pattern: String,

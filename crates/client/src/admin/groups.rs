@@ -60,7 +60,7 @@ impl Admin {
                     answered.insert(node.node);
                     groups.extend(listed.into_iter().map(|group| (group.group.clone(), group)));
                 }
-                Err(error) => tracing::debug!(%error, node = %node.node, "groups not listed"),
+                Err(error) => tracing::debug!(%error, node = %node.node, "failed to list the groups of a node"),
             }
         }
         let after = self.cluster().await?.coordinators;

@@ -238,7 +238,7 @@ impl Admin {
 
 /// A request to create a topic, returned by [`Admin::create_topic`].
 #[derive(Clone, Debug)]
-#[must_use = "nothing happens before send()"]
+#[must_use = "the request does nothing until send() is called"]
 pub struct CreateTopicRequest {
     admin: Admin,
     topic: String,
@@ -303,7 +303,7 @@ impl CreateTopicRequest {
 
 /// A request to alter a topic, returned by [`Admin::alter_topic`].
 #[derive(Clone, Debug)]
-#[must_use = "nothing happens before send()"]
+#[must_use = "the request does nothing until send() is called"]
 pub struct AlterTopicRequest {
     admin: Admin,
     topic: String,

@@ -101,7 +101,7 @@ impl Membership {
             if now >= self.beat_due
                 && let Err(error) = self.enter(self.group().session_timeout).await
             {
-                tracing::warn!(%error, group = %self.group().coordinator.group, "cannot join");
+                tracing::warn!(%error, group = %self.group().coordinator.group, "failed to join the consumer group");
                 self.beat_due = self.now() + REJOIN_PAUSE;
                 if !error.is_retriable() {
                     self.shared.holding.lock().report(error);
@@ -212,7 +212,7 @@ impl Membership {
             tracing::debug!(%error, "heartbeat failed");
             return;
         }
-        tracing::warn!(%error, group = %self.group().coordinator.group, "membership is over");
+        tracing::warn!(%error, group = %self.group().coordinator.group, "lost the group membership; rejoining");
         self.leaving.clear();
         self.shared.lose_all();
         if error.code() == Some(ErrorCode::UnknownMember) || is_over {
@@ -300,7 +300,7 @@ impl Membership {
                 .await
             {
                 // The next owner resumes from the previous commit.
-                tracing::warn!(%error, "revoked partitions were not committed");
+                tracing::warn!(%error, "failed to commit the offsets of revoked partitions");
             }
         }
         self.leaving.retain(|key, _| !finished.contains(key));
@@ -329,7 +329,7 @@ impl Membership {
             Err(error) => {
                 // The next heartbeat response lists these partitions again, which retries the
                 // lookup.
-                tracing::warn!(%error, "committed offsets are not known yet");
+                tracing::warn!(%error, "failed to fetch committed offsets; retrying");
                 return false;
             }
         };
@@ -359,7 +359,7 @@ impl Membership {
         let commit = self.shared.holding.lock().commit_processed(|_| true);
         let timeout = self.group().session_timeout / 3;
         if let Err(error) = self.shared.commit_each(commit, timeout).await {
-            tracing::warn!(%error, group = %self.group().coordinator.group, "commit failed");
+            tracing::warn!(%error, group = %self.group().coordinator.group, "offset commit failed");
             if error.kind() == ErrorKind::Fenced {
                 self.shared.nudge();
             }

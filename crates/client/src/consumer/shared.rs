@@ -112,7 +112,7 @@ impl ConsumerCore {
     pub(super) fn lose_one(&self, key: PartitionKey, error: &Error) {
         let names = self.holding.lock().lose(&[key]);
         if !names.is_empty() {
-            tracing::warn!(%error, partition = %names[0], "partition was taken away");
+            tracing::warn!(%error, partition = %names[0], "the partition was reassigned to another member");
             self.tell(RebalanceEvent::Lost(names));
         }
         self.nudge();

@@ -26,7 +26,7 @@ pub struct Ack {
 /// A future that resolves when a record is acknowledged or has failed. Dropping it does not cancel
 /// the send.
 #[derive(Debug)]
-#[must_use = "the record is on its way; the delivery only tells what became of it"]
+#[must_use = "the record is sent in any case; await the delivery to get its outcome"]
 pub struct Delivery {
     slot: Arc<BatchSlot>,
     /// The record's index in its batch.

@@ -172,7 +172,7 @@ impl Sender {
                         self.give_up(&error);
                     }
                     // A partition that still needs the metadata triggers another refresh.
-                    Err(error) => tracing::debug!(%error, "layout is not known"),
+                    Err(error) => tracing::debug!(%error, "failed to refresh topic metadata"),
                 }
             }
             Event::Identity(outcome) => {
@@ -182,7 +182,7 @@ impl Sender {
                         self.identity = Some(identity);
                         self.wants_identity = false;
                     }
-                    Err(error) => tracing::warn!(%error, "no producer identity yet"),
+                    Err(error) => tracing::warn!(%error, "failed to get a producer id; retrying"),
                 }
             }
         }

@@ -57,7 +57,7 @@ impl<'a> Tries<'a> {
             .into());
         }
         self.client.core.retries.fetch_add(1, Ordering::Relaxed);
-        tracing::debug!(%error, pause_ms = pause.as_millis(), "trying again");
+        tracing::debug!(%error, pause_ms = pause.as_millis(), "retrying the request");
         tokio::time::sleep(pause).await;
         self.before = Some(error);
         Ok(())

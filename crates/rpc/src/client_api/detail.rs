@@ -48,7 +48,7 @@ pub enum FailureDetail {
         key: Excerpt,
     },
     /// A topic setting requires an integer.
-    #[error("topic setting '{key}' is a whole number, not '{value}'")]
+    #[error("topic setting '{key}' must be an integer, not '{value}'")]
     SettingNotANumber {
         /// The setting.
         key: Excerpt,
@@ -56,7 +56,7 @@ pub enum FailureDetail {
         value: Excerpt,
     },
     /// A topic setting is outside its allowed range.
-    #[error("topic setting '{key}' is {value}, allowed are {min} to {max}")]
+    #[error("topic setting '{key}' is {value}, but must be between {min} and {max}")]
     SettingOutOfRange {
         /// The setting.
         key: Excerpt,
@@ -78,7 +78,7 @@ pub enum FailureDetail {
         choices: Excerpt,
     },
     /// The replication factor is zero, or higher than the cluster can provide.
-    #[error("{given} replicas, allowed are 1 to {max}: each is on a node of its own")]
+    #[error("the replication factor is {given}, but must be between 1 and {max}: each replica needs its own node")]
     Replication {
         /// The requested replication factor.
         given: u32,
@@ -86,7 +86,7 @@ pub enum FailureDetail {
         max: u32,
     },
     /// The partition count is out of range.
-    #[error("{given} partitions, allowed are {min} to {max}{}", only_growing(*min))]
+    #[error("the partition count is {given}, but must be between {min} and {max}{}", only_growing(*min))]
     Partitions {
         /// The requested count.
         given: u32,
@@ -96,7 +96,7 @@ pub enum FailureDetail {
         max: u32,
     },
     /// The fencing token does not belong to the partition's current owner.
-    #[error("token {given} is not the owner's")]
+    #[error("fencing token {given} does not belong to the partition's owner")]
     Token {
         /// The token in the request.
         given: FencingToken,
@@ -104,7 +104,7 @@ pub enum FailureDetail {
         owner: Option<FencingToken>,
     },
     /// The generation is not the group's current one.
-    #[error("generation is {current}, not {given}")]
+    #[error("the group's generation is {current}, not {given}")]
     Generation {
         /// The group's generation.
         current: Generation,
@@ -112,7 +112,7 @@ pub enum FailureDetail {
         given: Generation,
     },
     /// The member id is not in the group.
-    #[error("'{member_id}' is not a member")]
+    #[error("'{member_id}' is not a member of the group")]
     Member {
         /// The member id in the request.
         member_id: Excerpt,
@@ -124,7 +124,7 @@ pub enum FailureDetail {
         members: u32,
     },
     /// The node's memory budget for produce requests is exhausted.
-    #[error("{in_use_bytes} of {limit_bytes} bytes of produce are in progress on the node")]
+    #[error("produce requests are using {in_use_bytes} of the node's {limit_bytes} bytes of produce memory")]
     ProduceInProgress {
         /// The bytes in use.
         in_use_bytes: u64,
@@ -169,7 +169,7 @@ pub enum WaitTarget {
 fn only_growing(min: u32) -> String {
     match min.saturating_sub(1) {
         0 => String::new(),
-        current => format!("; the topic has {current} already, and the number only grows"),
+        current => format!("; the topic already has {current}, and the count can only increase"),
     }
 }
 
@@ -222,7 +222,7 @@ impl<'de> Deserialize<'de> for Excerpt {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text = String::deserialize(from)?;
         if text.len() > Self::BYTES_MAX {
-            return Err(D::Error::custom("text of a failure is too long"));
+            return Err(D::Error::custom("the text of a failure detail is too long"));
         }
         Ok(Self(text))
     }

@@ -256,7 +256,7 @@ impl Line {
         let before = self.state.send_replace(state.clone());
         // Log only the first occurrence, because the connection is retried indefinitely.
         if matches!(refusal, Refusal::TlsRequired | Refusal::Untrusted { .. }) && before != state {
-            tracing::warn!(%node, %refusal, "no connection to another node");
+            tracing::warn!(%node, %refusal, "cannot connect to a peer node");
         }
         LinkError::Refused(refusal)
     }

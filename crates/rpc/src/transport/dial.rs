@@ -32,7 +32,7 @@ pub enum ConnectError {
     #[error("cannot connect: {0}")]
     Io(io::Error),
     /// Nobody answered in time.
-    #[error("no answer in time")]
+    #[error("timed out waiting for a response")]
     Timeout,
     /// The timeout expired mostly during the DNS lookup, which continues. Another attempt may
     /// succeed.

@@ -24,7 +24,7 @@ pub enum FrameError {
     #[error("connection lost: {0}")]
     Io(#[from] io::Error),
     /// A frame announces more bytes than its channel allows.
-    #[error("frame of {size_bytes} bytes, at most {limit_bytes} are allowed")]
+    #[error("frame of {size_bytes} bytes exceeds the limit of {limit_bytes} bytes")]
     TooLarge {
         /// Bytes announced.
         size_bytes: usize,
@@ -41,13 +41,13 @@ pub enum FrameError {
         id: u64,
     },
     /// A reply belongs to a different method than the one called.
-    #[error("reply {id} is to another method")]
+    #[error("reply {id} does not match the method that was called")]
     WrongReply {
         /// The id of the request.
         id: u64,
     },
     /// The peer did not read a reply in time, while other connections waited for its memory.
-    #[error("reply not taken in time, and others wait for its memory")]
+    #[error("the peer did not read a reply in time, and other connections need its memory")]
     NotTaken,
 }
 

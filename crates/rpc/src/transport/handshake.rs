@@ -86,7 +86,7 @@ pub enum HandshakeError {
     #[error("refused: {0}")]
     Refused(#[from] Refusal),
     /// Nothing, or not enough, came in time.
-    #[error("no hello in time")]
+    #[error("the handshake timed out")]
     Timeout,
     /// The connection broke.
     #[error("connection lost: {0}")]

@@ -71,7 +71,7 @@ pub enum Caller {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginFault {
     /// The node's release does not support authentication.
-    #[error("the node knows no users: its build is older")]
+    #[error("the node runs an older build, which does not support authentication")]
     OlderBuild,
     /// The node's SCRAM messages are invalid.
     #[error("{0}")]
@@ -135,7 +135,7 @@ pub(crate) async fn serve(
     let (server, question) = match begun {
         Ok(begun) => begun,
         Err(error) => {
-            tracing::debug!(%error, "login refused");
+            tracing::debug!(%error, "authentication failed");
             return Ok(Err(Refusal::LoginFailed));
         }
     };
@@ -155,7 +155,7 @@ pub(crate) async fn serve(
             Ok(Ok((caller, vec![(SCRAM, text(verified.server_final))])))
         }
         Err(error) => {
-            tracing::debug!(?claim, %error, "login refused");
+            tracing::debug!(?claim, %error, "authentication failed");
             match gate.is_refusal_final(&claim, server.found()).await {
                 true => Ok(Err(Refusal::LoginFailed)),
                 // The client retries on `NotReady`, and this node may have newer credentials by

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// Another protocol.
-    #[error("protocol version {theirs} is not {ours}")]
+    #[error("protocol version mismatch: expected {ours}, got {theirs}")]
     UnsupportedVersion {
         /// Of the side that refuses.
         ours: u16,
@@ -18,7 +18,7 @@ pub enum Refusal {
         theirs: u16,
     },
     /// Another cluster.
-    #[error("cluster {theirs} is not {ours}")]
+    #[error("cluster id mismatch: expected {ours}, got {theirs}")]
     WrongCluster {
         /// Of the side that refuses.
         ours: ClusterId,
@@ -26,7 +26,7 @@ pub enum Refusal {
         theirs: ClusterId,
     },
     /// A cluster of another name.
-    #[error("cluster name {theirs:?} is not {ours:?}")]
+    #[error("cluster name mismatch: expected {ours:?}, got {theirs:?}")]
     WrongClusterName {
         /// Of the side that refuses.
         ours: String,
@@ -42,7 +42,7 @@ pub enum Refusal {
         actual: NodeId,
     },
     /// The node id belongs to another disk.
-    #[error("node {node_id} has disk {expected}, not {actual}")]
+    #[error("node {node_id} is registered with disk {expected}, not {actual}")]
     ForeignDisk {
         /// The node.
         node_id: NodeId,
@@ -55,23 +55,23 @@ pub enum Refusal {
     #[error("wrong listener")]
     WrongListener,
     /// The node cannot serve yet.
-    #[error("not ready")]
+    #[error("the node is not ready")]
     NotReady,
     /// Not a hello.
-    #[error("malformed hello")]
+    #[error("malformed handshake")]
     Malformed,
     /// An HTTP server answered, as on a node's metrics port.
-    #[error("an HTTP server")]
+    #[error("an HTTP server responded")]
     Http,
     /// Another process of this node is running with the same disk id, so one of the two disks is a
     /// clone.
-    #[error("node {node_id} runs already, on another copy of this disk")]
+    #[error("node {node_id} is already running on another copy of this disk")]
     DiskInUse {
         /// The node.
         node_id: NodeId,
     },
     /// The release of one side does not support the cluster's feature level.
-    #[error("the cluster is at level {level}, and this node's build reads up to level {newest}")]
+    #[error("the cluster is at feature level {level}, but this node's build supports only up to level {newest}")]
     OldBuild {
         /// The highest feature level on either disk.
         level: Level,
@@ -79,14 +79,14 @@ pub enum Refusal {
         newest: Level,
     },
     /// A disk is not yet marked with the other side's feature level. This is temporary.
-    #[error("disk not marked for level {level} yet")]
+    #[error("the data directory is not marked for feature level {level} yet")]
     Unsealed {
         /// The level.
         level: Level,
     },
     /// The port requires TLS, and the connection did not use it. Older releases report this as a
     /// malformed reply.
-    #[error("this port takes TLS only")]
+    #[error("this port requires TLS")]
     TlsRequired,
     /// One side does not trust the other's certificate.
     #[error("{reason}")]
@@ -95,7 +95,7 @@ pub enum Refusal {
         reason: String,
     },
     /// The cluster requires authentication. Older clients report this as a malformed reply.
-    #[error("this cluster serves only clients that log in")]
+    #[error("this cluster requires authentication")]
     LoginRequired,
     /// The user does not exist, or the password is wrong.
     #[error("user name or password is wrong")]

@@ -91,7 +91,7 @@ pub(crate) fn check_node(uris: Option<&[String]>, node: &PeerIdentity) -> Result
                 [] => "no node".to_owned(),
                 uris => uris.join(", "),
             };
-            let reason = format!("the certificate shown is for {shown}, not for {name}");
+            let reason = format!("the peer's certificate is for {shown}, not for {name}");
             Err(Refusal::Untrusted { reason })
         }
     }

@@ -130,7 +130,7 @@ async fn nodes_meet_over_tls_and_those_without_where_it_is_optional() {
     let one = authority.node(1, Mode::Optional);
     assert!(is_up(&met(&one, &two, identity(2)).await));
     assert!(is_up(&met(&one, &env(), identity(2)).await));
-    refused(&met(&env(), &two, identity(2)).await, &["TLS only"]);
+    refused(&met(&env(), &two, identity(2)).await, &["requires TLS"]);
     let two = authority.node(2, Mode::Optional);
     assert!(is_up(&met(&env(), &two, identity(2)).await));
     let one = authority.node(1, Mode::Required);

@@ -259,9 +259,9 @@ async fn renewed_files_are_used_and_worse_ones_are_left() {
     std::fs::copy(files.path("v2/tls.key"), files.path("half/tls.key")).unwrap();
     std::fs::create_dir(files.path("nothing")).unwrap();
     for (version, word) in [
-        ("expired", "ended on"),
+        ("expired", "expired on"),
         ("elsewhere", "127.0.0.1"),
-        ("half", "is not that of"),
+        ("half", "does not match"),
         ("nothing", "cannot read"),
     ] {
         turn(version);

@@ -26,7 +26,7 @@ impl Fetcher {
                 match outcome {
                     Ok(answer) => self.take_layout(&topics, &answer, now),
                     Err(error) => {
-                        tracing::debug!(%error, "layout is not known");
+                        tracing::debug!(%error, "failed to refresh topic metadata");
                         self.unknown.extend(topics);
                     }
                 }
@@ -156,7 +156,7 @@ impl Fetcher {
             }
         };
         tracing::warn!(topic = %partition.topic, partition = %partition.index, %wanted, %next,
-            "records were removed before they were read");
+            "records were deleted before they were consumed; skipping ahead");
         partition.fetch_from = Some(next);
         if partition.ahead.is_empty() && partition.position == Some(wanted) {
             partition.position = Some(next);
