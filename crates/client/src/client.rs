@@ -18,7 +18,7 @@ use crate::error::Cause;
 use crate::layout::Layouts;
 use crate::piece::PieceReader;
 use crate::producer::ProducerBuilder;
-use crate::routing::NewerQuestions;
+use crate::routing::NewerRequests;
 use crate::{Error, seeds};
 
 /// How long `connect` tries to reach a node, counted from when the first seed address resolves.
@@ -63,7 +63,7 @@ pub(crate) struct Core {
     /// Connections for administration and group coordination, which have only small responses.
     pub(crate) control: Connections,
     /// State for requests that older releases do not support. Such a node closes the connection.
-    pub(crate) newer: NewerQuestions,
+    pub(crate) newer: NewerRequests,
 }
 
 /// Counts of events that the client has handled transparently. Returned by [`Client::stats`].
@@ -118,7 +118,7 @@ impl Client {
         let dialler = Arc::new(Dialler::new(env.clone(), login));
         let core = Core {
             control: Connections::new(Arc::clone(&dialler)),
-            newer: NewerQuestions::new(Arc::clone(&dialler)),
+            newer: NewerRequests::new(Arc::clone(&dialler)),
             seeds,
             layouts: Layouts::default(),
             retries: AtomicU64::new(0),
@@ -183,8 +183,8 @@ impl Core {
         let mut addrs = self.layouts.addrs();
         addrs.retain(|addr| preferred.as_ref() != Some(addr) && avoided != Some(addr));
         let count = u64::try_from(addrs.len()).unwrap_or(u64::MAX);
-        let place = usize::try_from(self.env.rng.below(count)).unwrap_or(0);
-        addrs.get(place).cloned()
+        let index = usize::try_from(self.env.rng.below(count)).unwrap_or(0);
+        addrs.get(index).cloned()
     }
 }
 

@@ -230,7 +230,7 @@ impl Consumer {
         let mut holding = self.shared.holding.lock();
         for name in partitions {
             if let Some(key) = holding.key_of(name) {
-                holding.quiet(key, |partition| partition.is_paused = true);
+                holding.suspend(key, |partition| partition.is_paused = true);
             }
         }
         drop(holding);
@@ -269,7 +269,7 @@ impl Consumer {
             holding.commit_processed(|_| true)
         };
         self.shared.commit_each(commit, CALL_TIMEOUT).await?;
-        self.shared.holding.lock().tell_lost()
+        self.shared.holding.lock().report_lost()
     }
 
     /// Commits these offsets atomically. Each offset is that of the next message to read.
@@ -320,17 +320,17 @@ impl Consumer {
     /// `Unavailable` when a leader cannot be reached in time.
     pub async fn end_offsets(&self) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
         let names = self.keys();
-        let mut places: BTreeMap<&TopicName, Vec<(PartitionKey, Start)>> = BTreeMap::new();
+        let mut starts: BTreeMap<&TopicName, Vec<(PartitionKey, Start)>> = BTreeMap::new();
         for (key, name) in &names {
-            places
+            starts
                 .entry(&name.topic)
                 .or_default()
                 .push((*key, Start::End));
         }
         let mut ends = BTreeMap::new();
-        for (topic, places) in places {
+        for (topic, starts) in starts {
             let client = &self.shared.client;
-            for (key, offset) in client.list_offsets(topic, &places, CALL_TIMEOUT).await? {
+            for (key, offset) in client.list_offsets(topic, &starts, CALL_TIMEOUT).await? {
                 if let (Some(name), Some(offset)) = (names.get(&key), offset) {
                     ends.insert(name.clone(), offset);
                 }
@@ -415,7 +415,7 @@ impl Consumer {
                 Err(error) => {
                     let mut holding = shared.holding.lock();
                     if holding.readable(key, version).is_some() {
-                        holding.quiet(key, |partition| partition.is_stuck = true);
+                        holding.suspend(key, |partition| partition.is_stuck = true);
                         shared.fetch_wake.notify_one();
                     }
                     return Some(Err(error));

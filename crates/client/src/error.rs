@@ -95,7 +95,7 @@ pub(crate) enum Cause {
         last: Option<Error>,
     },
     #[error("{refusal}; outcome unknown, because an earlier attempt got no response")]
-    Entangled {
+    RefusedAfterUnknownOutcome {
         #[source]
         refusal: Error,
     },
@@ -193,7 +193,7 @@ impl Error {
             } => last.kind(),
             Cause::ConnectionLost { .. }
             | Cause::NoAnswer { .. }
-            | Cause::Entangled { .. }
+            | Cause::RefusedAfterUnknownOutcome { .. }
             | Cause::DeadlineExceeded { .. } => ErrorKind::TimedOut,
             Cause::RecordTooLarge { .. } | Cause::RequestTooLarge => ErrorKind::TooLarge,
             Cause::NoSuchPartition { .. } | Cause::NoSuchNode { .. } => ErrorKind::NotFound,
@@ -245,7 +245,7 @@ impl Error {
         match &*self.cause {
             Cause::Refused { failure, .. } => failure.detail.as_deref(),
             Cause::DeadlineExceeded { last, .. } => last.as_ref().and_then(Self::detail),
-            Cause::Entangled { refusal } => refusal.detail(),
+            Cause::RefusedAfterUnknownOutcome { refusal } => refusal.detail(),
             _ => None,
         }
     }
@@ -263,7 +263,9 @@ impl Error {
     #[must_use]
     pub fn is_outcome_unknown(&self) -> bool {
         match &*self.cause {
-            Cause::ConnectionLost { .. } | Cause::NoAnswer { .. } | Cause::Entangled { .. } => true,
+            Cause::ConnectionLost { .. }
+            | Cause::NoAnswer { .. }
+            | Cause::RefusedAfterUnknownOutcome { .. } => true,
             Cause::DeadlineExceeded { is_unsure, .. } => *is_unsure,
             Cause::Refused { failure, .. } => failure.code == ErrorCode::Timeout,
             _ => false,
@@ -308,7 +310,7 @@ impl Error {
             Cause::DeadlineExceeded {
                 last: Some(last), ..
             } => last.attempts(),
-            Cause::Entangled { refusal } => refusal.attempts(),
+            Cause::RefusedAfterUnknownOutcome { refusal } => refusal.attempts(),
             _ => &[],
         }
     }
@@ -480,8 +482,8 @@ impl fmt::Display for Attempts<'_> {
             }
             false => "no node of the cluster could be reached",
         })?;
-        for (place, attempt) in self.0.iter().enumerate() {
-            let before = if place == 0 { ": " } else { ", " };
+        for (index, attempt) in self.0.iter().enumerate() {
+            let before = if index == 0 { ": " } else { ", " };
             write!(f, "{before}{attempt}")?;
         }
         Ok(())

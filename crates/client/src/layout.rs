@@ -64,8 +64,8 @@ impl Layout {
             leader: None,
             epoch: LeaderEpoch(-1),
         };
-        let place = usize::try_from(partition.0).unwrap_or(usize::MAX);
-        self.partitions.get(place).copied().unwrap_or(nobody)
+        let index = usize::try_from(partition.0).unwrap_or(usize::MAX);
+        self.partitions.get(index).copied().unwrap_or(nobody)
     }
 
     /// Nodes that lead some partition.
@@ -195,15 +195,15 @@ impl Layouts {
         let Some(layout) = known.topics.get_mut(&name) else {
             return false;
         };
-        let place = usize::try_from(key.partition.0).unwrap_or(usize::MAX);
-        if layout.topic_id != key.topic_id || layout.partitions.len() <= place {
+        let index = usize::try_from(key.partition.0).unwrap_or(usize::MAX);
+        if layout.topic_id != key.topic_id || layout.partitions.len() <= index {
             return false;
         }
         let new = Leadership {
             leader: Some(hint.node),
             epoch: hint.epoch,
         };
-        let slot = &mut Arc::make_mut(layout).partitions[place];
+        let slot = &mut Arc::make_mut(layout).partitions[index];
         let is_news = slot.is_older_than(new);
         if is_news {
             *slot = new;
@@ -258,8 +258,8 @@ impl KnownLayouts {
         let mut moves = 0;
         if let Some(old) = self.topics.get(&info.name) {
             if old.topic_id == new.topic_id {
-                for (place, was) in old.partitions.iter().enumerate() {
-                    match new.partitions.get_mut(place) {
+                for (index, was) in old.partitions.iter().enumerate() {
+                    match new.partitions.get_mut(index) {
                         Some(now) if was.is_older_than(*now) => moves += 1,
                         Some(now) => *now = *was,
                         // Partitions are never removed, so this response is stale.

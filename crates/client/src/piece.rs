@@ -9,7 +9,7 @@ use floe_rpc::{Fetch, FetchPart, FetchPartReply};
 use crate::connection::Connections;
 use crate::consumer::records_of;
 use crate::error::Cause;
-use crate::routing::{Call, Tries, is_final};
+use crate::routing::{Call, RetryState, is_final};
 use crate::{Client, Error, Message};
 
 /// The timeout of one fetch request to one node.
@@ -52,18 +52,18 @@ impl PieceReader {
     /// `NotFound`, `OutOfRange`, `Corrupt`, `Unavailable`.
     pub async fn read(
         &self,
-        place: &TopicPartition,
+        target: &TopicPartition,
         offset: Offset,
         bytes_max: usize,
         timeout: Duration,
     ) -> Result<Piece, Error> {
-        let TopicPartition { topic, partition } = place;
+        let TopicPartition { topic, partition } = target;
         let known = self.client.core.layouts.topic(topic);
         let mut layout = match known {
             Some(layout) => layout,
             None => self.client.fresh_layout_of(topic, false, timeout).await?,
         };
-        let mut tries = Tries::new(&self.client, timeout);
+        let mut retry = RetryState::new(&self.client, timeout);
         loop {
             let key = layout.key(*partition)?;
             let bytes_max =
@@ -83,22 +83,22 @@ impl PieceReader {
                 None => Error::from(Cause::NoLeader),
                 Some((_, _, addr)) => {
                     let ask = |call: Call| async move { call.api.fetch(call.context, fetch).await };
-                    let timeout = tries.left().min(ATTEMPT_TIMEOUT);
+                    let timeout = retry.left().min(ATTEMPT_TIMEOUT);
                     let asked = self.connections.ask(&addr, timeout, false, ask).await;
-                    match asked.and_then(|replies| self.piece(place, offset, replies)) {
+                    match asked.and_then(|replies| self.piece(target, offset, replies)) {
                         Err(error) if is_stale(&error) || !is_final(&error) => error,
                         outcome => return outcome,
                     }
                 }
             };
-            tries
+            retry
                 .pause(error)
                 .await
                 .map_err(|error| error.in_partition(topic, *partition))?;
             // Fail if the topic was deleted. Any other failure recurs in the next attempt.
             match self
                 .client
-                .fresh_layout_of(topic, false, tries.left())
+                .fresh_layout_of(topic, false, retry.left())
                 .await
             {
                 Ok(fresh) => layout = fresh,
@@ -110,16 +110,16 @@ impl PieceReader {
 
     fn piece(
         &self,
-        place: &TopicPartition,
+        target: &TopicPartition,
         wanted: Offset,
         replies: Vec<FetchPartReply>,
     ) -> Result<Piece, Error> {
-        let TopicPartition { topic, partition } = place;
-        let in_place = |error: Error| error.in_partition(topic, *partition);
+        let TopicPartition { topic, partition } = target;
+        let in_partition = |error: Error| error.in_partition(topic, *partition);
         let reply = replies.into_iter().next().ok_or(Cause::Answer)?;
         let (log_start_offset, high_watermark) = (reply.log_start_offset, reply.high_watermark);
         let batches = reply.outcome.map_err(|failure| match failure.code {
-            ErrorCode::OffsetOutOfRange => in_place(Error::from(Cause::OutOfRange {
+            ErrorCode::OffsetOutOfRange => in_partition(Error::from(Cause::OutOfRange {
                 offset: wanted,
                 log_start_offset,
                 high_watermark,
@@ -128,7 +128,7 @@ impl PieceReader {
                 if let Some(hint) = &failure.leader {
                     self.client.core.layouts.learn(reply.key, hint);
                 }
-                in_place(Error::refused(&failure, None))
+                in_partition(Error::refused(&failure, None))
             }
         })?;
         let topic_shared = Arc::new(topic.clone());
@@ -139,7 +139,8 @@ impl PieceReader {
             high_watermark,
         };
         for batch in batches {
-            let corrupt = |offset, source| in_place(Error::from(Cause::Corrupt { offset, source }));
+            let corrupt =
+                |offset, source| in_partition(Error::from(Cause::Corrupt { offset, source }));
             let next = piece.next_offset;
             let batch = batch.into_batch().map_err(|source| corrupt(next, source))?;
             let records = records_of(&batch).map_err(|source| corrupt(next, source))?;

@@ -93,7 +93,7 @@ struct ProducerCore {
     /// Held to add a record or take batches.
     buffers: Mutex<Buffers>,
     /// The remaining buffer memory, with one permit per byte.
-    room: Semaphore,
+    budget: Semaphore,
     /// Wakes the sender task when the buffers change.
     wake: Notify,
     /// Notified whenever a batch is acknowledged or fails.
@@ -145,7 +145,7 @@ impl Producer {
                 buffer_bytes: builder.buffer_bytes.min(Semaphore::MAX_PERMITS),
                 stops_on_failure: builder.stops_on_failure,
                 buffers: Mutex::new(buffers),
-                room: Semaphore::new(builder.buffer_bytes.min(Semaphore::MAX_PERMITS)),
+                budget: Semaphore::new(builder.buffer_bytes.min(Semaphore::MAX_PERMITS)),
                 wake: Notify::new(),
                 settled: Notify::new(),
                 stop: CancellationToken::new(),
@@ -217,8 +217,8 @@ impl Producer {
         let permits = u32::try_from(charged_bytes).unwrap_or(u32::MAX);
         // Without `unconstrained`, a task that has used up its Tokio budget would yield here
         // although permits are available, and later calls would overtake it.
-        let room = tokio::task::unconstrained(shared.room.acquire_many(permits));
-        let Ok(room) = room.await else {
+        let budget = tokio::task::unconstrained(shared.budget.acquire_many(permits));
+        let Ok(budget) = budget.await else {
             return Err(shared.refusal());
         };
         let (wall_ms, now) = (|| clock.wall_ms(), || clock.now());
@@ -226,7 +226,7 @@ impl Producer {
         let (delivery, has_news) = buffers.push(record, charged_bytes, called_at, wall_ms, now)?;
         drop(buffers);
         // `settle` releases the permits when the batch is acknowledged or fails.
-        room.forget();
+        budget.forget();
         if has_news {
             shared.wake.notify_one();
         }
@@ -256,7 +256,7 @@ impl Producer {
             .lock()
             .refusal
             .get_or_insert_with(|| Error::from(Cause::Closed).in_topic(&shared.topic));
-        shared.room.close();
+        shared.budget.close();
         FlushGuard::start(shared).finish().await;
         shared.stop.cancel();
         let sender = self.handle.sender.lock().take();
@@ -286,7 +286,7 @@ impl ProducerCore {
                 buffers.failed.keep(sealed, error, self.buffer_bytes);
             }
         }
-        self.room.add_permits(charged_bytes);
+        self.budget.add_permits(charged_bytes);
         self.settled.notify_waiters();
     }
 

@@ -19,8 +19,8 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 
-pub(crate) use self::attempts::{Tries, is_final};
-pub(crate) use self::newer_requests::NewerQuestions;
+pub(crate) use self::attempts::{RetryState, is_final};
+pub(crate) use self::newer_requests::NewerRequests;
 use crate::connection::Connections;
 use crate::error::{Attempt, Cause};
 use crate::{Client, Error};
@@ -140,11 +140,11 @@ impl Client {
     /// starting.
     pub(crate) fn find_cluster(&self, timeout: Duration) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let mut tries = Tries::new(self, timeout);
+            let mut retry = RetryState::new(self, timeout);
             loop {
                 let ask = |call: Call| async move { call.api.describe_cluster(call.context).await };
                 let Err(error) =
-                    self.round(&mut tries, ATTEMPT_TIMEOUT, ask)
+                    self.round(&mut retry, ATTEMPT_TIMEOUT, ask)
                         .await
                         .map(|cluster| {
                             self.core
@@ -160,7 +160,7 @@ impl Client {
                 {
                     return Err(error);
                 }
-                tries.pause(error).await?;
+                retry.pause(error).await?;
             }
         })
     }
@@ -199,13 +199,13 @@ impl Client {
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        let mut tries = Tries::new(self, timeout);
+        let mut retry = RetryState::new(self, timeout);
         loop {
             let outcome = self
-                .attempt(&mut tries, addr, ATTEMPT_TIMEOUT, &mut ask)
+                .attempt(&mut retry, addr, ATTEMPT_TIMEOUT, &mut ask)
                 .await;
             match outcome {
-                Err(error) if !is_final(&error) => tries.pause(error).await?,
+                Err(error) if !is_final(&error) => retry.pause(error).await?,
                 outcome => return outcome,
             }
         }
@@ -222,13 +222,13 @@ impl Client {
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        let mut tries = Tries::new(self, timeout);
+        let mut retry = RetryState::new(self, timeout);
         loop {
             let error = match self.core.layouts.leader(key) {
                 None => Error::from(Cause::NoLeader),
                 Some((_, _, addr)) => {
                     let outcome = self
-                        .attempt(&mut tries, &addr, ATTEMPT_TIMEOUT, &mut ask)
+                        .attempt(&mut retry, &addr, ATTEMPT_TIMEOUT, &mut ask)
                         .await;
                     match outcome {
                         Err(error) if !is_final(&error) || is_unreachable(&error) => error,
@@ -236,10 +236,10 @@ impl Client {
                     }
                 }
             };
-            tries.pause(error).await?;
+            retry.pause(error).await?;
             // If the refresh fails, the next attempt goes to the same node.
             drop(
-                self.refresh(std::slice::from_ref(topic), false, tries.left())
+                self.refresh(std::slice::from_ref(topic), false, retry.left())
                     .await,
             );
         }
@@ -255,7 +255,7 @@ impl Client {
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        let mut tries = Tries::new(self, timeout);
+        let mut retry = RetryState::new(self, timeout);
         let mut failed = None;
         loop {
             let known = coordinator.addr.lock().clone();
@@ -263,12 +263,12 @@ impl Client {
                 Some(addr) => addr,
                 None => {
                     let failed = failed.as_deref();
-                    self.find_coordinator(coordinator, failed, tries.left())
+                    self.find_coordinator(coordinator, failed, retry.left())
                         .await?
                 }
             };
             match self
-                .attempt(&mut tries, &addr, ATTEMPT_TIMEOUT, &mut ask)
+                .attempt(&mut retry, &addr, ATTEMPT_TIMEOUT, &mut ask)
                 .await
             {
                 Err(error) if !is_final(&error) || is_unreachable(&error) => {
@@ -276,7 +276,7 @@ impl Client {
                         *coordinator.addr.lock() = None;
                     }
                     failed = Some(addr);
-                    tries.pause(error).await?;
+                    retry.pause(error).await?;
                 }
                 outcome => return outcome,
             }
@@ -326,10 +326,10 @@ impl Client {
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        let mut tries = Tries::new(self, timeout);
+        let mut retry = RetryState::new(self, timeout);
         loop {
-            match self.round(&mut tries, attempt_timeout, &mut ask).await {
-                Err(error) if !is_final(&error) => tries.pause(error).await?,
+            match self.round(&mut retry, attempt_timeout, &mut ask).await {
+                Err(error) if !is_final(&error) => retry.pause(error).await?,
                 outcome => return outcome,
             }
         }
@@ -338,7 +338,7 @@ impl Client {
     /// Tries each node once, until one succeeds or returns a non-retriable error.
     async fn round<T, F>(
         &self,
-        tries: &mut Tries<'_>,
+        retry: &mut RetryState<'_>,
         attempt_timeout: Duration,
         mut ask: impl FnMut(Call) -> F,
     ) -> Result<T, Error>
@@ -348,7 +348,7 @@ impl Client {
         let mut attempts = Vec::new();
         let mut other = None;
         for addr in self.addrs_to_ask(None) {
-            match self.attempt(tries, &addr, attempt_timeout, &mut ask).await {
+            match self.attempt(retry, &addr, attempt_timeout, &mut ask).await {
                 Err(error) if !is_final(&error) || is_unreachable(&error) => match error.cause() {
                     Cause::Unreachable { attempts: one } => attempts.extend(one.iter().cloned()),
                     _ => other = Some(error),
@@ -364,7 +364,7 @@ impl Client {
 
     async fn attempt<T, F>(
         &self,
-        tries: &mut Tries<'_>,
+        retry: &mut RetryState<'_>,
         addr: &str,
         attempt_timeout: Duration,
         ask: impl FnMut(Call) -> F,
@@ -372,11 +372,11 @@ impl Client {
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        let timeout = attempt_timeout.min(tries.left());
+        let timeout = attempt_timeout.min(retry.left());
         let control = &self.core.control;
-        let outcome = control.ask(addr, timeout, tries.is_unsure, ask).await;
+        let outcome = control.ask(addr, timeout, retry.is_unsure, ask).await;
         if let Err(error) = &outcome {
-            tries.is_unsure |= error.is_outcome_unknown();
+            retry.is_unsure |= error.is_outcome_unknown();
         }
         outcome
     }

@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout as within;
 use tokio_util::sync::CancellationToken;
 
-use crate::link::connection::Line;
+use crate::link::connection::LinkConnection;
 use crate::link::pump::{Pump, QueuedAppend, Waiter};
 use crate::{
     AppendEntries, AppendReply, CallError, CallStub, Channel, Context, LinkLimits, PeerApiClient,
@@ -108,13 +108,13 @@ pub struct PeerLink {
 }
 
 struct LinkCore {
-    control: Arc<Line>,
-    data: Arc<Line>,
-    bulk: Arc<Line>,
+    control: Arc<LinkConnection>,
+    data: Arc<LinkConnection>,
+    bulk: Arc<LinkConnection>,
     appends: mpsc::Sender<QueuedAppend>,
     /// The remaining memory budget for appends, with one permit per byte.
-    room: Arc<Semaphore>,
-    room_bytes: usize,
+    budget: Arc<Semaphore>,
+    budget_bytes: usize,
     stop: CancellationToken,
     /// Aborted when dropped.
     tasks: Mutex<JoinSet<()>>,
@@ -130,27 +130,28 @@ impl PeerLink {
         target: &PeerTarget,
         limits: LinkLimits,
     ) -> Self {
-        let line = |channel| Arc::new(Line::new(channel));
-        let [control, data, bulk] = [Channel::Control, Channel::Data, Channel::Bulk].map(line);
+        let connection = |channel| Arc::new(LinkConnection::new(channel));
+        let [control, data, bulk] =
+            [Channel::Control, Channel::Data, Channel::Bulk].map(connection);
         let (appends, queue) = mpsc::channel(APPENDS_QUEUED_MAX);
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
-        for line in [&control, &data, &bulk] {
-            let (line, env, me) = (Arc::clone(line), env.clone(), me.clone());
+        for connection in [&control, &data, &bulk] {
+            let (connection, env, me) = (Arc::clone(connection), env.clone(), me.clone());
             let (target, stop) = (target.clone(), stop.clone());
-            tasks.spawn(async move { line.keep(&env, &me, &target, &stop).await });
+            tasks.spawn(async move { connection.keep(&env, &me, &target, &stop).await });
         }
         let pump = Pump::new(Arc::clone(&data), limits, env.clock.clone(), queue);
         let pump_stop = stop.clone();
         tasks.spawn(async move { pump.run(&pump_stop).await });
-        let room_bytes = limits.append_bytes.min(Semaphore::MAX_PERMITS);
+        let budget_bytes = limits.append_bytes.min(Semaphore::MAX_PERMITS);
         let shared = LinkCore {
             control,
             data,
             bulk,
             appends,
-            room: Arc::new(Semaphore::new(room_bytes)),
-            room_bytes,
+            budget: Arc::new(Semaphore::new(budget_bytes)),
+            budget_bytes,
             stop,
             tasks: Mutex::new(tasks),
         };
@@ -180,9 +181,9 @@ impl PeerLink {
         if size_bytes > APPEND_BYTES_MAX {
             return Err(LinkError::TooLarge);
         }
-        let share = u32::try_from(size_bytes.min(self.shared.room_bytes))
+        let share = u32::try_from(size_bytes.min(self.shared.budget_bytes))
             .map_err(|_| LinkError::TooLarge)?;
-        let share = Arc::clone(&self.shared.room)
+        let share = Arc::clone(&self.shared.budget)
             .try_acquire_many_owned(share)
             .map_err(|_| LinkError::Full)?;
         let (reply, outcome) = oneshot::channel();
@@ -240,8 +241,8 @@ impl PeerLink {
 
     /// Reconnects without waiting for the backoff. Call this when the peer is known to be up again.
     pub fn redial_now(&self) {
-        for line in [&self.shared.control, &self.shared.data, &self.shared.bulk] {
-            line.redial_now();
+        for connection in [&self.shared.control, &self.shared.data, &self.shared.bulk] {
+            connection.redial_now();
         }
     }
 
@@ -260,14 +261,14 @@ impl PeerLink {
 
 /// Makes one call on `connection`. Waiting for the connection counts towards `timeout`.
 async fn call<T, F>(
-    line: &Line,
+    connection: &LinkConnection,
     timeout: Duration,
     method: impl FnOnce(PeerCalls, Context) -> F,
 ) -> Result<T, LinkError>
 where
     F: Future<Output = Result<T, RpcError>>,
 {
-    let stub = within(timeout, line.ready())
+    let stub = within(timeout, connection.ready())
         .await
         .unwrap_or(Err(LinkError::Down))?
         .with_timeout(timeout);

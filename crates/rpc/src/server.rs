@@ -87,7 +87,7 @@ where
     if let (None, Some(gate)) = (uris, gate) {
         gate.note_plaintext();
     }
-    let judge = |hello| match hello {
+    let check_hello = |hello| match hello {
         Hello::Client { cluster_id } => match (me.cluster_id, cluster_id) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 Err(Refusal::WrongCluster { ours, theirs })
@@ -100,7 +100,7 @@ where
     let caller = tokio::select! {
         biased;
         () = stop.cancelled() => return Ok(()),
-        accepted = handshake::accept_client(&mut stream, me, judge, gate, user) => accepted?,
+        accepted = handshake::accept_client(&mut stream, me, check_hello, gate, user) => accepted?,
     };
     let handler = make_handler(caller);
     let session = Session::new(stream, FRAME_BYTES_MAX, limits, handler, memory_wanted);
@@ -138,7 +138,7 @@ where
     else {
         return Ok(());
     };
-    let judge = |hello| match hello {
+    let check_hello = |hello| match hello {
         Hello::Peer {
             channel,
             identity,
@@ -163,7 +163,7 @@ where
     let (identity, channel) = tokio::select! {
         biased;
         () = stop.cancelled() => return Ok(()),
-        accepted = handshake::accept(&mut stream, me, judge) => accepted?,
+        accepted = handshake::accept(&mut stream, me, check_hello) => accepted?,
     };
     let handler = make_handler(identity, channel);
     let frame_bytes_max = channel.frame_bytes_max();

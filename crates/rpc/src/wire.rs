@@ -89,7 +89,7 @@ pub(crate) fn append<T: Serialize + ?Sized>(
     limit_bytes: usize,
 ) -> Result<(), WireError> {
     let mut appender = Appender {
-        room_bytes: limit_bytes,
+        remaining_bytes: limit_bytes,
         out,
     };
     let config = config::standard().with_limit::<FRAME_BYTES_MAX>();
@@ -144,14 +144,14 @@ fn decode_with<T: DeserializeOwned>(
 
 /// The output buffer of the encoder. It returns `UnexpectedEnd` when the size limit is exceeded.
 struct Appender<'a> {
-    room_bytes: usize,
+    remaining_bytes: usize,
     out: &'a mut BytesMut,
 }
 
 impl Writer for &mut Appender<'_> {
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
-        self.room_bytes = self
-            .room_bytes
+        self.remaining_bytes = self
+            .remaining_bytes
             .checked_sub(bytes.len())
             .ok_or(EncodeError::UnexpectedEnd)?;
         self.out.extend_from_slice(bytes);

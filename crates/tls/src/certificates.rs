@@ -23,7 +23,7 @@ use crate::credentials::Credentials;
 use crate::explain::day_of;
 use crate::files::{FileFault, TlsFiles};
 use crate::objection::{self, Objection, Usage};
-use crate::session::{self, Means, PEER_IDENTITY_ALPN};
+use crate::session::{self, PEER_IDENTITY_ALPN, TlsProviders};
 
 const DAY_S: i64 = 86_400;
 /// Warnings start this long before a certificate expires.
@@ -62,11 +62,11 @@ impl Holder {
 pub(crate) struct Certificates {
     files: TlsFiles,
     holder: Holder,
-    means: Means,
+    providers: TlsProviders,
     clock: Arc<dyn Clock>,
     vfs: Arc<dyn Vfs>,
     in_use: ArcSwap<InUse>,
-    told: Mutex<LastWarning>,
+    last_warning: Mutex<LastWarning>,
 }
 
 struct InUse {
@@ -88,46 +88,46 @@ impl Certificates {
         clock: &Arc<dyn Clock>,
         vfs: &Arc<dyn Vfs>,
     ) -> Result<Self, FileFault> {
-        let means = Means::new(Arc::clone(clock));
-        let in_use = InUse::read(&files, &holder, &means, &**vfs)?;
+        let providers = TlsProviders::new(Arc::clone(clock));
+        let in_use = InUse::read(&files, &holder, &providers, &**vfs)?;
         Ok(Self {
             files,
             holder,
-            means,
+            providers,
             clock: Arc::clone(clock),
             vfs: Arc::clone(vfs),
             in_use: ArcSwap::from_pointee(in_use),
-            told: Mutex::default(),
+            last_warning: Mutex::default(),
         })
     }
 
     /// Reloads the files. Changes are detected by content, because symlinks and modification times
     /// are unreliable.
-    pub(crate) fn look(&self) {
-        let fault = match InUse::read(&self.files, &self.holder, &self.means, &*self.vfs) {
-            Ok(found) => self.judge(found).err(),
+    pub(crate) fn reload(&self) {
+        let fault = match InUse::read(&self.files, &self.holder, &self.providers, &*self.vfs) {
+            Ok(found) => self.apply_renewal(found).err(),
             Err(fault) => Some(fault.to_string()),
         };
-        let mut told = self.told.lock();
+        let mut last_warning = self.last_warning.lock();
         let cert = self.files.cert.display();
         if let Some(fault) = fault
             .as_ref()
-            .filter(|fault| told.fault.as_ref() != Some(fault))
+            .filter(|fault| last_warning.fault.as_ref() != Some(fault))
         {
             tracing::warn!(%cert, %fault, "the new certificate was rejected; the previous one stays in use");
         }
-        told.fault = fault;
+        last_warning.fault = fault;
         let ends_at_s = self.in_use.load().credentials.facts.ends_at_s;
         let (left_s, today) = (ends_at_s - self.now_s(), Some(self.now_s() / DAY_S));
-        if left_s < NOTICE_S && told.on_day != today {
-            told.on_day = today;
+        if left_s < NOTICE_S && last_warning.on_day != today {
+            last_warning.on_day = today;
             let on = day_of(ends_at_s);
             tracing::warn!(%cert, %on, "the certificate expires on this date; renew it, and the node reloads it automatically");
         }
     }
 
     /// Switches to the reloaded credentials if they have changed and pass the renewal checks.
-    fn judge(&self, found: InUse) -> Result<(), String> {
+    fn apply_renewal(&self, found: InUse) -> Result<(), String> {
         let in_use = self.in_use.load();
         if found.credentials.is_same(&in_use.credentials) {
             return Ok(());
@@ -137,7 +137,10 @@ impl Certificates {
             return Err(format!("it expired on {}", day_of(facts.ends_at_s)));
         }
         if now_s < facts.begins_at_s {
-            return Err(format!("it is not valid before {}", day_of(facts.begins_at_s)));
+            return Err(format!(
+                "it is not valid before {}",
+                day_of(facts.begins_at_s)
+            ));
         }
         if now_s <= in_use.credentials.facts.ends_at_s {
             self.check_renewal(&in_use.credentials, &found.credentials)?;
@@ -199,7 +202,7 @@ impl Certificates {
         let at_s = self.now_s().max(facts.begins_at_s).min(facts.ends_at_s);
         let at = UnixTime::since_unix_epoch(Duration::from_secs(at_s.try_into().unwrap_or(0)));
         let (chain, usage) = (&credentials.certified.cert, self.holder.usage());
-        let verified = objection::verify(chain, authorities, usage, at, &self.means);
+        let verified = objection::verify(chain, authorities, usage, at, &self.providers);
         Some(verified.map_err(|error| Objection::untrusted(ca_file, &error)))
     }
 
@@ -243,9 +246,9 @@ impl Certificates {
         let authorities = self.authorities(credentials);
         let authorities = authorities.unwrap_or_else(|| Arc::new(RootCertStore::empty()));
         match &self.holder {
-            Holder::Node(_) => session::to_node(authorities, credentials, &self.means),
+            Holder::Node(_) => session::to_node(authorities, credentials, &self.providers),
             Holder::Hosts { peer, .. } => {
-                session::for_console(authorities, credentials, peer.is_some(), &self.means)
+                session::for_console(authorities, credentials, peer.is_some(), &self.providers)
             }
         }
     }
@@ -325,7 +328,7 @@ impl Certificates {
         CertificateState {
             file: self.files.cert.display().to_string(),
             ends_at_ms: ends_at_s.saturating_mul(1000),
-            fault: self.told.lock().fault.clone(),
+            fault: self.last_warning.lock().fault.clone(),
         }
     }
 
@@ -350,16 +353,16 @@ impl InUse {
     fn read(
         files: &TlsFiles,
         holder: &Holder,
-        means: &Means,
+        providers: &TlsProviders,
         vfs: &dyn Vfs,
     ) -> Result<Self, FileFault> {
-        let credentials = Credentials::read(files, vfs, &means.provider)?;
+        let credentials = Credentials::read(files, vfs, &providers.provider)?;
         let is_node = matches!(holder, Holder::Node(_));
         let presenter = Arc::new(Presenter {
             own: Arc::clone(&credentials.certified),
             peer: holder.peer().cloned(),
         });
-        let server = session::server(&credentials, presenter, means, is_node);
+        let server = session::server(&credentials, presenter, providers, is_node);
         let server = server.map_err(|reason| FileFault::Unusable {
             path: files.ca.clone().unwrap_or_else(|| files.cert.clone()),
             reason,

@@ -16,7 +16,7 @@ use crate::credentials::{Credentials, authorities};
 use crate::explain::explain;
 use crate::files::{FileFault, TlsFiles};
 use crate::node::TlsNet;
-use crate::session::{self, Means};
+use crate::session::{self, TlsProviders};
 
 /// The size of one socket read. Without buffering, rustls would make a system call for every 4 to
 /// 16 KiB.
@@ -28,8 +28,8 @@ const READ_BYTES: usize = 128 << 10;
 /// The file cannot be read or has no certificate.
 pub fn client_env(env: &Env, ca: &Path) -> Result<Env, FileFault> {
     let (authorities, _) = authorities(&*env.vfs, ca)?;
-    let means = Means::new(Arc::clone(&env.clock));
-    Ok(around(env, session::client(authorities, None, &means)))
+    let providers = TlsProviders::new(Arc::clone(&env.clock));
+    Ok(around(env, session::client(authorities, None, &providers)))
 }
 
 /// Like [`client_env`], for a client that presents the certificate in `files`.
@@ -37,8 +37,8 @@ pub fn client_env(env: &Env, ca: &Path) -> Result<Env, FileFault> {
 /// # Errors
 /// The files cannot be read, the key does not match the certificate, or no CA is given.
 pub fn certified_env(env: &Env, files: &TlsFiles) -> Result<Env, FileFault> {
-    let means = Means::new(Arc::clone(&env.clock));
-    let own = Credentials::read(files, &*env.vfs, &means.provider)?;
+    let providers = TlsProviders::new(Arc::clone(&env.clock));
+    let own = Credentials::read(files, &*env.vfs, &providers.provider)?;
     let authorities = own
         .authorities
         .clone()
@@ -47,16 +47,16 @@ pub fn certified_env(env: &Env, files: &TlsFiles) -> Result<Env, FileFault> {
         })?;
     Ok(around(
         env,
-        session::client(authorities, Some(&own), &means),
+        session::client(authorities, Some(&own), &providers),
     ))
 }
 
 /// Returns a copy of `env` whose client connections trust only this DER-encoded server certificate.
 #[must_use]
 pub fn pinned_env(env: &Env, certificate: &[u8]) -> Env {
-    let means = Means::new(Arc::clone(&env.clock));
+    let providers = TlsProviders::new(Arc::clone(&env.clock));
     let certificate = CertificateDer::from(certificate.to_vec());
-    around(env, session::to_holder_of(certificate, &means))
+    around(env, session::to_holder_of(certificate, &providers))
 }
 
 fn around(env: &Env, config: ClientConfig) -> Env {

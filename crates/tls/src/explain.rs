@@ -119,9 +119,7 @@ fn reason_of(alert: AlertDescription) -> String {
         AlertDescription::CertificateExpired => "it reports that the certificate has expired",
         AlertDescription::BadCertificate
         | AlertDescription::CertificateUnknown
-        | AlertDescription::UnsupportedCertificate => {
-            "it does not accept the certificate"
-        }
+        | AlertDescription::UnsupportedCertificate => "it does not accept the certificate",
         AlertDescription::CertificateRequired => "it requires a client certificate",
         AlertDescription::ProtocolVersion => "it supports no TLS version that this side offers",
         AlertDescription::HandshakeFailure => {

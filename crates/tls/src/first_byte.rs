@@ -29,7 +29,7 @@ impl FirstByte {
     }
 
     /// Whether the peer closed the connection without sending anything.
-    pub(crate) fn is_silent(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.byte.is_none()
     }
 }

@@ -13,7 +13,7 @@ use crate::port::PortTls;
 use crate::principal::PrincipalRules;
 
 /// The interval at which the certificate files are reloaded.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Whether a port with TLS also accepts plaintext connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,16 +163,16 @@ impl NodeTls {
     /// Reloads the certificate files periodically, until the future is dropped.
     pub async fn follow(self, env: Env) {
         loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
-            self.look(&env).await;
+            tokio::time::sleep(RELOAD_INTERVAL).await;
+            self.reload(&env).await;
         }
     }
 
     /// Reloads the certificate files once.
-    pub async fn look(&self, env: &Env) {
+    pub async fn reload(&self, env: &Env) {
         for certificates in self.certificates.iter().map(Arc::clone) {
             // Fails only when the process ends.
-            drop(env.spawn.blocking(move || certificates.look()).await);
+            drop(env.spawn.blocking(move || certificates.reload()).await);
         }
         for (_, port) in &self.ports {
             port.after_reload();

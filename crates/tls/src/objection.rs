@@ -13,7 +13,7 @@ use rustls::{CertificateError, Error, RootCertStore};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use crate::explain::{IS_CA, defect};
-use crate::session::Means;
+use crate::session::TlsProviders;
 
 /// The object identifiers of MD5 with RSA, SHA-1 with RSA and SHA-1 with ECDSA.
 const WEAK_SIGNATURES: [&str; 3] = [
@@ -98,10 +98,10 @@ pub(crate) fn verify(
     authorities: Arc<RootCertStore>,
     usage: Usage,
     at: UnixTime,
-    means: &Means,
+    providers: &TlsProviders,
 ) -> Result<(), Error> {
     let (leaf, intermediates) = chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-    let algorithms = means.provider.signature_verification_algorithms.all;
+    let algorithms = providers.provider.signature_verification_algorithms.all;
     let parsed = ParsedCertificate::try_from(leaf)?;
     verify_server_cert_signed_by_trust_anchor(
         &parsed,
@@ -111,7 +111,7 @@ pub(crate) fn verify(
         algorithms,
     )?;
     if usage == Usage::ServerAndClient {
-        let provider = Arc::clone(&means.provider);
+        let provider = Arc::clone(&providers.provider);
         let verifier = WebPkiClientVerifier::builder_with_provider(authorities, provider).build();
         let verifier = verifier.map_err(|error| Error::General(error.to_string()))?;
         verifier.verify_client_cert(leaf, intermediates, at)?;

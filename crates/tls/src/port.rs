@@ -28,8 +28,8 @@ use crate::principal::PrincipalRules;
 /// The time limit for the TLS handshake, counted from the first byte.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
 /// How long to keep a rejected connection open, so that the peer can read the TLS alert.
-const LAST_WORD_LIMIT: Duration = Duration::from_secs(1);
-const LAST_WORD_BYTES_MAX: usize = 64 << 10;
+const DRAIN_LIMIT: Duration = Duration::from_secs(1);
+const DRAIN_BYTES_MAX: usize = 64 << 10;
 
 /// TLS of one port.
 pub(crate) struct PortTls {
@@ -96,9 +96,7 @@ impl PortTls {
                 false => Ok(AcceptedConnection::Ready(SecuredStream::from(
                     Box::new(stream) as Stream,
                 ))),
-                true if stream.is_silent() => {
-                    Err(TlsError::Io(io::ErrorKind::UnexpectedEof.into()))
-                }
+                true if stream.is_empty() => Err(TlsError::Io(io::ErrorKind::UnexpectedEof.into())),
                 true => Ok(AcceptedConnection::Plain(Box::new(stream))),
             };
         }
@@ -117,7 +115,7 @@ impl PortTls {
             }
             Ok(Err((error, stream))) => {
                 // The handshake has failed either way, so a timeout here is ignored.
-                drop(timeout(LAST_WORD_LIMIT, last_word(stream)).await);
+                drop(timeout(DRAIN_LIMIT, drain(stream)).await);
                 Err(explain(error))
             }
         }
@@ -166,9 +164,9 @@ fn uris_of(chain: Option<&[CertificateDer<'_>]>) -> Vec<String> {
 
 /// Drains the stream so that the peer can read why it was refused. Closing a socket with unread bytes resets
 /// the connection, which can discard the alert.
-async fn last_word<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) {
+async fn drain<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) {
     drop(stream.shutdown().await);
-    let mut rest = (&mut stream).take(LAST_WORD_BYTES_MAX as u64);
+    let mut rest = (&mut stream).take(DRAIN_BYTES_MAX as u64);
     drop(tokio::io::copy(&mut rest, &mut tokio::io::sink()).await);
 }
 

@@ -215,12 +215,12 @@ fn braced(replacement: &str) -> String {
 fn written(name: &X509Name<'_>) -> Option<String> {
     let sets: Vec<_> = name.iter_rdn().collect();
     let mut text = String::new();
-    for (place, set) in sets.into_iter().rev().enumerate() {
-        if place > 0 {
+    for (index, set) in sets.into_iter().rev().enumerate() {
+        if index > 0 {
             text.push(',');
         }
-        for (place, attribute) in set.iter().enumerate() {
-            if place > 0 {
+        for (index, attribute) in set.iter().enumerate() {
+            if index > 0 {
                 text.push('+');
             }
             write_attribute(&mut text, attribute)?;
@@ -252,8 +252,8 @@ fn write_attribute(text: &mut String, attribute: &AttributeTypeAndValue<'_>) -> 
     text.push('=');
     let first = value.len() - value.trim_start_matches(' ').len();
     let last = value.trim_end_matches(' ').len();
-    for (place, character) in value.char_indices() {
-        let is_outer_space = place < first || place >= last;
+    for (index, character) in value.char_indices() {
+        let is_outer_space = index < first || index >= last;
         if is_outer_space || ",=+<>#;\"\\".contains(character) {
             text.push('\\');
         }

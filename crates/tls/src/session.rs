@@ -30,12 +30,12 @@ pub(crate) const PEER_IDENTITY_ALPN: &[u8] = b"floe-peer-identity";
 /// The clock and cryptography provider for TLS sessions. The process-wide default provider is not
 /// used, because another library could change it.
 #[derive(Clone)]
-pub(crate) struct Means {
+pub(crate) struct TlsProviders {
     pub(crate) provider: Arc<CryptoProvider>,
     time: Arc<dyn TimeProvider>,
 }
 
-impl Means {
+impl TlsProviders {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let mut provider = aws_lc_rs::default_provider();
         // Prefer AES-128, as browsers do, because it needs about a quarter fewer rounds than
@@ -76,12 +76,12 @@ fn with_versions<S: ConfigSide>(
 pub(crate) fn server(
     credentials: &Credentials,
     presenter: Arc<dyn ResolvesServerCert>,
-    means: &Means,
+    providers: &TlsProviders,
     asks_all: bool,
 ) -> Result<ServerConfig, String> {
     let verifier = match &credentials.authorities {
         Some(authorities) => {
-            let provider = Arc::clone(&means.provider);
+            let provider = Arc::clone(&providers.provider);
             let builder =
                 WebPkiClientVerifier::builder_with_provider(Arc::clone(authorities), provider);
             let builder = match asks_all {
@@ -92,8 +92,10 @@ pub(crate) fn server(
         }
         None => WebPkiClientVerifier::no_client_auth(),
     };
-    let builder =
-        ServerConfig::builder_with_details(Arc::clone(&means.provider), Arc::clone(&means.time));
+    let builder = ServerConfig::builder_with_details(
+        Arc::clone(&providers.provider),
+        Arc::clone(&providers.time),
+    );
     let mut config = with_versions(builder)
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(presenter);
@@ -107,10 +109,12 @@ pub(crate) fn server(
 pub(crate) fn client(
     authorities: Arc<RootCertStore>,
     shown: Option<&Credentials>,
-    means: &Means,
+    providers: &TlsProviders,
 ) -> ClientConfig {
-    let builder =
-        ClientConfig::builder_with_details(Arc::clone(&means.provider), Arc::clone(&means.time));
+    let builder = ClientConfig::builder_with_details(
+        Arc::clone(&providers.provider),
+        Arc::clone(&providers.time),
+    );
     let builder = with_versions(builder).with_root_certificates(authorities);
     showing(builder, shown)
 }
@@ -137,10 +141,10 @@ fn showing(
 pub(crate) fn to_node(
     authorities: Arc<RootCertStore>,
     own: &Credentials,
-    means: &Means,
+    providers: &TlsProviders,
 ) -> ClientConfig {
     showing(
-        trusting(vec![Trust::Authorities(authorities)], means),
+        trusting(vec![Trust::Authorities(authorities)], providers),
         Some(own),
     )
 }
@@ -154,7 +158,7 @@ pub(crate) fn for_console(
     authorities: Arc<RootCertStore>,
     own: &Credentials,
     has_peer_ca: bool,
-    means: &Means,
+    providers: &TlsProviders,
 ) -> ClientConfig {
     let mut chain = own.certified.cert.iter().cloned();
     let mut trust = vec![Trust::Authorities(authorities)];
@@ -162,7 +166,7 @@ pub(crate) fn for_console(
     let mut issuers = RootCertStore::empty();
     issuers.add_parsable_certificates(chain);
     trust.push(Trust::IssuersForHost(issuers));
-    let mut config = showing(trusting(trust, means), None);
+    let mut config = showing(trusting(trust, providers), None);
     if has_peer_ca {
         config.alpn_protocols = vec![PEER_IDENTITY_ALPN.to_vec()];
     }
@@ -170,14 +174,23 @@ pub(crate) fn for_console(
 }
 
 /// Builds the configuration of a client that trusts exactly one server certificate.
-pub(crate) fn to_holder_of(certificate: CertificateDer<'static>, means: &Means) -> ClientConfig {
-    showing(trusting(vec![Trust::Certificate(certificate)], means), None)
+pub(crate) fn to_holder_of(
+    certificate: CertificateDer<'static>,
+    providers: &TlsProviders,
+) -> ClientConfig {
+    showing(
+        trusting(vec![Trust::Certificate(certificate)], providers),
+        None,
+    )
 }
 
-fn trusting(any_of: Vec<Trust>, means: &Means) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    let provider = Arc::clone(&means.provider);
+fn trusting(
+    any_of: Vec<Trust>,
+    providers: &TlsProviders,
+) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    let provider = Arc::clone(&providers.provider);
     let builder =
-        ClientConfig::builder_with_details(Arc::clone(&provider), Arc::clone(&means.time));
+        ClientConfig::builder_with_details(Arc::clone(&provider), Arc::clone(&providers.time));
     with_versions(builder)
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(NodeVerifier { any_of, provider }))

@@ -13,7 +13,7 @@ use crate::{Error, ErrorKind};
 /// How long to wait for an unreachable coordinator. An election finishes within this time.
 const ELECTION: Duration = Duration::from_secs(3);
 /// The interval at which unreachable coordinators are polled.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The consumer groups of all coordinators that could be reached.
 #[derive(Clone, Debug)]
@@ -39,10 +39,10 @@ impl Admin {
         let deadline = clock.now() + limit;
         loop {
             let list = self.list_groups(limit).await?;
-            if list.silent.is_empty() || clock.now() + LOOK_AGAIN >= deadline {
+            if list.silent.is_empty() || clock.now() + POLL_INTERVAL >= deadline {
                 return Ok(list);
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -60,7 +60,9 @@ impl Admin {
                     answered.insert(node.node);
                     groups.extend(listed.into_iter().map(|group| (group.group.clone(), group)));
                 }
-                Err(error) => tracing::debug!(%error, node = %node.node, "failed to list the groups of a node"),
+                Err(error) => {
+                    tracing::debug!(%error, node = %node.node, "failed to list the groups of a node")
+                }
             }
         }
         let after = self.cluster().await?.coordinators;
@@ -146,14 +148,14 @@ impl Admin {
     ) -> Result<(), Error> {
         let group = stored_group(group)?;
         let mut to_commit = Vec::with_capacity(offsets.len());
-        for (place, offset) in offsets {
+        for (target, offset) in offsets {
             let layout = self
                 .client
-                .fresh_layout_of(&place.topic, false, self.timeout)
+                .fresh_layout_of(&target.topic, false, self.timeout)
                 .await?;
             to_commit.push((
                 CommittedOffset {
-                    key: layout.key(place.partition)?,
+                    key: layout.key(target.partition)?,
                     offset: *offset,
                     leader_epoch: LeaderEpoch(-1),
                 },

@@ -56,12 +56,12 @@ impl Admin {
         let asked = self
             .client
             .ask_newer(addr, "record_times", self.timeout, ask);
-        let told = asked.await?;
-        if told.len() != places.len() {
+        let found = asked.await?;
+        if found.len() != places.len() {
             return Err(Cause::Answer.into());
         }
         let time = |RecordTime { outcome, .. }| outcome.ok().flatten();
-        Ok(told.into_iter().map(time).collect())
+        Ok(found.into_iter().map(time).collect())
     }
 
     /// Returns the high watermarks of the given partitions, which may belong to different topics.
@@ -85,8 +85,8 @@ impl Admin {
             }
         };
         let control = &self.client.core.control;
-        let told = |ListedOffset { key, outcome }| Some((key, outcome.ok()??));
+        let found = |ListedOffset { key, outcome }| Some((key, outcome.ok()??));
         let asked = control.ask(addr, self.timeout, false, ask).await?;
-        Ok(asked.into_iter().filter_map(told).collect())
+        Ok(asked.into_iter().filter_map(found).collect())
     }
 }

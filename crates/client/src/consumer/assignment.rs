@@ -56,7 +56,7 @@ pub(super) struct HeldPartitions {
     pub(super) ahead_bytes: usize,
     errors: VecDeque<Error>,
     /// The partition and version of the message that the application is processing.
-    in_hand: Option<(PartitionKey, u64)>,
+    in_progress: Option<(PartitionKey, u64)>,
     waker: Option<Waker>,
     /// After this time the member may have been expelled. Each heartbeat response extends it.
     pub(super) lease_until: Duration,
@@ -78,7 +78,7 @@ impl HeldPartitions {
             turns: VecDeque::new(),
             ahead_bytes: 0,
             errors: VecDeque::new(),
-            in_hand: None,
+            in_progress: None,
             waker: None,
             lease_until,
             member_id,
@@ -128,17 +128,17 @@ impl HeldPartitions {
     }
 
     /// Stops returning messages from a partition, and discards its prefetched batches.
-    pub(super) fn quiet(&mut self, key: PartitionKey, quiet: impl FnOnce(&mut Partition)) {
+    pub(super) fn suspend(&mut self, key: PartitionKey, suspend: impl FnOnce(&mut Partition)) {
         let version = self.number();
         if let Some(partition) = self.partitions.get_mut(&key) {
             self.ahead_bytes -= partition.ahead_bytes;
             // Keep tracking the message in progress under the partition's new version.
-            if self.in_hand == Some((key, partition.version)) {
-                self.in_hand = Some((key, version));
+            if self.in_progress == Some((key, partition.version)) {
+                self.in_progress = Some((key, version));
             }
             partition.version = version;
             partition.rewind();
-            quiet(partition);
+            suspend(partition);
         }
     }
 
@@ -149,7 +149,7 @@ impl HeldPartitions {
     }
 
     /// Adds fetched batches to a partition's prefetch buffer.
-    pub(super) fn stock(&mut self, key: PartitionKey, batches: Vec<StampedBatch>) {
+    pub(super) fn buffer_batches(&mut self, key: PartitionKey, batches: Vec<StampedBatch>) {
         let Some(partition) = self.partitions.get_mut(&key) else {
             return;
         };
@@ -204,13 +204,13 @@ impl HeldPartitions {
     }
 
     /// Records that the application is now processing a message of this partition.
-    pub(super) fn hand_over(&mut self, key: PartitionKey, version: u64) {
-        self.in_hand = Some((key, version));
+    pub(super) fn mark_in_progress(&mut self, key: PartitionKey, version: u64) {
+        self.in_progress = Some((key, version));
     }
 
     /// Marks the message in progress as processed, and returns its partition.
     pub(super) fn finish(&mut self) -> Option<PartitionKey> {
-        let (key, version) = self.in_hand.take()?;
+        let (key, version) = self.in_progress.take()?;
         let partition = self.partitions.get_mut(&key)?;
         if partition.version == version {
             partition.processed = partition.position;
@@ -219,8 +219,9 @@ impl HeldPartitions {
     }
 
     /// Whether the application is processing a message of this partition.
-    pub(super) fn is_in_hand(&self, key: PartitionKey) -> bool {
-        self.in_hand.is_some_and(|(in_hand, _)| in_hand == key)
+    pub(super) fn is_in_progress(&self, key: PartitionKey) -> bool {
+        self.in_progress
+            .is_some_and(|(in_progress, _)| in_progress == key)
     }
 
     /// Builds a commit of these offsets, with a higher number than all earlier commits.

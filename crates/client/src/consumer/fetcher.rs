@@ -34,9 +34,9 @@ const PARTITION_BYTES_MAX: usize = 1 << 20;
 const SLOW_AFTER: Duration = Duration::from_millis(300);
 /// A fetch times out when it exceeds its long-poll time by this much.
 const ANSWER_SLACK: Duration = Duration::from_secs(5);
-const LOOK_SPACING: Duration = Duration::from_millis(50);
-const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
-const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+const OFFSET_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The fetcher's state.
 pub(super) struct Fetcher {
@@ -48,8 +48,8 @@ pub(super) struct Fetcher {
     events: FuturesUnordered<BoxFuture<'static, Event>>,
     /// Topics whose metadata must be refreshed.
     unknown: BTreeSet<TopicName>,
-    is_looking: bool,
-    look_not_before: Duration,
+    is_refreshing: bool,
+    refresh_not_before: Duration,
     /// For each topic that metadata responses omit, the time of the first such response.
     missing_since: BTreeMap<TopicName, Duration>,
     /// Rotates the order of partitions in a fetch, so that no partition is starved.
@@ -81,8 +81,8 @@ impl Fetcher {
             busy: BTreeMap::new(),
             events: FuturesUnordered::new(),
             unknown: BTreeSet::new(),
-            is_looking: false,
-            look_not_before: Duration::ZERO,
+            is_refreshing: false,
+            refresh_not_before: Duration::ZERO,
             missing_since: BTreeMap::new(),
             turn: 0,
             shared,
@@ -113,39 +113,39 @@ impl Fetcher {
     /// Starts all work that is due. Returns when to run again if no event arrives first.
     fn work(&mut self) -> Duration {
         let now = self.now();
-        let hungry_due = self.feed(now);
+        let fetch_due = self.start_fetches(now);
         let slow_due = self.watch_slow(now);
-        let mut due = hungry_due.min(slow_due);
-        if !self.unknown.is_empty() && !self.is_looking {
-            if now >= self.look_not_before {
-                self.look();
+        let mut due = fetch_due.min(slow_due);
+        if !self.unknown.is_empty() && !self.is_refreshing {
+            if now >= self.refresh_not_before {
+                self.start_refresh();
             } else {
-                due = due.min(self.look_not_before);
+                due = due.min(self.refresh_not_before);
             }
         }
         due
     }
 
     /// Starts a fetch or an offset lookup for every partition that needs one.
-    fn feed(&mut self, now: Duration) -> Duration {
+    fn start_fetches(&mut self, now: Duration) -> Duration {
         let shared = Arc::clone(&self.shared);
         let mut holding = shared.holding.lock();
         let mut due = Duration::MAX;
         let mut lookups: BTreeMap<TopicName, Vec<(PartitionKey, Start)>> = BTreeMap::new();
         let mut fetches: BTreeMap<NodeId, Vec<PartitionKey>> = BTreeMap::new();
-        let has_room = holding.ahead_bytes < shared.fetch.prefetch_bytes;
+        let has_budget = holding.ahead_bytes < shared.fetch.prefetch_bytes;
         for (key, partition) in &holding.partitions {
-            if !partition.is_hungry(now, PARTITION_BYTES_MAX) {
+            if !partition.needs_fetch(now, PARTITION_BYTES_MAX) {
                 if partition.not_before > now {
                     due = due.min(partition.not_before);
                 }
                 continue;
             }
             if let Some(start) = partition.look_up {
-                let places = lookups
+                let starts = lookups
                     .entry(TopicName::clone(&partition.topic))
                     .or_default();
-                places.push((*key, start));
+                starts.push((*key, start));
                 continue;
             }
             let leader = shared.client.core.layouts.leader(*key);
@@ -154,18 +154,18 @@ impl Fetcher {
                 continue;
             };
             let busy = self.busy.get(&node).copied().unwrap_or(0);
-            if has_room && busy < FETCHES_PER_NODE_MAX {
+            if has_budget && busy < FETCHES_PER_NODE_MAX {
                 fetches.entry(node).or_default().push(*key);
             }
         }
-        for (topic, places) in lookups {
+        for (topic, starts) in lookups {
             let id = holding.number();
-            for (key, _) in &places {
+            for (key, _) in &starts {
                 if let Some(partition) = holding.partitions.get_mut(key) {
                     partition.asked = Some(id);
                 }
             }
-            self.start_lookup(id, topic, places);
+            self.start_lookup(id, topic, starts);
         }
         for (node, keys) in fetches {
             self.start_fetch(&mut holding, node, keys, now);
@@ -242,13 +242,15 @@ impl Fetcher {
         self.events.push(send.boxed());
     }
 
-    fn start_lookup(&mut self, id: u64, topic: TopicName, places: Vec<(PartitionKey, Start)>) {
+    fn start_lookup(&mut self, id: u64, topic: TopicName, starts: Vec<(PartitionKey, Start)>) {
         let client = self.shared.client.clone();
         let send = async move {
-            let outcome = client.begin_offsets(&topic, &places, LOOK_UP_TIMEOUT).await;
+            let outcome = client
+                .begin_offsets(&topic, &starts, OFFSET_LOOKUP_TIMEOUT)
+                .await;
             Event::LookedUp(
                 id,
-                places.into_iter().map(|(key, _)| key).collect(),
+                starts.into_iter().map(|(key, _)| key).collect(),
                 outcome,
             )
         };
@@ -279,15 +281,15 @@ impl Fetcher {
         due.min(now + SLOW_AFTER / 2)
     }
 
-    fn look(&mut self) {
-        self.is_looking = true;
+    fn start_refresh(&mut self) {
+        self.is_refreshing = true;
         let topics: Vec<TopicName> = std::mem::take(&mut self.unknown).into_iter().collect();
         let client = self.shared.client.clone();
-        let look = async move {
-            let outcome = client.refresh(&topics, false, LOOK_TIMEOUT).await;
+        let refresh = async move {
+            let outcome = client.refresh(&topics, false, REFRESH_TIMEOUT).await;
             Event::Layout(topics, outcome)
         };
-        self.events.push(look.boxed());
+        self.events.push(refresh.boxed());
     }
 
     fn now(&self) -> Duration {

@@ -109,9 +109,9 @@ impl Membership {
             }
             return;
         }
-        self.give_up_finished(now).await;
-        let is_nudged = self.shared.take_nudge();
-        if is_nudged || self.now() >= self.beat_due {
+        self.release_revoked(now).await;
+        let is_heartbeat_requested = self.shared.take_heartbeat_request();
+        if is_heartbeat_requested || self.now() >= self.beat_due {
             self.beat().await;
         }
         if let Some(interval) = self.group().auto_commit
@@ -125,7 +125,7 @@ impl Membership {
     }
 
     async fn enter(&mut self, timeout: Duration) -> Result<(), Error> {
-        self.sign_off_former(timeout).await?;
+        self.leave_under_former_id(timeout).await?;
         self.has_asked = true;
         let group = self.group();
         let ask = |call: Call| {
@@ -181,8 +181,8 @@ impl Membership {
         match outcome {
             Ok(reply) => {
                 let assigned: BTreeSet<_> = reply.assigned.iter().map(|one| one.key).collect();
-                let owes = request.held.iter().any(|key| !assigned.contains(key));
-                self.lease.renew(sent_at, owes);
+                let holds_revoked = request.held.iter().any(|key| !assigned.contains(key));
+                self.lease.renew(sent_at, holds_revoked);
                 let reading_end = self.lease.reading_end();
                 self.shared.holding.lock().renew_lease(reading_end);
                 let pause = if reply.rebalancing {
@@ -245,7 +245,7 @@ impl Membership {
                         }
                     }
                     None if !self.leaving.contains_key(key) => {
-                        holding.quiet(*key, |partition| partition.is_revoked = true);
+                        holding.suspend(*key, |partition| partition.is_revoked = true);
                         let patience = self.group().rebalance_timeout / 2;
                         self.leaving.insert(*key, now + patience);
                     }
@@ -260,16 +260,16 @@ impl Membership {
             lost
         };
         if !lost.is_empty() {
-            self.shared.tell(RebalanceEvent::Lost(lost));
+            self.shared.publish(RebalanceEvent::Lost(lost));
         }
         self.shared.fetch_wake.notify_one();
-        let is_smaller = self.give_up_finished(now).await;
-        let is_larger = !wanted.is_empty() && self.take_up(wanted).await;
+        let is_smaller = self.release_revoked(now).await;
+        let is_larger = !wanted.is_empty() && self.start_assigned(wanted).await;
         is_smaller || is_larger
     }
 
     /// Commits and releases the revoked partitions whose last message has been processed.
-    async fn give_up_finished(&mut self, now: Duration) -> bool {
+    async fn release_revoked(&mut self, now: Duration) -> bool {
         let commits = self.group().auto_commit.is_some();
         let finished: Vec<PartitionKey> = {
             let holding = self.shared.holding.lock();
@@ -277,7 +277,7 @@ impl Membership {
             {
                 None => true,
                 Some(_) if now >= due => true,
-                Some(_) if holding.is_in_hand(key) => false,
+                Some(_) if holding.is_in_progress(key) => false,
                 // Without auto-commit, give the application time to commit.
                 Some(partition) => commits || !partition.has_uncommitted(),
             };
@@ -307,13 +307,13 @@ impl Membership {
         let names = self.shared.holding.lock().lose(&finished);
         self.beat_due = self.now();
         if !names.is_empty() {
-            self.shared.tell(RebalanceEvent::Revoked(names));
+            self.shared.publish(RebalanceEvent::Revoked(names));
         }
         true
     }
 
     /// Starts reading newly assigned partitions from their committed offsets.
-    async fn take_up(
+    async fn start_assigned(
         &mut self,
         wanted: Vec<(floe_model::TopicName, PartitionKey, FencingToken)>,
     ) -> bool {
@@ -351,7 +351,7 @@ impl Membership {
         }
         drop(holding);
         self.shared.fetch_wake.notify_one();
-        self.shared.tell(RebalanceEvent::Assigned(names));
+        self.shared.publish(RebalanceEvent::Assigned(names));
         true
     }
 
@@ -361,7 +361,7 @@ impl Membership {
         if let Err(error) = self.shared.commit_each(commit, timeout).await {
             tracing::warn!(%error, group = %self.group().coordinator.group, "offset commit failed");
             if error.kind() == ErrorKind::Fenced {
-                self.shared.nudge();
+                self.shared.request_heartbeat();
             }
         }
     }
@@ -374,8 +374,8 @@ impl Membership {
             let commit = self.shared.holding.lock().commit_processed(|_| true);
             outcome = self.shared.commit_each(commit, LEAVE_TIMEOUT).await;
             let mut holding = self.shared.holding.lock();
-            holding.forget_made_up();
-            outcome = outcome.and(holding.tell_lost());
+            holding.clear_committed_losses();
+            outcome = outcome.and(holding.report_lost());
         }
         if !self.is_member {
             // A join may still be in flight, so try to leave anyway. If that fails, the session
@@ -383,17 +383,17 @@ impl Membership {
             let own_id = self.shared.holding.lock().member_id.clone();
             let own_id = self.has_asked.then_some(own_id);
             let ids = self.former_id.take().into_iter().chain(own_id);
-            join_all(ids.map(|id| self.sign_off(id, LEAVE_TIMEOUT))).await;
+            join_all(ids.map(|id| self.leave_group_as(id, LEAVE_TIMEOUT))).await;
             return outcome;
         }
         let member_id = self.shared.holding.lock().member_id.clone();
-        outcome.and(self.sign_off(member_id, LEAVE_TIMEOUT).await)
+        outcome.and(self.leave_group_as(member_id, LEAVE_TIMEOUT).await)
     }
 
     /// Leaves the group under this member's former id, so that its partitions are reassigned at once.
-    async fn sign_off_former(&mut self, timeout: Duration) -> Result<(), Error> {
+    async fn leave_under_former_id(&mut self, timeout: Duration) -> Result<(), Error> {
         if let Some(former_id) = self.former_id.clone() {
-            self.sign_off(former_id, timeout).await?;
+            self.leave_group_as(former_id, timeout).await?;
             self.former_id = None;
         }
         Ok(())
@@ -401,7 +401,7 @@ impl Membership {
 
     /// Removes a member from the group. A static member stays, so that it keeps its partitions
     /// across a restart.
-    async fn sign_off(&self, member_id: String, timeout: Duration) -> Result<(), Error> {
+    async fn leave_group_as(&self, member_id: String, timeout: Duration) -> Result<(), Error> {
         if self.group().instance_id.is_some() {
             return Ok(());
         }

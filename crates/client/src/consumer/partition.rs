@@ -168,7 +168,7 @@ impl Partition {
     }
 
     /// Whether this partition is ready for a fetch or an offset lookup.
-    pub(super) fn is_hungry(&self, now: Duration, ahead_bytes_max: usize) -> bool {
+    pub(super) fn needs_fetch(&self, now: Duration, ahead_bytes_max: usize) -> bool {
         self.is_readable()
             && !self.is_stuck
             && self.asked.is_none()

@@ -30,7 +30,7 @@ pub(super) struct ConsumerCore {
     /// Wakes the membership task when the state changes.
     pub(super) member_wake: Notify,
     /// Whether the membership task must send a heartbeat immediately.
-    is_nudged: AtomicBool,
+    is_heartbeat_requested: AtomicBool,
     pub(super) events: broadcast::Sender<RebalanceEvent>,
     pub(super) stop: CancellationToken,
 }
@@ -81,7 +81,7 @@ impl ConsumerCore {
             holding: Mutex::new(HeldPartitions::new(member_id, lease_until)),
             fetch_wake: Notify::new(),
             member_wake: Notify::new(),
-            is_nudged: AtomicBool::new(false),
+            is_heartbeat_requested: AtomicBool::new(false),
             events: broadcast::Sender::new(super::events::EVENTS_KEPT),
             stop: CancellationToken::new(),
         }
@@ -92,17 +92,17 @@ impl ConsumerCore {
     }
 
     /// Makes the membership task send a heartbeat immediately.
-    pub(super) fn nudge(&self) {
-        self.is_nudged.store(true, Ordering::Relaxed);
+    pub(super) fn request_heartbeat(&self) {
+        self.is_heartbeat_requested.store(true, Ordering::Relaxed);
         self.member_wake.notify_one();
     }
 
-    pub(super) fn take_nudge(&self) -> bool {
-        self.is_nudged.swap(false, Ordering::Relaxed)
+    pub(super) fn take_heartbeat_request(&self) -> bool {
+        self.is_heartbeat_requested.swap(false, Ordering::Relaxed)
     }
 
     /// Publishes a rebalance event to all subscribers.
-    pub(super) fn tell(&self, event: RebalanceEvent) {
+    pub(super) fn publish(&self, event: RebalanceEvent) {
         tracing::debug!(?event, "rebalance");
         // The send fails only if there are no subscribers.
         drop(self.events.send(event));
@@ -113,9 +113,9 @@ impl ConsumerCore {
         let names = self.holding.lock().lose(&[key]);
         if !names.is_empty() {
             tracing::warn!(%error, partition = %names[0], "the partition was reassigned to another member");
-            self.tell(RebalanceEvent::Lost(names));
+            self.publish(RebalanceEvent::Lost(names));
         }
-        self.nudge();
+        self.request_heartbeat();
     }
 
     /// Drops all partitions, because this consumer is no longer a member of the group.
@@ -126,7 +126,7 @@ impl ConsumerCore {
             holding.lose(&keys)
         };
         if !names.is_empty() {
-            self.tell(RebalanceEvent::Lost(names));
+            self.publish(RebalanceEvent::Lost(names));
         }
     }
 

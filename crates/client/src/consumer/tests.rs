@@ -13,7 +13,7 @@ use super::*;
 use crate::client::Core;
 use crate::connection::{Connections, Dialler};
 use crate::layout::Layouts;
-use crate::routing::NewerQuestions;
+use crate::routing::NewerRequests;
 use crate::{Client, ErrorKind};
 
 pub(super) const ORDERS: PartitionKey = PartitionKey {
@@ -27,7 +27,7 @@ pub(super) fn member(auto_commit: Option<Duration>) -> Arc<ConsumerCore> {
     let dialler = Arc::new(Dialler::new(env.clone(), None));
     let core = Core {
         control: Connections::new(Arc::clone(&dialler)),
-        newer: NewerQuestions::new(Arc::clone(&dialler)),
+        newer: NewerRequests::new(Arc::clone(&dialler)),
         seeds: Vec::new(),
         layouts: Layouts::default(),
         retries: AtomicU64::new(0),
@@ -89,7 +89,11 @@ pub(super) fn batches(offset: i64, count: i64) -> Vec<StampedBatch> {
 
 async fn read(consumer: &mut Consumer, offset: i64, count: i64) {
     let batches = batches(offset, count);
-    consumer.shared.holding.lock().stock(ORDERS, batches);
+    consumer
+        .shared
+        .holding
+        .lock()
+        .buffer_batches(ORDERS, batches);
     for offset in offset..offset + count {
         let message = consumer.next().await.unwrap().unwrap();
         assert_eq!(message.offset, Offset(offset));
@@ -138,7 +142,7 @@ async fn a_batch_that_cannot_be_decoded_takes_no_memory_from_the_others() {
     let mut bytes = batches[0].to_bytes().to_vec();
     *bytes.last_mut().unwrap() ^= 1;
     batches[0] = StampedBatch::split(bytes.into()).unwrap();
-    shared.holding.lock().stock(ORDERS, batches);
+    shared.holding.lock().buffer_batches(ORDERS, batches);
     let error = consumer.next().await.unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Corrupt);
     assert_eq!(shared.holding.lock().ahead_bytes, 0);

@@ -19,7 +19,7 @@ use floe_env::Rng;
 use floe_model::PartitionIndex;
 use floe_record::{BatchBuilder, Compression};
 
-pub(super) use self::ready::Offered;
+pub(super) use self::ready::ReadyPartition;
 use super::delivery::{BatchSlot, Delivery};
 use super::undelivered::FailedBatches;
 use crate::error::Cause;
@@ -109,7 +109,7 @@ impl Buffers {
             stopped: BTreeMap::new(),
             failed: FailedBatches::default(),
         };
-        buffers.stick_elsewhere();
+        buffers.switch_sticky_partition();
         buffers
     }
 
@@ -123,13 +123,13 @@ impl Buffers {
         let mut stranded = Vec::new();
         for partition in partition_count..self.partition_count() {
             self.unlist(partition);
-            stranded.extend(self.queues[place_of(partition)].batches.drain(..));
+            stranded.extend(self.queues[index_of(partition)].batches.drain(..));
         }
         self.queues
-            .resize_with(place_of(partition_count), Queue::default);
+            .resize_with(index_of(partition_count), Queue::default);
         if self.sticky >= partition_count {
             self.sticky = 0;
-            self.stick_elsewhere();
+            self.switch_sticky_partition();
         }
         stranded
     }
@@ -158,8 +158,8 @@ impl Buffers {
             headers: record.headers,
         };
         let size_bytes = record.size_bytes_max();
-        let place = place_of(partition);
-        let opens = self.queues[place].batches.back().is_none_or(|batch| {
+        let position = index_of(partition);
+        let opens = self.queues[position].batches.back().is_none_or(|batch| {
             batch.is_full
                 || batch.builder.size_bytes() + size_bytes > self.batch_bytes
                 || called_at > batch.called_at + self.call_span
@@ -167,7 +167,7 @@ impl Buffers {
         if opens {
             self.open(partition, called_at, now());
         }
-        let queue = &mut self.queues[place];
+        let queue = &mut self.queues[position];
         let batch = queue.batches.back_mut().expect("a batch is open");
         let index = batch.builder.record_count();
         batch.builder.push(&record);
@@ -179,7 +179,7 @@ impl Buffers {
             self.full.insert(partition);
         }
         if is_full && partition == self.sticky {
-            self.stick_elsewhere();
+            self.switch_sticky_partition();
         }
         self.pending_records += 1;
         let expires_first = called_at < self.oldest_call;
@@ -197,7 +197,7 @@ impl Buffers {
         bytes_max: usize,
     ) -> Vec<OpenBatch> {
         self.unlist(partition.0);
-        let Some(queue) = self.queues.get_mut(place_of(partition.0)) else {
+        let Some(queue) = self.queues.get_mut(index_of(partition.0)) else {
             return Vec::new();
         };
         queue.is_held = true;
@@ -212,14 +212,14 @@ impl Buffers {
         }
         let is_empty = queue.batches.is_empty();
         if is_empty && partition.0 == self.sticky {
-            self.stick_elsewhere();
+            self.switch_sticky_partition();
         }
         taken
     }
 
     /// Ends the hold on a partition, so that it can be listed as ready again.
     pub(super) fn release(&mut self, partition: PartitionIndex) {
-        if let Some(queue) = self.queues.get_mut(place_of(partition.0)) {
+        if let Some(queue) = self.queues.get_mut(index_of(partition.0)) {
             queue.is_held = false;
             self.list(partition.0);
         }
@@ -231,7 +231,7 @@ impl Buffers {
         let mut taken = Vec::new();
         for partition in 0..self.partition_count() {
             self.unlist(partition);
-            let queue = &mut self.queues[place_of(partition)].batches;
+            let queue = &mut self.queues[index_of(partition)].batches;
             while queue
                 .front()
                 .is_some_and(|batch| batch.called_at <= called_by)
@@ -261,7 +261,7 @@ impl Buffers {
     /// far is then in a batch with a lower number.
     pub(super) fn close_batches(&mut self) -> u64 {
         for partition in 0..self.partition_count() {
-            let queue = &mut self.queues[place_of(partition)];
+            let queue = &mut self.queues[index_of(partition)];
             if let Some(batch) = queue.batches.back_mut() {
                 batch.is_full = true;
                 if !queue.is_held {
@@ -290,7 +290,7 @@ impl Buffers {
     }
 
     fn open(&mut self, partition: u32, called_at: Duration, now: Duration) {
-        let queue = &mut self.queues[place_of(partition)];
+        let queue = &mut self.queues[index_of(partition)];
         if let Some(previous) = queue.batches.back_mut() {
             previous.is_full = true;
         }
@@ -309,7 +309,7 @@ impl Buffers {
     }
 
     /// Picks another random partition for records without a key.
-    fn stick_elsewhere(&mut self) {
+    fn switch_sticky_partition(&mut self) {
         let count = u64::from(self.partition_count());
         if count > 1 {
             let step = 1 + self.rng.below(count - 1);
@@ -319,7 +319,7 @@ impl Buffers {
     }
 }
 
-fn place_of(partition: u32) -> usize {
+fn index_of(partition: u32) -> usize {
     usize::try_from(partition).unwrap_or(usize::MAX)
 }
 

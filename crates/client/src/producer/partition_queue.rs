@@ -80,7 +80,7 @@ pub(super) struct RefreshNeeds {
 
 /// One partition's batches in sequence.
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct PartitionQueue {
     compression: Compression,
     identity: Option<ProducerIdentity>,
     /// A producer identity whose sequence has a gap, so this partition must not use it again.
@@ -100,7 +100,7 @@ pub(super) struct Lane {
     last_error: Option<Error>,
 }
 
-impl Lane {
+impl PartitionQueue {
     pub(super) fn new(compression: Compression) -> Self {
         Self {
             compression,
@@ -257,9 +257,9 @@ impl Lane {
         self.sent_count = 0;
         self.rest();
         let unknown = Offset(-1);
-        let settle = |(place, sealed)| SettledBatch {
+        let settle = |(index, sealed)| SettledBatch {
             sealed,
-            outcome: Ok(base_offsets.get(place).copied().unwrap_or(unknown)),
+            outcome: Ok(base_offsets.get(index).copied().unwrap_or(unknown)),
         };
         sent.into_iter().enumerate().map(settle).collect()
     }

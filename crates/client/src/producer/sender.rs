@@ -25,7 +25,7 @@ use futures::stream::FuturesUnordered;
 
 use self::plan::Draft;
 use super::ProducerCore;
-use super::partition_queue::Lane;
+use super::partition_queue::PartitionQueue;
 use crate::connection::Connections;
 use crate::error::Cause;
 use crate::layout::Layout;
@@ -33,7 +33,7 @@ use crate::routing::Call;
 use crate::{Error, ErrorKind};
 
 /// The minimum interval between two metadata refreshes.
-const LOOK_SPACING: Duration = Duration::from_millis(50);
+const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// Metadata of this age is refreshed, to discover new partitions.
 const LAYOUT_AGE_MAX: Duration = Duration::from_secs(60);
 /// How long a node may work on a produce request. The request is retried after that.
@@ -51,7 +51,7 @@ pub(super) struct Sender {
     /// The current producer id and epoch. `None` unless `acks` is quorum, which idempotence
     /// requires.
     identity: Option<ProducerIdentity>,
-    lanes: BTreeMap<PartitionIndex, Lane>,
+    queues: BTreeMap<PartitionIndex, PartitionQueue>,
     /// Partitions with sealed batches and no request in flight.
     again: BTreeSet<PartitionIndex>,
     requests: BTreeMap<u64, Request>,
@@ -59,10 +59,10 @@ pub(super) struct Sender {
     /// Requests in flight by node.
     busy: BTreeMap<NodeId, usize>,
     events: FuturesUnordered<BoxFuture<'static, Event>>,
-    is_looking: bool,
+    is_refreshing: bool,
     wants_layout: bool,
-    look_not_before: Duration,
-    looked_at: Duration,
+    refresh_not_before: Duration,
+    refreshed_at: Duration,
     is_fetching_identity: bool,
     wants_identity: bool,
 }
@@ -88,19 +88,19 @@ impl Sender {
         let core = &shared.client.core;
         Self {
             connections: Connections::new(Arc::clone(&core.dialler)),
-            looked_at: core.env.clock.now(),
+            refreshed_at: core.env.clock.now(),
             leaders: layout.leaders(),
             layout,
             identity,
-            lanes: BTreeMap::new(),
+            queues: BTreeMap::new(),
             again: BTreeSet::new(),
             requests: BTreeMap::new(),
             next_request: 0,
             busy: BTreeMap::new(),
             events: FuturesUnordered::new(),
-            is_looking: false,
+            is_refreshing: false,
             wants_layout: false,
-            look_not_before: Duration::ZERO,
+            refresh_not_before: Duration::ZERO,
             is_fetching_identity: false,
             wants_identity: false,
             shared,
@@ -138,15 +138,15 @@ impl Sender {
         self.fail_stopped();
         let mut due = self.send_ready(now);
         due = due.min(self.watch_slow(now));
-        if !self.is_looking {
-            let stale_at = self.looked_at + LAYOUT_AGE_MAX;
+        if !self.is_refreshing {
+            let stale_at = self.refreshed_at + LAYOUT_AGE_MAX;
             self.wants_layout |= now >= stale_at;
             if !self.wants_layout {
                 due = due.min(stale_at);
-            } else if now >= self.look_not_before {
-                self.look();
+            } else if now >= self.refresh_not_before {
+                self.start_refresh();
             } else {
-                due = due.min(self.look_not_before);
+                due = due.min(self.refresh_not_before);
             }
         }
         if self.wants_identity && !self.is_fetching_identity {
@@ -160,15 +160,17 @@ impl Sender {
         match event {
             Event::Answered(id, outcome) => self.answered(id, outcome, now),
             Event::Layout(outcome) => {
-                self.is_looking = false;
-                self.look_not_before = now + LOOK_SPACING;
-                self.looked_at = now;
+                self.is_refreshing = false;
+                self.refresh_not_before = now + REFRESH_INTERVAL_MIN;
+                self.refreshed_at = now;
                 match outcome {
                     Ok(layout) => self.take_layout(layout, now),
                     Err(error) if error.kind() == ErrorKind::NotFound => {
                         // The topic was deleted with all its records, so no batch has an unknown
                         // outcome.
-                        self.lanes.values_mut().for_each(Lane::start_anew);
+                        self.queues
+                            .values_mut()
+                            .for_each(PartitionQueue::start_anew);
                         self.give_up(&error);
                     }
                     // A partition that still needs the metadata triggers another refresh.

@@ -67,8 +67,9 @@ impl FailedBatches {
             && let Some(FailedBatch { sealed, .. }) = self.batches.pop_front()
         {
             self.bytes -= sealed.batch.len();
-            let untold = (0..sealed.record_count).filter(|&index| !sealed.slot.was_reported(index));
-            self.forgotten += untold.count() as u64;
+            let unreported =
+                (0..sealed.record_count).filter(|&index| !sealed.slot.was_reported(index));
+            self.forgotten += unreported.count() as u64;
         }
     }
 

@@ -14,7 +14,7 @@ const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_LONGEST: Duration = Duration::from_millis(500);
 
 /// Attempts at one request.
-pub(crate) struct Tries<'a> {
+pub(crate) struct RetryState<'a> {
     client: &'a Client,
     timeout: Duration,
     deadline: Duration,
@@ -25,7 +25,7 @@ pub(crate) struct Tries<'a> {
     pub(crate) is_unsure: bool,
 }
 
-impl<'a> Tries<'a> {
+impl<'a> RetryState<'a> {
     pub(crate) fn new(client: &'a Client, timeout: Duration) -> Self {
         Self {
             client,

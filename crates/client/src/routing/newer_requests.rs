@@ -13,7 +13,7 @@ use floe_rpc::Failure;
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 
-use super::{ATTEMPT_TIMEOUT, Call, Tries, is_final, is_unreachable};
+use super::{ATTEMPT_TIMEOUT, Call, RetryState, is_final, is_unreachable};
 use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
 use crate::{AccessFault, Client, Error};
@@ -22,13 +22,13 @@ use crate::{AccessFault, Client, Error};
 const OLDER_FOR: Duration = Duration::from_secs(30);
 
 /// The connections and state for requests that older releases do not support.
-pub(crate) struct NewerQuestions {
+pub(crate) struct NewerRequests {
     connections: Connections,
     /// For each node and unsupported method, the time until which the method is not sent again.
     older_until: Mutex<BTreeMap<(String, &'static str), Duration>>,
 }
 
-impl NewerQuestions {
+impl NewerRequests {
     pub(crate) fn new(dialler: Arc<Dialler>) -> Self {
         Self {
             connections: Connections::new(dialler),
@@ -49,18 +49,18 @@ impl Client {
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        let mut tries = Tries::new(self, timeout);
+        let mut retry = RetryState::new(self, timeout);
         loop {
-            let error = match self.round(&mut tries, attempt_timeout, &mut ask).await {
+            let error = match self.round(&mut retry, attempt_timeout, &mut ask).await {
                 Err(error) if !is_final(&error) => error,
                 outcome => return outcome,
             };
             if matches!(error.cause(), Cause::ConnectionLost { .. })
-                && let Some(older) = Box::pin(self.only_older_builds(tries.left())).await
+                && let Some(older) = Box::pin(self.only_older_builds(retry.left())).await
             {
                 return Err(older);
             }
-            tries.pause(error).await?;
+            retry.pause(error).await?;
         }
     }
 
@@ -86,18 +86,18 @@ impl Client {
     pub(crate) async fn ask_newer<T, F>(
         &self,
         addr: &str,
-        question: &'static str,
+        method: &'static str,
         timeout: Duration,
         mut ask: impl FnMut(Call) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        let NewerQuestions {
+        let NewerRequests {
             connections,
             older_until,
         } = &self.core.newer;
-        let known = (addr.to_owned(), question);
+        let known = (addr.to_owned(), method);
         let older = || {
             Error::from(Cause::OlderBuild {
                 addr: addr.to_owned(),

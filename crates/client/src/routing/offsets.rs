@@ -9,7 +9,7 @@ use floe_rpc::{
     PartitionKey,
 };
 
-use super::{ATTEMPT_TIMEOUT, Call, Coordinator, Tries, is_final};
+use super::{ATTEMPT_TIMEOUT, Call, Coordinator, RetryState, is_final};
 use crate::consumer::Start;
 use crate::error::Cause;
 use crate::{Client, Error};
@@ -20,12 +20,12 @@ impl Client {
     pub(crate) async fn list_offsets(
         &self,
         topic: &TopicName,
-        places: &[(PartitionKey, Start)],
+        starts: &[(PartitionKey, Start)],
         timeout: Duration,
     ) -> Result<BTreeMap<PartitionKey, Option<Offset>>, Error> {
         let mut found = BTreeMap::new();
         let mut wanted = BTreeMap::new();
-        for (key, start) in places {
+        for (key, start) in starts {
             match start {
                 Start::Offset(offset) => drop(found.insert(*key, Some(*offset))),
                 Start::Start => drop(wanted.insert(*key, OffsetAt::Start)),
@@ -33,10 +33,10 @@ impl Client {
                 Start::Timestamp(ms) => drop(wanted.insert(*key, OffsetAt::Timestamp(*ms))),
             }
         }
-        let mut tries = Tries::new(self, timeout);
+        let mut retry = RetryState::new(self, timeout);
         while !wanted.is_empty() {
             let Err(error) = self
-                .list_once(topic, &mut wanted, &mut found, tries.left())
+                .list_once(topic, &mut wanted, &mut found, retry.left())
                 .await
             else {
                 continue;
@@ -44,9 +44,9 @@ impl Client {
             if is_final(&error) && error.code() != Some(ErrorCode::UnknownTopicOrPartition) {
                 return Err(error);
             }
-            tries.pause(error).await?;
+            retry.pause(error).await?;
             // Fail if the topic was deleted. Any other failure recurs in the next attempt.
-            match self.fresh_layout_of(topic, false, tries.left()).await {
+            match self.fresh_layout_of(topic, false, retry.left()).await {
                 Err(error) if is_final(&error) => return Err(error),
                 // The topic was recreated, so the wanted partitions no longer exist.
                 Ok(layout) if wanted.keys().any(|key| key.topic_id != layout.topic_id) => {
@@ -64,16 +64,16 @@ impl Client {
     pub(crate) async fn begin_offsets(
         &self,
         topic: &TopicName,
-        places: &[(PartitionKey, Start)],
+        starts: &[(PartitionKey, Start)],
         timeout: Duration,
     ) -> Result<BTreeMap<PartitionKey, Offset>, Error> {
-        let by_time = places
+        let by_time = starts
             .iter()
             .filter(|(_, start)| matches!(start, Start::Timestamp(_)));
         let ends: Vec<_> = by_time.map(|(key, _)| (*key, Start::End)).collect();
         // Look up the ends first, so that no record appended between the two lookups is skipped.
         let ends = self.list_offsets(topic, &ends, timeout).await?;
-        let found = self.list_offsets(topic, places, timeout).await?;
+        let found = self.list_offsets(topic, starts, timeout).await?;
         let or_end = |(key, offset): (_, Option<Offset>)| {
             Some((key, offset.or_else(|| ends.get(&key).copied()?)?))
         };

@@ -8,7 +8,7 @@ use floe_rpc::{Topics, TopicsRequest};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
-use super::{ATTEMPT_TIMEOUT, Call, Tries};
+use super::{ATTEMPT_TIMEOUT, Call, RetryState};
 use crate::error::{Attempt, Cause};
 use crate::layout::Layout;
 use crate::{Client, Error};
@@ -106,11 +106,11 @@ impl Client {
         auto_create: bool,
         timeout: Duration,
     ) -> Result<Arc<Layout>, Error> {
-        let mut tries = Tries::new(self, timeout);
+        let mut retry = RetryState::new(self, timeout);
         let news_due = self.core.env.clock.now() + NEWS_DELAY.min(timeout / 2);
         loop {
             let names = std::slice::from_ref(topic);
-            let error = match self.refresh(names, auto_create, tries.left()).await {
+            let error = match self.refresh(names, auto_create, retry.left()).await {
                 Ok(answer) if answer.topics.iter().any(|info| info.name == *topic) => {
                     if let Some(layout) = self.core.layouts.topic(topic) {
                         return Ok(layout);
@@ -131,7 +131,7 @@ impl Client {
                 Err(error) if super::is_final(&error) => return Err(error.in_topic(topic)),
                 Err(error) => error,
             };
-            tries
+            retry
                 .pause(error)
                 .await
                 .map_err(|error| error.in_topic(topic).at_step("looking up its partitions"))?;

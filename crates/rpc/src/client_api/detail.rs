@@ -78,7 +78,9 @@ pub enum FailureDetail {
         choices: Excerpt,
     },
     /// The replication factor is zero, or higher than the cluster can provide.
-    #[error("the replication factor is {given}, but must be between 1 and {max}: each replica needs its own node")]
+    #[error(
+        "the replication factor is {given}, but must be between 1 and {max}: each replica needs its own node"
+    )]
     Replication {
         /// The requested replication factor.
         given: u32,
@@ -124,7 +126,9 @@ pub enum FailureDetail {
         members: u32,
     },
     /// The node's memory budget for produce requests is exhausted.
-    #[error("produce requests are using {in_use_bytes} of the node's {limit_bytes} bytes of produce memory")]
+    #[error(
+        "produce requests are using {in_use_bytes} of the node's {limit_bytes} bytes of produce memory"
+    )]
     ProduceInProgress {
         /// The bytes in use.
         in_use_bytes: u64,

@@ -35,7 +35,7 @@ const SETTLED_AFTER: Duration = Duration::from_secs(1);
 const ELSEWHERE_AFTER: Duration = Duration::from_millis(500);
 
 /// One connection of a link.
-pub(crate) struct Line {
+pub(crate) struct LinkConnection {
     channel: Channel,
     status: watch::Sender<Status>,
     state: watch::Sender<LinkState>,
@@ -56,7 +56,7 @@ enum Status {
     Down(LinkError),
 }
 
-impl Line {
+impl LinkConnection {
     pub(crate) fn new(channel: Channel) -> Self {
         let status = match channel {
             Channel::Control => Status::Dialling,
@@ -111,7 +111,7 @@ impl Line {
             () = stop.cancelled() => {}
             () = self.keep_on(env, me, target) => {}
         }
-        self.fell(LinkError::Down);
+        self.mark_down(LinkError::Down);
     }
 
     async fn keep_on(&self, env: &Env, me: &watch::Receiver<PeerIdentity>, target: &PeerTarget) {
@@ -132,10 +132,10 @@ impl Line {
                 }
                 Ok(()) => {
                     failing_since = None;
-                    self.fell(LinkError::Down);
+                    self.mark_down(LinkError::Down);
                 }
                 Err(error) => {
-                    self.fell(error);
+                    self.mark_down(error);
                     let since = *failing_since.get_or_insert(started);
                     let failing = env.clock.now().saturating_sub(since);
                     is_elsewhere = !is_elsewhere && failing >= ELSEWHERE_AFTER;
@@ -175,10 +175,10 @@ impl Line {
         let (stream, identity) = match dialled {
             Ok((stream, identity)) => match check(&me, target.node_id, disk, &identity) {
                 Ok(()) => (stream, identity),
-                Err(refusal) => return Err(self.turned_away(target.node_id, refusal)),
+                Err(refusal) => return Err(self.handshake_refused(target.node_id, refusal)),
             },
             Err(ConnectError::Refused(refusal)) => {
-                return Err(self.turned_away(target.node_id, refusal));
+                return Err(self.handshake_refused(target.node_id, refusal));
             }
             Err(ConnectError::ConnectionRefused) => {
                 self.state.send_replace(LinkState::Down {
@@ -191,7 +191,7 @@ impl Line {
                 if !matches!(error, TlsError::Io(_) | TlsError::Timeout) =>
             {
                 let reason = error.to_string();
-                return Err(self.turned_away(target.node_id, Refusal::Untrusted { reason }));
+                return Err(self.handshake_refused(target.node_id, Refusal::Untrusted { reason }));
             }
             Err(
                 ConnectError::Io(_)
@@ -248,7 +248,7 @@ impl Line {
         })
     }
 
-    fn turned_away(&self, node: NodeId, refusal: Refusal) -> LinkError {
+    fn handshake_refused(&self, node: NodeId, refusal: Refusal) -> LinkError {
         let state = LinkState::Down {
             refused: false,
             refusal: Some(refusal.clone()),
@@ -268,7 +268,7 @@ impl Line {
         });
     }
 
-    fn fell(&self, error: LinkError) {
+    fn mark_down(&self, error: LinkError) {
         self.status.send_replace(Status::Down(error));
     }
 }

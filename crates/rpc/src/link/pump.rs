@@ -19,7 +19,7 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use crate::link::connection::{Line, PeerStub};
+use crate::link::connection::{LinkConnection, PeerStub};
 use crate::{AppendEntries, AppendReply, CallError, LinkError, LinkLimits, PeerCalls};
 
 /// A full call that takes longer than this indicates a saturated link, where more calls would only
@@ -41,7 +41,7 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
-    fn tell(self, outcome: Result<AppendReply, LinkError>) {
+    fn complete(self, outcome: Result<AppendReply, LinkError>) {
         // The send fails only if the caller has stopped waiting.
         drop(self.reply.send(outcome));
     }
@@ -49,7 +49,7 @@ impl Waiter {
 
 /// The sending end of the data connection.
 pub(crate) struct Pump {
-    line: Arc<Line>,
+    connection: Arc<LinkConnection>,
     limits: LinkLimits,
     clock: Arc<dyn Clock>,
     /// The current limit on calls in flight for sending a full call.
@@ -62,13 +62,13 @@ pub(crate) struct Pump {
 
 impl Pump {
     pub(crate) fn new(
-        line: Arc<Line>,
+        connection: Arc<LinkConnection>,
         limits: LinkLimits,
         clock: Arc<dyn Clock>,
         queue: mpsc::Receiver<QueuedAppend>,
     ) -> Self {
         Self {
-            line,
+            connection,
             limits,
             clock,
             full_calls: limits.append_calls,
@@ -107,7 +107,7 @@ impl Pump {
                         self.adjust_window(sent_at);
                     }
                 }
-                ready = self.line.ready(), if may_send => match ready {
+                ready = self.connection.ready(), if may_send => match ready {
                     Ok(stub) => {
                         self.gather_queued();
                         let is_full = self.is_call_full();
@@ -174,7 +174,7 @@ impl Pump {
         self.gathered_bytes = 0;
         let queued = std::iter::from_fn(|| self.queue.try_recv().ok());
         for queued in self.gathered.drain(..).chain(queued) {
-            queued.waiter.tell(Err(error.clone()));
+            queued.waiter.complete(Err(error.clone()));
         }
     }
 }
@@ -187,7 +187,7 @@ async fn send(stub: PeerStub, requests: Vec<AppendEntries>, waiters: Vec<Waiter>
     match answered.map_err(CallError::from) {
         Ok(replies) if replies.len() == waiters.len() => {
             for (waiter, reply) in waiters.into_iter().zip(replies) {
-                waiter.tell(Ok(reply));
+                waiter.complete(Ok(reply));
             }
         }
         Ok(_) => {
@@ -200,6 +200,6 @@ async fn send(stub: PeerStub, requests: Vec<AppendEntries>, waiters: Vec<Waiter>
 
 fn fail(waiters: Vec<Waiter>, error: &LinkError) {
     for waiter in waiters {
-        waiter.tell(Err(error.clone()));
+        waiter.complete(Err(error.clone()));
     }
 }

@@ -58,7 +58,7 @@ impl<Resp: Send + 'static> InFlight<Resp> {
     }
 
     /// Whether another request may be read.
-    pub(crate) fn has_room(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         let below = self.running.len() < self.limits.requests_in_flight
             && self.bytes < self.limits.bytes_in_flight;
         below || self.running.is_empty()

@@ -131,7 +131,7 @@ where
                     flushed?;
                     self.unflushed = None;
                 }
-                incoming = next_request, if may_write && self.in_flight.has_room() => {
+                incoming = next_request, if may_write && self.in_flight.has_capacity() => {
                     match incoming {
                         Some(incoming) => self.take(incoming?).await?,
                         None => return Ok(()),

@@ -140,16 +140,16 @@ pub(crate) async fn dial_with_fields(
     me: &PeerIdentity,
 ) -> Result<PeerIdentity, HandshakeError> {
     within_limit(async {
-        let (_, server) = say_hello(stream, &fields(me), hello).await?;
+        let (_, server) = send_hello(stream, &fields(me), hello).await?;
         Ok(server)
     })
     .await
 }
 
 /// Sends a hello with extension fields and reads the reply. An older release refuses the version.
-pub(crate) async fn say_hello(
+pub(crate) async fn send_hello(
     stream: &mut Stream,
-    said: &Fields,
+    extensions: &Fields,
     hello: &Hello,
 ) -> Result<(Fields, PeerIdentity), HandshakeError> {
     write_head(stream, FIELDS_VERSION, 0).await?;
@@ -158,7 +158,7 @@ pub(crate) async fn say_hello(
         let (ours, theirs) = (FIELDS_VERSION, version);
         return Err(Refusal::UnsupportedVersion { ours, theirs }.into());
     }
-    write(stream, FIELDS_VERSION, &(said, hello)).await?;
+    write(stream, FIELDS_VERSION, &(extensions, hello)).await?;
     read_answer(stream).await
 }
 
@@ -167,23 +167,26 @@ pub(crate) async fn read_answer(
     stream: &mut Stream,
 ) -> Result<(Fields, PeerIdentity), HandshakeError> {
     let (_, answer) = read_message(stream).await?;
-    let (said, answer): (Fields, Result<PeerIdentity, Refusal>) = decode(&answer)?;
-    let server = completed(answer?, &said);
-    Ok((said, server))
+    let (extensions, answer): (Fields, Result<PeerIdentity, Refusal>) = decode(&answer)?;
+    let server = completed(answer?, &extensions);
+    Ok((extensions, server))
 }
 
 /// Writes a reply that has extension fields.
 pub(crate) async fn write_answer(
     stream: &mut Stream,
-    said: &Fields,
+    extensions: &Fields,
     answer: Result<&PeerIdentity, &Refusal>,
 ) -> Result<(), HandshakeError> {
-    write(stream, FIELDS_VERSION, &(said, answer)).await
+    write(stream, FIELDS_VERSION, &(extensions, answer)).await
 }
 
 /// Writes a message with only extension fields, for an intermediate step of the handshake.
-pub(crate) async fn write_fields(stream: &mut Stream, said: &Fields) -> Result<(), HandshakeError> {
-    write(stream, FIELDS_VERSION, said).await
+pub(crate) async fn write_fields(
+    stream: &mut Stream,
+    extensions: &Fields,
+) -> Result<(), HandshakeError> {
+    write(stream, FIELDS_VERSION, extensions).await
 }
 
 /// Reads fields alone.
@@ -196,11 +199,11 @@ pub(crate) async fn read_fields(stream: &mut Stream) -> Result<Fields, Handshake
 pub(crate) async fn accept<T>(
     stream: &mut Stream,
     me: &PeerIdentity,
-    judge: impl FnOnce(Hello) -> Result<T, Refusal>,
+    check_hello: impl FnOnce(Hello) -> Result<T, Refusal>,
 ) -> Result<T, HandshakeError> {
     within_limit(async {
-        let Greeting { version, said } = Greeting::read(stream, me).await?;
-        let verdict = said.and_then(|(_, hello)| judge(hello));
+        let Greeting { version, decoded } = Greeting::read(stream, me).await?;
+        let verdict = decoded.and_then(|(_, hello)| check_hello(hello));
         answer(stream, version, me, Fields::new(), verdict).await
     })
     .await
@@ -211,19 +214,20 @@ pub(crate) async fn accept<T>(
 pub(crate) async fn accept_client(
     stream: &mut Stream,
     me: &PeerIdentity,
-    judge: impl FnOnce(Hello) -> Result<(), Refusal>,
+    check_hello: impl FnOnce(Hello) -> Result<(), Refusal>,
     gate: Option<&dyn ClientGate>,
     user: Option<String>,
 ) -> Result<Caller, HandshakeError> {
     within_limit(async {
-        let Greeting { version, said } = Greeting::read(stream, me).await?;
-        let said = said.and_then(|(said, hello)| judge(hello).map(|()| said));
-        let (verdict, last_words) = match (said, gate) {
+        let Greeting { version, decoded } = Greeting::read(stream, me).await?;
+        let checked =
+            decoded.and_then(|(extensions, hello)| check_hello(hello).map(|()| extensions));
+        let (verdict, final_fields) = match (checked, gate) {
             (Err(refusal), _) => (Err(refusal), Fields::new()),
             (Ok(_), None) => (Ok(Caller::Stranger), Fields::new()),
-            (Ok(said), Some(gate)) if login::is_wanted(&said) => {
-                match login::serve(stream, &said, me, gate).await? {
-                    Ok((caller, last_words)) => (Ok(caller), last_words),
+            (Ok(extensions), Some(gate)) if login::is_wanted(&extensions) => {
+                match login::serve(stream, &extensions, me, gate).await? {
+                    Ok((caller, final_fields)) => (Ok(caller), final_fields),
                     Err(refusal) => (Err(refusal), Fields::new()),
                 }
             }
@@ -240,7 +244,7 @@ pub(crate) async fn accept_client(
                 (verdict, Fields::new())
             }
         };
-        answer(stream, version, me, last_words, verdict).await
+        answer(stream, version, me, final_fields, verdict).await
     })
     .await
 }
@@ -248,7 +252,7 @@ pub(crate) async fn accept_client(
 /// The hello of the connecting side, and its protocol version.
 struct Greeting {
     version: u16,
-    said: Result<(Fields, Hello), Refusal>,
+    decoded: Result<(Fields, Hello), Refusal>,
 }
 
 impl Greeting {
@@ -267,12 +271,12 @@ impl Greeting {
             return refuse(stream, PROTOCOL_VERSION, refusal).await;
         }
         if !has_fields {
-            let said = decode(&message).map(|hello| (Fields::new(), hello));
-            return Ok(Self { version, said });
+            let decoded = decode(&message).map(|hello| (Fields::new(), hello));
+            return Ok(Self { version, decoded });
         }
         write_head(stream, FIELDS_VERSION, 0).await?;
         let (_, message) = read_message(stream).await?;
-        let said = decode::<(Fields, Hello)>(&message).map(|(said, hello)| {
+        let decoded = decode::<(Fields, Hello)>(&message).map(|(extensions, hello)| {
             let hello = match hello {
                 Hello::Peer {
                     channel,
@@ -280,14 +284,14 @@ impl Greeting {
                     to,
                 } => Hello::Peer {
                     channel,
-                    identity: completed(identity, &said),
+                    identity: completed(identity, &extensions),
                     to,
                 },
                 client @ Hello::Client { .. } => client,
             };
-            (said, hello)
+            (extensions, hello)
         });
-        Ok(Self { version, said })
+        Ok(Self { version, decoded })
     }
 }
 
@@ -296,17 +300,17 @@ async fn answer<T>(
     stream: &mut Stream,
     version: u16,
     me: &PeerIdentity,
-    last_words: Fields,
+    final_fields: Fields,
     verdict: Result<T, Refusal>,
 ) -> Result<T, HandshakeError> {
     if version == PROTOCOL_VERSION {
-        let verdict = verdict.map_err(first_release_reads);
+        let verdict = verdict.map_err(for_first_release);
         let answer = verdict.as_ref().map(|_| me);
         write(stream, PROTOCOL_VERSION, &answer).await?;
         return Ok(verdict?);
     }
-    let said = [fields(me), last_words].concat();
-    write_answer(stream, &said, verdict.as_ref().map(|_| me)).await?;
+    let extensions = [fields(me), final_fields].concat();
+    write_answer(stream, &extensions, verdict.as_ref().map(|_| me)).await?;
     Ok(verdict?)
 }
 
@@ -329,7 +333,7 @@ async fn refuse<T>(
 }
 
 /// Converts a refusal about feature levels to one that the first release can decode.
-fn first_release_reads(refusal: Refusal) -> Refusal {
+fn for_first_release(refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::OldBuild { .. } | Refusal::Unsealed { .. } => Refusal::UnsupportedVersion {
             ours: FIELDS_VERSION,
@@ -356,23 +360,23 @@ fn fields(identity: &PeerIdentity) -> Fields {
 }
 
 /// One of the fields.
-pub(crate) fn field(said: &Fields, number: u16) -> Option<&str> {
-    let found = said.iter().find(|(one, _)| *one == number);
+pub(crate) fn field(extensions: &Fields, number: u16) -> Option<&str> {
+    let found = extensions.iter().find(|(one, _)| *one == number);
     found.map(|(_, text)| text.as_str())
 }
 
 /// Completes an identity with the values from the extension fields.
-fn completed(identity: PeerIdentity, said: &Fields) -> PeerIdentity {
+fn completed(identity: PeerIdentity, extensions: &Fields) -> PeerIdentity {
     let level = |number| {
-        let said = field(said, number).and_then(|text| text.parse().ok());
-        said.map_or(Level::FIRST, Level)
+        let level = field(extensions, number).and_then(|text| text.parse().ok());
+        level.map_or(Level::FIRST, Level)
     };
     PeerIdentity {
         levels: Levels {
             sealed: level(SEALED),
             newest: level(NEWEST),
         },
-        peer_addr: field(said, PEER_ADDR).unwrap_or_default().to_owned(),
+        peer_addr: field(extensions, PEER_ADDR).unwrap_or_default().to_owned(),
         ..identity
     }
 }

@@ -12,7 +12,7 @@ use floe_model::{NodeId, to_hex};
 use futures::future::BoxFuture;
 
 use crate::transport::handshake::{
-    Fields, HandshakeError, Hello, field, read_answer, read_fields, say_hello, within_limit,
+    Fields, HandshakeError, Hello, field, read_answer, read_fields, send_hello, within_limit,
     write_answer, write_fields,
 };
 use crate::{PeerIdentity, Refusal};
@@ -102,20 +102,21 @@ pub trait ClientGate: Send + Sync {
 }
 
 /// Whether the client's hello requests authentication.
-pub(crate) fn is_wanted(said: &Fields) -> bool {
-    field(said, CLAIM).is_some()
+pub(crate) fn is_wanted(extensions: &Fields) -> bool {
+    field(extensions, CLAIM).is_some()
 }
 
 /// Runs the server side of SCRAM. Returns the caller, and the fields for the node's final reply.
 pub(crate) async fn serve(
     stream: &mut Stream,
-    said: &Fields,
+    extensions: &Fields,
     me: &PeerIdentity,
     gate: &dyn ClientGate,
 ) -> Result<Result<(Caller, Fields), Refusal>, HandshakeError> {
-    let first = field(said, SCRAM).unwrap_or_default();
-    let is_local = field(said, CLAIM) == Some(LOCAL);
-    let console = field(said, CLAIM).and_then(|claim| claim.strip_prefix(CONSOLE)?.parse().ok());
+    let first = field(extensions, SCRAM).unwrap_or_default();
+    let is_local = field(extensions, CLAIM) == Some(LOCAL);
+    let console =
+        field(extensions, CLAIM).and_then(|claim| claim.strip_prefix(CONSOLE)?.parse().ok());
     let claim_of = |name: &str| match console {
         _ if is_local => LoginClaim::LocalAdministrator,
         Some(node) => LoginClaim::Console {
@@ -132,7 +133,7 @@ pub(crate) async fn serve(
     let begun = ScramServer::first(first.as_bytes(), &gate.nonce(), |name| {
         gate.find(&claim_of(name))
     });
-    let (server, question) = match begun {
+    let (server, challenge) = match begun {
         Ok(begun) => begun,
         Err(error) => {
             tracing::debug!(%error, "authentication failed");
@@ -140,10 +141,10 @@ pub(crate) async fn serve(
         }
     };
     let mechanism = server.mechanism().name().to_owned();
-    let question = vec![(MECHANISM, mechanism), (SCRAM, text(question))];
-    write_answer(stream, &question, Ok(me)).await?;
-    let said = read_fields(stream).await?;
-    let proof = field(&said, SCRAM).unwrap_or_default();
+    let challenge = vec![(MECHANISM, mechanism), (SCRAM, text(challenge))];
+    write_answer(stream, &challenge, Ok(me)).await?;
+    let extensions = read_fields(stream).await?;
+    let proof = field(&extensions, SCRAM).unwrap_or_default();
     let claim = claim_of(server.claimed_user());
     match server.last(proof.as_bytes()) {
         Ok(verified) => {
@@ -180,27 +181,27 @@ pub(crate) async fn dial(
             LoginClaim::Console { node, user } => (format!("{CONSOLE}{node}"), user.as_str()),
         };
         let client = ScramClient::new(name, &to_hex(&env.rng.bytes16()));
-        let said = vec![(CLAIM, claim), (SCRAM, text(client.first()))];
-        let (said, _) = match say_hello(stream, &said, hello).await {
+        let extensions = vec![(CLAIM, claim), (SCRAM, text(client.first()))];
+        let (extensions, _) = match send_hello(stream, &extensions, hello).await {
             Err(HandshakeError::Refused(Refusal::UnsupportedVersion { .. })) => {
                 return Err(LoginFault::OlderBuild.into());
             }
             answered => answered?,
         };
-        let mechanism = field(&said, MECHANISM);
+        let mechanism = field(&extensions, MECHANISM);
         let chosen = Mechanism::ALL
             .into_iter()
             .find(|one| mechanism == Some(one.name()));
-        let (Some(mechanism), Some(question)) = (chosen, field(&said, SCRAM)) else {
+        let (Some(mechanism), Some(challenge)) = (chosen, field(&extensions, SCRAM)) else {
             return Err(LoginFault::OlderBuild.into());
         };
-        let (question, password) = (question.to_owned(), login.password.clone());
-        let answer = move || client.answer(mechanism, question.as_bytes(), &password);
+        let (challenge, password) = (challenge.to_owned(), login.password.clone());
+        let answer = move || client.answer(mechanism, challenge.as_bytes(), &password);
         let answered = env.spawn.blocking(answer).await?;
         let (proof, confirmation) = answered.map_err(LoginFault::from)?;
         write_fields(stream, &vec![(SCRAM, text(proof))]).await?;
-        let (said, server) = read_answer(stream).await?;
-        let last = field(&said, SCRAM).unwrap_or_default();
+        let (extensions, server) = read_answer(stream).await?;
+        let last = field(&extensions, SCRAM).unwrap_or_default();
         confirmation
             .finish(last.as_bytes())
             .map_err(LoginFault::from)?;

@@ -71,7 +71,9 @@ pub enum Refusal {
         node_id: NodeId,
     },
     /// The release of one side does not support the cluster's feature level.
-    #[error("the cluster is at feature level {level}, but this node's build supports only up to level {newest}")]
+    #[error(
+        "the cluster is at feature level {level}, but this node's build supports only up to level {newest}"
+    )]
     OldBuild {
         /// The highest feature level on either disk.
         level: Level,

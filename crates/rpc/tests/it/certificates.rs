@@ -248,7 +248,7 @@ async fn an_idle_connection_from_before_a_valid_certificate_ends_at_the_renewal_
         state(&link, is_up).await;
         if is_renewed {
             authority.files("two", &authority.signed_for(2, 0));
-            tls.look(&env()).await;
+            tls.reload(&env()).await;
         } else {
             tls.set_closed(true);
         }

@@ -121,7 +121,7 @@ fn load(clients: TlsFiles, peers: Option<TlsFiles>) -> Result<NodeTls, FileFault
 /// Reloads the files, and returns why they were rejected.
 async fn reload(tls: &NodeTls) -> Option<String> {
     let env = Env::real().unwrap();
-    tls.look(&env).await;
+    tls.reload(&env).await;
     let states = tls.around(&env).net.certificates();
     states.into_iter().find_map(|state| state.fault)
 }

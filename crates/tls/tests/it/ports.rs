@@ -240,7 +240,7 @@ async fn renewed_files_are_used_and_worse_ones_are_left() {
     let addr = serve(&tls, Port::Kafka).await;
     let first = shown(&files, &addr).await;
     let fault = async || {
-        tls.look(&env).await;
+        tls.reload(&env).await;
         let shown = tls.around(&env).net.certificates();
         shown[0].fault.clone()
     };

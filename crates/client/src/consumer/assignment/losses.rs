@@ -62,7 +62,7 @@ impl HeldPartitions {
     }
 
     /// Fails if a partition was lost with uncommitted progress. Each loss is reported only once.
-    pub(in crate::consumer) fn tell_lost(&mut self) -> Result<(), Error> {
+    pub(in crate::consumer) fn report_lost(&mut self) -> Result<(), Error> {
         match std::mem::take(&mut self.lost).pop_first() {
             Some(name) => Err(Error::from(Cause::Lost).in_partition(&name.topic, name.partition)),
             None => Ok(()),
@@ -70,7 +70,7 @@ impl HeldPartitions {
     }
 
     /// Clears the losses whose progress the group has committed in the meantime.
-    pub(in crate::consumer) fn forget_made_up(&mut self) {
+    pub(in crate::consumer) fn clear_committed_losses(&mut self) {
         let (names, partitions) = (&self.names, &self.partitions);
         let returned_before = &self.returned_before;
         self.lost.retain(|name| {

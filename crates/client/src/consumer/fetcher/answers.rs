@@ -7,7 +7,7 @@ use floe_model::{ErrorCode, Offset, TopicName};
 use floe_record::StampedBatch;
 use floe_rpc::{Failure, FetchPartReply, PartitionKey, Topics};
 
-use super::{Event, Fetcher, LOOK_SPACING, SLOW_AFTER};
+use super::{Event, Fetcher, REFRESH_INTERVAL_MIN, SLOW_AFTER};
 use crate::consumer::OutOfRange;
 use crate::error::Cause;
 use crate::{Error, ErrorKind};
@@ -21,8 +21,8 @@ impl Fetcher {
         match event {
             Event::Fetched(id, outcome) => self.fetched(id, outcome, now),
             Event::Layout(topics, outcome) => {
-                self.is_looking = false;
-                self.look_not_before = now + LOOK_SPACING;
+                self.is_refreshing = false;
+                self.refresh_not_before = now + REFRESH_INTERVAL_MIN;
                 match outcome {
                     Ok(answer) => self.take_layout(&topics, &answer, now),
                     Err(error) => {
@@ -100,7 +100,7 @@ impl Fetcher {
             partition.high_watermark = Some(reply.high_watermark);
             partition.backoff.reset();
             partition.doubts_leader = false;
-            holding.stock(key, taken);
+            holding.buffer_batches(key, taken);
         }
     }
 
@@ -120,7 +120,7 @@ impl Fetcher {
             // The group has a new generation. The next heartbeat shows whether the partition is
             // still assigned.
             ErrorCode::IllegalGeneration => {
-                self.shared.nudge();
+                self.shared.request_heartbeat();
                 self.failed(key, &error, now);
             }
             ErrorCode::UnknownTopicOrPartition => self.failed(key, &error, now),
@@ -213,12 +213,12 @@ impl Fetcher {
                 self.unknown.insert(topic.clone());
             }
         }
-        self.meet_new_leaders(now);
+        self.follow_new_leaders(now);
     }
 
     /// Retries partitions with a new leader immediately, and keeps refreshing metadata for the
     /// others.
-    fn meet_new_leaders(&mut self, now: Duration) {
+    fn follow_new_leaders(&mut self, now: Duration) {
         let layouts = &self.shared.client.core.layouts;
         let mut holding = self.shared.holding.lock();
         let going_on = holding.partitions.iter_mut().filter(|(_, p)| !p.is_stuck);

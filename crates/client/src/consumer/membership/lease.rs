@@ -20,7 +20,7 @@ pub(super) struct Lease {
     heard_at: Duration,
     /// The send time of the latest successful request after which the member held no revoked
     /// partition.
-    owed_nothing_at: Duration,
+    no_revoked_at: Duration,
 }
 
 impl Lease {
@@ -34,16 +34,16 @@ impl Lease {
             session_timeout,
             rebalance_timeout: rebalance_timeout.max(REBALANCE_LEASE_MIN),
             heard_at: asked_at,
-            owed_nothing_at: asked_at,
+            no_revoked_at: asked_at,
         }
     }
 
-    /// Renews the lease after a heartbeat response. `owes` is true if the member still holds
+    /// Renews the lease after a heartbeat response. `holds_revoked` is true if the member still holds
     /// revoked partitions.
-    pub(super) fn renew(&mut self, sent_at: Duration, owes: bool) {
+    pub(super) fn renew(&mut self, sent_at: Duration, holds_revoked: bool) {
         self.heard_at = sent_at;
-        if !owes {
-            self.owed_nothing_at = sent_at;
+        if !holds_revoked {
+            self.no_revoked_at = sent_at;
         }
     }
 
@@ -54,8 +54,8 @@ impl Lease {
 
     /// The time after which the member may have been expelled, and must stop returning messages.
     pub(super) fn reading_end(&self) -> Duration {
-        let debt_due = self.owed_nothing_at.saturating_add(self.rebalance_timeout);
-        self.session_end().min(debt_due)
+        let release_due = self.no_revoked_at.saturating_add(self.rebalance_timeout);
+        self.session_end().min(release_due)
     }
 }
 

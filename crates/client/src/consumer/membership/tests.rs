@@ -68,5 +68,5 @@ async fn a_partition_that_was_anothers_between_two_heartbeats_is_lost() {
         _ = following => panic!("there is nobody to ask"),
     };
     assert!(matches!(lost, RebalanceEvent::Lost(names) if names.len() == 1));
-    assert!(shared.holding.lock().tell_lost().is_err());
+    assert!(shared.holding.lock().report_lost().is_err());
 }

@@ -4,28 +4,28 @@ use std::time::Duration;
 
 use floe_model::PartitionIndex;
 
-use super::{Buffers, place_of};
+use super::{Buffers, index_of};
 
 /// A partition with something to send.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::producer) struct Offered {
+pub(in crate::producer) struct ReadyPartition {
     pub(in crate::producer) partition: PartitionIndex,
     /// Whether its oldest batch is full or has lingered long enough.
-    pub(in crate::producer) is_ripe: bool,
+    pub(in crate::producer) is_due: bool,
 }
 
 impl Buffers {
     /// Returns the partitions that have batches to send, oldest first. A partition is due if its
     /// oldest batch is full or was opened at or before `opened_by`. The other partitions are
     /// included only with `include_lingering`.
-    pub(in crate::producer) fn offered(
+    pub(in crate::producer) fn ready_partitions(
         &self,
         opened_by: Duration,
-        with_unripe: bool,
-    ) -> Vec<Offered> {
-        let is_ripe = |p: u32| self.opened_at(p) <= opened_by || self.full.contains(&p);
+        include_lingering: bool,
+    ) -> Vec<ReadyPartition> {
+        let is_due = |p: u32| self.opened_at(p) <= opened_by || self.full.contains(&p);
         let by_age = self.by_age.iter().map(|&(_, partition)| partition);
-        let partitions: Vec<u32> = if with_unripe {
+        let partitions: Vec<u32> = if include_lingering {
             by_age.collect()
         } else {
             let lingered = by_age.take_while(|&p| self.opened_at(p) <= opened_by);
@@ -33,11 +33,11 @@ impl Buffers {
             let full = full.filter(|&partition| self.opened_at(partition) > opened_by);
             lingered.chain(full).collect()
         };
-        let offered = partitions.into_iter().map(|partition| Offered {
+        let ready = partitions.into_iter().map(|partition| ReadyPartition {
             partition: PartitionIndex(partition),
-            is_ripe: is_ripe(partition),
+            is_due: is_due(partition),
         });
-        offered.collect()
+        ready.collect()
     }
 
     /// Returns the creation time of the oldest batch that was opened after `opened_by`.
@@ -51,7 +51,7 @@ impl Buffers {
 
     /// Lists a partition as ready, unless it is held or has no batches.
     pub(super) fn list(&mut self, partition: u32) {
-        let queue = &self.queues[place_of(partition)];
+        let queue = &self.queues[index_of(partition)];
         if let (Some(oldest), false) = (queue.batches.front(), queue.is_held) {
             self.by_age.insert((oldest.number, partition));
             if oldest.is_full {
@@ -63,7 +63,7 @@ impl Buffers {
     pub(super) fn unlist(&mut self, partition: u32) {
         let oldest = self
             .queues
-            .get(place_of(partition))
+            .get(index_of(partition))
             .and_then(|queue| queue.batches.front());
         if let Some(oldest) = oldest {
             self.by_age.remove(&(oldest.number, partition));
@@ -72,7 +72,7 @@ impl Buffers {
     }
 
     fn opened_at(&self, partition: u32) -> Duration {
-        let oldest = self.queues[place_of(partition)].batches.front();
+        let oldest = self.queues[index_of(partition)].batches.front();
         oldest.map_or(Duration::MAX, |batch| batch.opened_at)
     }
 }

@@ -14,8 +14,8 @@ fn push(buffers: &mut Buffers, record: Record, called_at: Duration) -> bool {
 }
 
 fn partitions(buffers: &Buffers) -> BTreeSet<u32> {
-    let offered = buffers.offered(Duration::MAX, true).into_iter();
-    offered.map(|offered| offered.partition.0).collect()
+    let ready = buffers.ready_partitions(Duration::MAX, true).into_iter();
+    ready.map(|one| one.partition.0).collect()
 }
 
 #[test]

@@ -12,7 +12,7 @@ use floe_env::Rng;
 use floe_model::ErrorCode;
 use floe_rpc::FailureDetail;
 
-use super::{Lane, RefreshNeeds, SealedBatch, SettledBatch};
+use super::{PartitionQueue, RefreshNeeds, SealedBatch, SettledBatch};
 use crate::Error;
 use crate::error::Cause;
 
@@ -28,7 +28,7 @@ enum Verdict {
     Refused { is_disorder: bool },
 }
 
-impl Lane {
+impl PartitionQueue {
     /// Handles a failed attempt. Returns the batches that failed permanently, and what must be
     /// refreshed.
     pub(in crate::producer) fn failed(
@@ -39,7 +39,7 @@ impl Lane {
     ) -> (Vec<SettledBatch>, RefreshNeeds) {
         let pause = self.backoff.next(rng);
         self.not_before = now + pause;
-        let verdict = self.judge(&error);
+        let verdict = self.classify(&error);
         self.doubt_first(self.maybe_appended(&error));
         self.last_error = Some(error.clone());
         match verdict {
@@ -70,7 +70,7 @@ impl Lane {
         }
     }
 
-    fn judge(&mut self, error: &Error) -> Verdict {
+    fn classify(&mut self, error: &Error) -> Verdict {
         let Some(code) = error.code() else {
             // Without an error code from a node the outcome is unknown, except that an oversized request is never sent.
             return match error.cause() {
@@ -109,12 +109,12 @@ impl Lane {
         match error.code() {
             None | Some(ErrorCode::UnknownProducer) => 0,
             Some(_) if self.sent_count == 1 => 0,
-            Some(_) => self.place_refused(error).unwrap_or(self.sent_count),
+            Some(_) => self.rejected_index(error).unwrap_or(self.sent_count),
         }
     }
 
     /// Returns the index of the rejected batch within the request, if the error identifies it.
-    fn place_refused(&self, error: &Error) -> Option<usize> {
+    fn rejected_index(&self, error: &Error) -> Option<usize> {
         match error.detail()? {
             FailureDetail::Batch { batch, .. } | FailureDetail::Records { batch, .. } => {
                 usize::try_from(*batch).ok()
@@ -147,12 +147,12 @@ impl Lane {
         }
         self.disorder = 0;
         if self.identity.is_some() && self.has_doubt() {
-            let entangled = Error::from(Cause::Entangled { refusal: error });
+            let ambiguous = Error::from(Cause::RefusedAfterUnknownOutcome { refusal: error });
             let wants = RefreshNeeds {
                 layout: false,
                 identity: true,
             };
-            return (self.give_up(|_| false, |_| entangled.clone()), wants);
+            return (self.give_up(|_| false, |_| ambiguous.clone()), wants);
         }
         let Some(sealed) = self.unacked.pop_front() else {
             return (Vec::new(), RefreshNeeds::default());
@@ -201,7 +201,7 @@ impl Lane {
 
     /// Fails every batch, because the partition no longer exists or the producer is closed.
     pub(in crate::producer) fn end(&mut self, error: &Error) -> Vec<SettledBatch> {
-        let unknown = Error::from(Cause::Entangled {
+        let unknown = Error::from(Cause::RefusedAfterUnknownOutcome {
             refusal: error.clone(),
         });
         let why = |is_unsure| if is_unsure { &unknown } else { error }.clone();

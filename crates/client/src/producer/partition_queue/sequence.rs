@@ -4,10 +4,10 @@ use floe_model::Sequence;
 use floe_record::BatchBuilder;
 use floe_rpc::ProducerIdentity;
 
-use super::Lane;
+use super::PartitionQueue;
 use crate::producer::undelivered::decode;
 
-impl Lane {
+impl PartitionQueue {
     /// Adopts `current` if the queue has no identity and has not retired this one. Returns whether
     /// the queue now has an identity.
     pub(in crate::producer) fn identify(&mut self, current: Option<ProducerIdentity>) -> bool {

@@ -38,15 +38,15 @@ impl Sender {
             Err(error) => error,
         };
         for partition in request.partitions {
-            let Some(lane) = self.lanes.get_mut(&partition) else {
+            let Some(queue) = self.queues.get_mut(&partition) else {
                 continue;
             };
-            if !lane.arrived(id) {
+            if !queue.arrived(id) {
                 continue;
             }
             let error = match answers.remove(&partition) {
-                Some(Ok(produced)) if lane.is_answered_by(&produced, self.shared.acks) => {
-                    let settled = lane.acknowledged(&produced.base_offsets);
+                Some(Ok(produced)) if queue.is_answered_by(&produced, self.shared.acks) => {
+                    let settled = queue.acknowledged(&produced.base_offsets);
                     self.settle(settled);
                     self.arrived(partition);
                     continue;
@@ -74,13 +74,13 @@ impl Sender {
     }
 
     fn failed(&mut self, partition: PartitionIndex, error: Error, now: Duration) {
-        let Some(lane) = self.lanes.get_mut(&partition) else {
+        let Some(queue) = self.queues.get_mut(&partition) else {
             return;
         };
         let core = &self.shared.client.core;
         core.retries.fetch_add(1, Ordering::Relaxed);
         tracing::debug!(%error, %partition, "batches were not acknowledged");
-        let (settled, wants) = lane.failed(error, now, &core.env.rng);
+        let (settled, wants) = queue.failed(error, now, &core.env.rng);
         let RefreshNeeds { layout, identity } = wants;
         self.wants_layout |= layout;
         self.wants_identity |= identity;
@@ -92,9 +92,9 @@ impl Sender {
     /// else releases its buffer.
     pub(super) fn arrived(&mut self, partition: PartitionIndex) {
         if self
-            .lanes
+            .queues
             .get(&partition)
-            .is_some_and(|lane| !lane.is_empty())
+            .is_some_and(|queue| !queue.is_empty())
         {
             self.again.insert(partition);
         } else {

@@ -9,7 +9,7 @@ use super::Sender;
 use crate::Error;
 use crate::error::Cause;
 use crate::producer::buffers::OpenBatch;
-use crate::producer::partition_queue::{Lane, SealedBatch, SettledBatch};
+use crate::producer::partition_queue::{PartitionQueue, SealedBatch, SettledBatch};
 
 impl Sender {
     /// Returns a lower bound on the time at which the oldest batch expires.
@@ -22,18 +22,22 @@ impl Sender {
     pub(super) fn expire(&mut self, now: Duration) {
         let timeout = self.shared.delivery_timeout;
         if let Some(oldest) = now.checked_sub(timeout) {
-            self.fail_sealed(|lane| lane.expire(oldest, timeout));
+            self.fail_sealed(|queue| queue.expire(oldest, timeout));
             let gathered = self.shared.buffers.lock().take_called_by(oldest);
             self.fail_gathered(gathered, |partition| {
-                let lane = self.lanes.get(&partition);
+                let queue = self.queues.get(&partition);
                 Error::from(Cause::DeadlineExceeded {
                     after: timeout,
                     is_unsure: false,
-                    last: lane.and_then(|lane| lane.last_error().cloned()),
+                    last: queue.and_then(|queue| queue.last_error().cloned()),
                 })
             });
         }
-        let sealed = self.lanes.values().filter_map(Lane::oldest_called_at).min();
+        let sealed = self
+            .queues
+            .values()
+            .filter_map(PartitionQueue::oldest_called_at)
+            .min();
         let mut buffers = self.shared.buffers.lock();
         let oldest = sealed.into_iter().chain(buffers.oldest_called_at()).min();
         buffers.oldest_call = oldest.unwrap_or(Duration::MAX);
@@ -46,7 +50,10 @@ impl Sender {
         }
         let stopped = self.shared.buffers.lock().stopped.clone();
         for (partition, error) in stopped {
-            let sealed = self.lanes.get_mut(&partition).map(|lane| lane.end(&error));
+            let sealed = self
+                .queues
+                .get_mut(&partition)
+                .map(|queue| queue.end(&error));
             self.settle(sealed.unwrap_or_default());
             let mut buffers = self.shared.buffers.lock();
             let gathered = buffers.take(partition, usize::MAX, usize::MAX);
@@ -59,17 +66,17 @@ impl Sender {
     /// Fails all pending batches, and makes later `enqueue` calls fail with the same error.
     pub(super) fn give_up(&mut self, error: &Error) {
         self.shared.buffers.lock().refusal = Some(error.clone());
-        self.shared.room.close();
-        self.fail_sealed(|lane| lane.end(error));
+        self.shared.budget.close();
+        self.fail_sealed(|queue| queue.end(error));
         let gathered = self.shared.buffers.lock().take_called_by(Duration::MAX);
         self.fail_gathered(gathered, |_| error.clone());
     }
 
     /// Applies `give_up` to every partition queue, and completes the batches that it returns.
-    fn fail_sealed(&mut self, give_up: impl Fn(&mut Lane) -> Vec<SettledBatch>) {
+    fn fail_sealed(&mut self, give_up: impl Fn(&mut PartitionQueue) -> Vec<SettledBatch>) {
         let mut failed = Vec::new();
-        for (partition, lane) in &mut self.lanes {
-            let settled = give_up(lane);
+        for (partition, queue) in &mut self.queues {
+            let settled = give_up(queue);
             if !settled.is_empty() {
                 failed.push((*partition, settled));
             }
@@ -96,8 +103,9 @@ impl Sender {
 
     pub(super) fn settle(&self, settled: Vec<SettledBatch>) {
         for SettledBatch { sealed, outcome } in settled {
-            let place = |error: Error| error.in_partition(&self.shared.topic, sealed.partition);
-            let outcome = outcome.map_err(place);
+            let in_partition =
+                |error: Error| error.in_partition(&self.shared.topic, sealed.partition);
+            let outcome = outcome.map_err(in_partition);
             self.shared.settle(sealed, outcome);
         }
     }

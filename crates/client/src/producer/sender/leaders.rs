@@ -6,7 +6,7 @@ use std::time::Duration;
 use floe_model::PartitionIndex;
 use futures::FutureExt as _;
 
-use super::{Event, LOOK_SPACING, Sender};
+use super::{Event, REFRESH_INTERVAL_MIN, Sender};
 use crate::Error;
 use crate::error::Cause;
 use crate::layout::Layout;
@@ -14,7 +14,7 @@ use crate::layout::Layout;
 /// A request without a response after this time triggers a metadata refresh.
 const SLOW_AFTER: Duration = Duration::from_millis(300);
 /// The timeout of one metadata refresh.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Sender {
     /// Applies a leader hint that a node returned for `partition`.
@@ -26,8 +26,8 @@ impl Sender {
             self.leaders = layout.leaders();
             self.layout = layout;
         }
-        if let Some(lane) = self.lanes.get_mut(&partition) {
-            lane.leader_moved(now);
+        if let Some(queue) = self.queues.get_mut(&partition) {
+            queue.leader_moved(now);
         }
     }
 
@@ -35,9 +35,9 @@ impl Sender {
         self.wants_layout = false;
         if layout.topic_id != self.layout.topic_id {
             // The topic was recreated. Batches sent to the old topic were deleted with it.
-            for (partition, lane) in &mut self.lanes {
-                lane.start_anew();
-                if !lane.is_empty() {
+            for (partition, queue) in &mut self.queues {
+                queue.start_anew();
+                if !queue.is_empty() {
                     self.again.insert(*partition);
                 }
             }
@@ -45,20 +45,20 @@ impl Sender {
         self.leaders = layout.leaders();
         self.layout = layout;
         self.follow_partition_count();
-        let asked = self.lanes.iter().filter(|(_, lane)| !lane.is_empty());
+        let asked = self.queues.iter().filter(|(_, queue)| !queue.is_empty());
         let asked: Vec<PartitionIndex> = asked.map(|(partition, _)| *partition).collect();
         for partition in asked {
             let epoch = self.layout.leadership(partition).epoch;
-            let Some(lane) = self.lanes.get_mut(&partition) else {
+            let Some(queue) = self.queues.get_mut(&partition) else {
                 continue;
             };
-            if epoch > lane.asked_epoch() {
-                if lane.is_in_flight() {
-                    lane.abandon(now);
+            if epoch > queue.asked_epoch() {
+                if queue.is_in_flight() {
+                    queue.abandon(now);
                     self.again.insert(partition);
                 }
-                lane.leader_moved(now);
-            } else if lane.doubts_leader() {
+                queue.leader_moved(now);
+            } else if queue.doubts_leader() {
                 // The metadata still names the leader that failed, so refresh again during the
                 // backoff.
                 self.wants_layout = true;
@@ -72,11 +72,11 @@ impl Sender {
         let partition_count = self.layout.partition_count();
         let gathered = self.shared.buffers.lock().resize(partition_count);
         let first_gone = PartitionIndex(partition_count);
-        let lanes = self.lanes.split_off(&first_gone);
+        let queues = self.queues.split_off(&first_gone);
         drop(self.again.split_off(&first_gone));
         let error = Error::from(Cause::NoSuchPartition { partition_count });
-        for mut lane in lanes.into_values() {
-            self.settle(lane.end(&error));
+        for mut queue in queues.into_values() {
+            self.settle(queue.end(&error));
         }
         self.fail_gathered(gathered, |_| error.clone());
     }
@@ -92,16 +92,19 @@ impl Sender {
             return sent_at + SLOW_AFTER;
         }
         self.wants_layout = true;
-        self.look_not_before = self.look_not_before.max(self.looked_at + SLOW_AFTER / 2);
-        self.look_not_before.max(now + LOOK_SPACING)
+        self.refresh_not_before = self
+            .refresh_not_before
+            .max(self.refreshed_at + SLOW_AFTER / 2);
+        self.refresh_not_before.max(now + REFRESH_INTERVAL_MIN)
     }
 
-    pub(super) fn look(&mut self) {
-        self.is_looking = true;
+    pub(super) fn start_refresh(&mut self) {
+        self.is_refreshing = true;
         self.wants_layout = false;
         let (client, topic) = (self.shared.client.clone(), self.shared.topic.clone());
-        let look =
-            async move { Event::Layout(client.fresh_layout_of(&topic, false, LOOK_TIMEOUT).await) };
-        self.events.push(look.boxed());
+        let refresh = async move {
+            Event::Layout(client.fresh_layout_of(&topic, false, REFRESH_TIMEOUT).await)
+        };
+        self.events.push(refresh.boxed());
     }
 }

@@ -7,8 +7,8 @@ use floe_model::{NodeId, PartitionIndex, limits};
 use floe_rpc::{PartitionKey, ProducePart};
 
 use super::Sender;
-use crate::producer::buffers::Offered;
-use crate::producer::partition_queue::Lane;
+use crate::producer::buffers::ReadyPartition;
+use crate::producer::partition_queue::PartitionQueue;
 
 /// Requests in flight to one node.
 const REQUESTS_PER_NODE_MAX: usize = 5;
@@ -58,7 +58,7 @@ impl Sender {
         let mut due = Duration::MAX;
         let linger = self.shared.linger;
         let idle = self.idle_leaders();
-        let offered = {
+        let ready_partitions = {
             let buffers = self.shared.buffers.lock();
             let opened_by = match buffers.flushes {
                 0 => now.saturating_sub(linger),
@@ -67,11 +67,11 @@ impl Sender {
             if let Some(opened_at) = buffers.oldest_after(opened_by) {
                 due = opened_at.saturating_add(linger);
             }
-            buffers.offered(opened_by, !idle.is_empty())
+            buffers.ready_partitions(opened_by, !idle.is_empty())
         };
-        for Offered { partition, is_ripe } in offered {
+        for ReadyPartition { partition, is_due } in ready_partitions {
             let leader = self.layout.leadership(partition).leader;
-            if !is_ripe && leader.is_none_or(|leader| !idle.contains(&leader)) {
+            if !is_due && leader.is_none_or(|leader| !idle.contains(&leader)) {
                 continue;
             }
             match self.readiness(partition, now, &mut drafts) {
@@ -106,10 +106,10 @@ impl Sender {
         drafts: &mut BTreeMap<NodeId, Draft>,
     ) -> Readiness {
         let compression = self.shared.compression;
-        let lane = self.lanes.entry(partition);
-        let lane = lane.or_insert_with(|| Lane::new(compression));
-        if lane.not_before() > now {
-            return Readiness::At(lane.not_before());
+        let queue = self.queues.entry(partition);
+        let queue = queue.or_insert_with(|| PartitionQueue::new(compression));
+        if queue.not_before() > now {
+            return Readiness::At(queue.not_before());
         }
         let Some(node) = self.layout.leadership(partition).leader else {
             self.wants_layout = true;
@@ -123,7 +123,7 @@ impl Sender {
             return Readiness::Later;
         }
         let is_idempotent = self.shared.acks == floe_model::Acks::Quorum;
-        if is_idempotent && !lane.identify(self.identity) {
+        if is_idempotent && !queue.identify(self.identity) {
             self.wants_identity = true;
             return Readiness::Later;
         }
@@ -162,8 +162,8 @@ impl Sender {
         let mut buffers = self.shared.buffers.lock();
         let taken = buffers.take(partition, limits::PRODUCER_BATCHES_KEPT, bytes_max);
         drop(buffers);
-        if let Some(lane) = self.lanes.get_mut(&partition) {
-            taken.into_iter().for_each(|gathered| lane.seal(gathered));
+        if let Some(queue) = self.queues.get_mut(&partition) {
+            taken.into_iter().for_each(|gathered| queue.seal(gathered));
         }
     }
 
@@ -171,16 +171,16 @@ impl Sender {
     fn draft_part(&mut self, partition: PartitionIndex, drafts: &mut BTreeMap<NodeId, Draft>) {
         let leadership = self.layout.leadership(partition);
         let draft = leadership.leader.and_then(|node| drafts.get_mut(&node));
-        let (Some(draft), Some(lane)) = (draft, self.lanes.get_mut(&partition)) else {
+        let (Some(draft), Some(queue)) = (draft, self.queues.get_mut(&partition)) else {
             return;
         };
-        if lane.is_empty() {
+        if queue.is_empty() {
             return;
         }
         let bytes_max = REQUEST_BYTES_MAX - draft.bytes.min(REQUEST_BYTES_MAX);
         let known = self.layout.batch_bytes_max;
         let batch_bytes_max = known.unwrap_or(limits::BATCH_BYTES_DEFAULT);
-        let batches = lane.send(draft.id, leadership.epoch, bytes_max, batch_bytes_max);
+        let batches = queue.send(draft.id, leadership.epoch, bytes_max, batch_bytes_max);
         draft.bytes += batches.iter().map(|batch| batch.len()).sum::<usize>();
         let key = PartitionKey {
             topic_id: self.layout.topic_id,

@@ -11,7 +11,7 @@ use crate::connection::Dialler;
 use crate::layout::Layouts;
 use crate::producer::buffers::Buffers;
 use crate::producer::{Delivery, Handle, Producer};
-use crate::routing::NewerQuestions;
+use crate::routing::NewerRequests;
 use crate::{Client, Record};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -92,7 +92,7 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
     let dialler = Arc::new(Dialler::new(env.clone(), None));
     let core = Core {
         control: Connections::new(Arc::clone(&dialler)),
-        newer: NewerQuestions::new(Arc::clone(&dialler)),
+        newer: NewerRequests::new(Arc::clone(&dialler)),
         seeds: Vec::new(),
         layouts: Layouts::default(),
         retries: Default::default(),
@@ -125,7 +125,7 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
             compression,
             rng,
         )),
-        room: Semaphore::new(buffer_bytes),
+        budget: Semaphore::new(buffer_bytes),
         wake: Notify::new(),
         settled: Notify::new(),
         stop: CancellationToken::new(),

@@ -68,7 +68,7 @@ async fn an_answer_to_a_question_from_before_a_pause_skips_nothing() {
     let shared = member(None);
     assign(&shared, 1, 50);
     let mut fetcher = Fetcher::new(Arc::clone(&shared));
-    let look = |shared: &ConsumerCore| {
+    let read_state = |shared: &ConsumerCore| {
         let holding = shared.holding.lock();
         let partition = &holding.partitions[&ORDERS];
         (
@@ -77,9 +77,9 @@ async fn an_answer_to_a_question_from_before_a_pause_skips_nothing() {
             partition.ahead.len(),
         )
     };
-    let (version, from, _) = look(&shared);
+    let (version, from, _) = read_state(&shared);
     // 50 to 99 were read ahead, and are forgotten by the pause.
-    shared.holding.lock().quiet(ORDERS, |_| {});
+    shared.holding.lock().suspend(ORDERS, |_| {});
     let further = |outcome| FetchPartReply {
         key: ORDERS,
         log_start_offset: Offset(60),
@@ -95,6 +95,6 @@ async fn an_answer_to_a_question_from_before_a_pause_skips_nothing() {
         version,
         Duration::ZERO,
     );
-    let (_, from_now, ahead) = look(&shared);
+    let (_, from_now, ahead) = read_state(&shared);
     assert_eq!((from_now, ahead), (from, 0));
 }
