@@ -89,7 +89,12 @@ pub use floe_rpc::{
     QuotaInfo, Severity, StoreHealth, StuckCopy, TopicInfo, UpgradeCluster, UserInfo,
 };
 
-/// Compiles the example in the README.
-#[cfg(doctest)]
-#[doc = include_str!("../../../README.md")]
-struct Readme;
+/// The partition that a replica belongs to. Another name for [`CopyOf`].
+pub type ReplicaOf = CopyOf;
+/// A replica that cannot be moved off its node. Another name for [`StuckCopy`].
+pub type StuckReplica = StuckCopy;
+
+/// Compiles the examples in the guide.
+#[cfg(all(doctest, feature = "tls"))]
+#[doc = include_str!("../../../docs/rust-client.md")]
+struct Guide;
