@@ -32,6 +32,14 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// The attempt timeout for slow operations, such as creating a topic.
 pub(crate) const PATIENT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The releases whose nodes support a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SupportedBy {
+    AllReleases,
+    /// Nodes of the first release close the connection when they receive the request.
+    NewerReleases,
+}
+
 /// One attempt at a request.
 pub(crate) struct Call {
     pub(crate) api: ClientCalls,
@@ -174,7 +182,8 @@ impl Client {
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        self.rounds(timeout, ATTEMPT_TIMEOUT, ask).await
+        self.rounds(timeout, ATTEMPT_TIMEOUT, SupportedBy::AllReleases, ask)
+            .await
     }
 
     /// Like `ask_any`, with a longer attempt timeout for slow operations.
@@ -186,7 +195,13 @@ impl Client {
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        self.rounds(timeout, PATIENT_ATTEMPT_TIMEOUT, ask).await
+        self.rounds(
+            timeout,
+            PATIENT_ATTEMPT_TIMEOUT,
+            SupportedBy::AllReleases,
+            ask,
+        )
+        .await
     }
 
     /// Asks the node at `addr`.
@@ -317,10 +332,12 @@ impl Client {
         self.ask_any(timeout, ask).await
     }
 
+    /// Repeats `round` with backoff until it succeeds, fails permanently or times out.
     async fn rounds<T, F>(
         &self,
         timeout: Duration,
         attempt_timeout: Duration,
+        supported_by: SupportedBy,
         mut ask: impl FnMut(Call) -> F,
     ) -> Result<T, Error>
     where
@@ -328,10 +345,17 @@ impl Client {
     {
         let mut retry = RetryState::new(self, timeout);
         loop {
-            match self.round(&mut retry, attempt_timeout, &mut ask).await {
-                Err(error) if !is_final(&error) => retry.pause(error).await?,
+            let error = match self.round(&mut retry, attempt_timeout, &mut ask).await {
+                Err(error) if !is_final(&error) => error,
                 outcome => return outcome,
+            };
+            if supported_by == SupportedBy::NewerReleases
+                && matches!(error.cause(), Cause::ConnectionLost { .. })
+                && let Some(older) = Box::pin(self.only_older_builds(retry.left())).await
+            {
+                return Err(older);
             }
+            retry.pause(error).await?;
         }
     }
 

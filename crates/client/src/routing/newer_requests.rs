@@ -13,7 +13,7 @@ use floe_rpc::Failure;
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 
-use super::{ATTEMPT_TIMEOUT, Call, RetryState, is_final, is_unreachable};
+use super::{ATTEMPT_TIMEOUT, Call, SupportedBy, is_unreachable};
 use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
 use crate::{AccessFault, Client, Error};
@@ -44,28 +44,17 @@ impl Client {
         &self,
         timeout: Duration,
         attempt_timeout: Duration,
-        mut ask: impl FnMut(Call) -> F,
+        ask: impl FnMut(Call) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<Result<T, Failure>, RpcError>>,
     {
-        let mut retry = RetryState::new(self, timeout);
-        loop {
-            let error = match self.round(&mut retry, attempt_timeout, &mut ask).await {
-                Err(error) if !is_final(&error) => error,
-                outcome => return outcome,
-            };
-            if matches!(error.cause(), Cause::ConnectionLost { .. })
-                && let Some(older) = Box::pin(self.only_older_builds(retry.left())).await
-            {
-                return Err(older);
-            }
-            retry.pause(error).await?;
-        }
+        self.rounds(timeout, attempt_timeout, SupportedBy::NewerReleases, ask)
+            .await
     }
 
     /// Returns an `OlderBuild` error if no reachable node supports the `node_states` request.
-    async fn only_older_builds(&self, timeout: Duration) -> Option<Error> {
+    pub(super) async fn only_older_builds(&self, timeout: Duration) -> Option<Error> {
         let probe = |call: Call| async move { call.api.node_states(call.context).await };
         let timeout = timeout.min(ATTEMPT_TIMEOUT);
         let mut older = None;
