@@ -15,9 +15,7 @@ use floe_client::{
 };
 use floe_env::{Connection, Env, Listener};
 use floe_model::{ClusterId, Incarnation, NodeUuid};
-use floe_rpc::{
-    ClientApi as _, ClientPort, PeerIdentity, Serve as _, ServerLimits, Topics, serve_client,
-};
+use floe_rpc::{ClientPort, PeerIdentity, ServerLimits, Topics, serve_client};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -352,11 +350,11 @@ async fn serve(
     };
     let cut = shared.state.lock().cuts[&id].clone();
     let service = Service { shared, id };
-    let handler = move |context, request| {
+    let handler = move |_, request| {
         let (service, mut paused) = (service.clone(), paused.clone());
         async move {
             paused.wait_for(|paused| !paused).await.unwrap();
-            service.serve().serve(context, request).await
+            service.serve(request).await
         }
     };
     // A client that goes is no failure of the test.

@@ -1,22 +1,23 @@
 //! What a fake node answers.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use floe_client::{
-    ChaosRequest, ChaosState, ClusterInfo, CommittedOffset, ElectLeaders, ErrorCode,
-    GroupDescription, GroupListing, GroupName, GroupPhase, NodeFindings, NodeId, NodeInfo,
-    NodeStats, Offset, PartitionIndex, PartitionInfo, TopicId, TopicInfo, TopicName,
+    ClusterInfo, CommittedOffset, ErrorCode, GroupDescription, GroupListing, GroupName, GroupPhase,
+    NodeFindings, NodeId, NodeInfo, NodeStats, Offset, PartitionIndex, PartitionInfo, TopicId,
+    TopicInfo, TopicName,
 };
 use floe_model::{NodeAddress, ProducerEpoch, ProducerId};
 use floe_record::StampedBatch;
 use floe_rpc::{
-    AccessEdits, AccessQuestion, AccessReport, AlterTopic, ClientApi, ClusterLevel, CommitOffsets,
-    Context, CreateTopic, Failure, Fetch, FetchOffsets, FetchPartReply, GroupHeartbeat,
-    GroupHeartbeatReply, JoinGroup, JoinGroupReply, LeaderHint, LeaveGroup, ListOffsets,
-    ListedOffset, MovePlan, NodeState, OffsetAt, OrderMoves, PositionsPage, PositionsRequest,
-    Produce, ProducePart, ProducePartReply, ProduceReceipt, ProducerIdentity, RecordTime,
-    RecordTimes, SetReplication, Topics, TopicsRequest, Trim, UpgradeCluster, WireBatch,
+    ClientApiRequest, ClientApiResponse, ClusterLevel, CommitOffsets, CreateTopic, Failure, Fetch,
+    FetchOffsets, FetchPartReply, GroupHeartbeat, GroupHeartbeatReply, JoinGroup, JoinGroupReply,
+    LeaderHint, LeaveGroup, ListOffsets, ListedOffset, MovePlan, NodeState, OffsetAt, OrderMoves,
+    PositionsPage, PositionsRequest, Produce, ProducePart, ProducePartReply, ProduceReceipt,
+    ProducerIdentity, RecordTime, RecordTimes, ServerError, Topics, TopicsRequest, Trim,
+    UpgradeCluster, WireBatch,
 };
 
 use super::{CLUSTER, FakeCore, Fault, SeenRequest, State, Topic};
@@ -208,8 +209,57 @@ impl OrUnknown for Option<LogExcerpt> {
     }
 }
 
-impl ClientApi for Service {
-    async fn describe_cluster(self, _: Context) -> Result<ClusterInfo, Failure> {
+/// Calls the listed method for each request, and fails all other requests.
+macro_rules! dispatch {
+    ($service:ident, $request:ident, $($variant:ident => $method:ident($($field:ident)?),)*) => {
+        match $request {
+            $(ClientApiRequest::$variant { $($field)? } => {
+                Ok(ClientApiResponse::$variant($service.$method($($field)?).await))
+            })*
+            _ => Err(ServerError::new(io::ErrorKind::Unsupported, "not served".to_owned())),
+        }
+    };
+}
+
+#[allow(clippy::unused_async, reason = "`dispatch!` awaits every method")]
+impl Service {
+    /// Serves one request. A new `ClientApi` method needs an entry here only if a test calls it.
+    pub(super) async fn serve(
+        self,
+        incoming: ClientApiRequest,
+    ) -> Result<ClientApiResponse, ServerError> {
+        dispatch! {
+            self, incoming,
+            DescribeCluster => describe_cluster(),
+            Topics => topics(request),
+            CreateTopic => create_topic(request),
+            CurrentTopic => current_topic(name),
+            DeleteTopic => delete_topic(topic_id),
+            InitProducer => init_producer(),
+            Produce => produce(request),
+            Fetch => fetch(request),
+            ListOffsets => list_offsets(request),
+            Trim => trim(request),
+            FindCoordinator => find_coordinator(group),
+            JoinGroup => join_group(request),
+            GroupHeartbeat => group_heartbeat(request),
+            LeaveGroup => leave_group(request),
+            CommitOffsets => commit_offsets(request),
+            FetchOffsets => fetch_offsets(request),
+            ListGroups => list_groups(),
+            DescribeGroup => describe_group(group),
+            DeleteGroup => delete_group(group),
+            NodeStats => node_stats(),
+            UpgradeCluster => upgrade_cluster(request),
+            NodeStates => node_states(),
+            OrderMoves => order_moves(request),
+            GroupPositions => group_positions(request),
+            RecordTimes => record_times(request),
+            Findings => findings(),
+        }
+    }
+
+    async fn describe_cluster(self) -> Result<ClusterInfo, Failure> {
         let state = self.shared.state.lock();
         Ok(ClusterInfo {
             cluster_id: CLUSTER,
@@ -222,7 +272,7 @@ impl ClientApi for Service {
         })
     }
 
-    async fn topics(self, _: Context, request: TopicsRequest) -> Result<Topics, Failure> {
+    async fn topics(self, request: TopicsRequest) -> Result<Topics, Failure> {
         let state = self.shared.state.lock();
         if let Some((old, _)) = state.old_news.get(&self.id) {
             return Ok(old.clone());
@@ -231,7 +281,7 @@ impl ClientApi for Service {
         Ok(state.layout(|name| names.is_none_or(|names| names.contains(name))))
     }
 
-    async fn create_topic(self, _: Context, request: CreateTopic) -> Result<TopicInfo, Failure> {
+    async fn create_topic(self, request: CreateTopic) -> Result<TopicInfo, Failure> {
         let mut state = self.shared.state.lock();
         if let Some(existing) = state.topics.get(&request.name) {
             if !request.if_not_exists && request.topic_id != Some(existing.id) {
@@ -252,11 +302,7 @@ impl ClientApi for Service {
         Ok(state.describe(&request.name, &state.topics[&request.name]))
     }
 
-    async fn alter_topic(self, _: Context, _: AlterTopic) -> Result<TopicInfo, Failure> {
-        Err(ErrorCode::InvalidRequest.into())
-    }
-
-    async fn current_topic(self, _: Context, name: TopicName) -> Result<TopicId, Failure> {
+    async fn current_topic(self, name: TopicName) -> Result<TopicId, Failure> {
         let state = self.shared.state.lock();
         let topic = state.topics.get(&name);
         topic
@@ -264,7 +310,7 @@ impl ClientApi for Service {
             .ok_or(ErrorCode::UnknownTopicOrPartition.into())
     }
 
-    async fn delete_topic(self, _: Context, topic_id: TopicId) -> Result<TopicName, Failure> {
+    async fn delete_topic(self, topic_id: TopicId) -> Result<TopicName, Failure> {
         let mut state = self.shared.state.lock();
         let mut topics = state.topics.iter();
         let named = topics.find(|(_, topic)| topic.id == topic_id);
@@ -275,11 +321,7 @@ impl ClientApi for Service {
         Ok(name)
     }
 
-    async fn elect_leaders(self, _: Context, _: ElectLeaders) -> Result<u32, Failure> {
-        Ok(0)
-    }
-
-    async fn init_producer(self, _: Context) -> Result<ProducerIdentity, Failure> {
+    async fn init_producer(self) -> Result<ProducerIdentity, Failure> {
         let mut state = self.shared.state.lock();
         if state.lacks_controller {
             return Err(ErrorCode::NotController.into());
@@ -291,7 +333,7 @@ impl ClientApi for Service {
         })
     }
 
-    async fn produce(self, _: Context, request: Produce) -> Result<Vec<ProducePartReply>, Failure> {
+    async fn produce(self, request: Produce) -> Result<Vec<ProducePartReply>, Failure> {
         let batches = request.parts.iter().flat_map(|part| {
             let headers = part.batches.iter().map(|batch| {
                 let header = StampedBatch::split(batch.0.clone()).unwrap().header();
@@ -329,7 +371,7 @@ impl ClientApi for Service {
         Ok(replies)
     }
 
-    async fn fetch(self, _: Context, request: Fetch) -> Result<Vec<FetchPartReply>, Failure> {
+    async fn fetch(self, request: Fetch) -> Result<Vec<FetchPartReply>, Failure> {
         let wait = Duration::from_millis(u64::from(request.wait_ms_max));
         let deadline = tokio::time::Instant::now() + wait;
         self.shared.state.lock().open_fetches += 1;
@@ -353,11 +395,7 @@ impl ClientApi for Service {
         }
     }
 
-    async fn list_offsets(
-        self,
-        _: Context,
-        request: ListOffsets,
-    ) -> Result<Vec<ListedOffset>, Failure> {
+    async fn list_offsets(self, request: ListOffsets) -> Result<Vec<ListedOffset>, Failure> {
         let mut state = self.shared.state.lock();
         let listed = request.parts.into_iter().map(|part| {
             let failure = state.not_led_by(part.key, self.id);
@@ -376,7 +414,7 @@ impl ClientApi for Service {
         Ok(listed.collect())
     }
 
-    async fn trim(self, _: Context, request: Trim) -> Result<(), Failure> {
+    async fn trim(self, request: Trim) -> Result<(), Failure> {
         let mut state = self.shared.state.lock();
         for (key, before) in request.parts {
             if let Some(failure) = state.not_led_by(key, self.id) {
@@ -387,7 +425,7 @@ impl ClientApi for Service {
         Ok(())
     }
 
-    async fn find_coordinator(self, _: Context, _: GroupName) -> Result<NodeAddress, Failure> {
+    async fn find_coordinator(self, _: GroupName) -> Result<NodeAddress, Failure> {
         let state = self.shared.state.lock();
         let old = state.old_news.get(&self.id);
         let node = old.map_or(state.coordinator, |(_, coordinator)| *coordinator);
@@ -397,7 +435,7 @@ impl ClientApi for Service {
         })
     }
 
-    async fn join_group(self, _: Context, request: JoinGroup) -> Result<JoinGroupReply, Failure> {
+    async fn join_group(self, request: JoinGroup) -> Result<JoinGroupReply, Failure> {
         let mut state = self.shared.state.lock();
         if state.coordinator != self.id {
             return Err(ErrorCode::NotCoordinator.into());
@@ -410,7 +448,6 @@ impl ClientApi for Service {
 
     async fn group_heartbeat(
         self,
-        _: Context,
         request: GroupHeartbeat,
     ) -> Result<GroupHeartbeatReply, Failure> {
         let mut state = self.shared.state.lock();
@@ -427,26 +464,22 @@ impl ClientApi for Service {
         Ok(state.groups.heartbeat(&request, &partitions)?)
     }
 
-    async fn leave_group(self, _: Context, request: LeaveGroup) -> Result<(), Failure> {
+    async fn leave_group(self, request: LeaveGroup) -> Result<(), Failure> {
         self.shared.state.lock().groups.leave(&request.member_id);
         Ok(())
     }
 
-    async fn commit_offsets(self, _: Context, request: CommitOffsets) -> Result<(), Failure> {
+    async fn commit_offsets(self, request: CommitOffsets) -> Result<(), Failure> {
         Ok(self.shared.state.lock().groups.commit(&request)?)
     }
 
-    async fn fetch_offsets(
-        self,
-        _: Context,
-        request: FetchOffsets,
-    ) -> Result<Vec<CommittedOffset>, Failure> {
+    async fn fetch_offsets(self, request: FetchOffsets) -> Result<Vec<CommittedOffset>, Failure> {
         let state = self.shared.state.lock();
         Ok(state.groups.committed(request.partitions.as_deref()))
     }
 
     /// One group for each node, named after it.
-    async fn list_groups(self, _: Context) -> Result<Vec<GroupListing>, Failure> {
+    async fn list_groups(self) -> Result<Vec<GroupListing>, Failure> {
         Ok(vec![GroupListing {
             group: GroupName::new(format!("on-{}", self.id)).unwrap(),
             phase: GroupPhase::Empty,
@@ -454,49 +487,37 @@ impl ClientApi for Service {
         }])
     }
 
-    async fn describe_group(self, _: Context, _: GroupName) -> Result<GroupDescription, Failure> {
+    async fn describe_group(self, _: GroupName) -> Result<GroupDescription, Failure> {
         Err(ErrorCode::UnknownGroup.into())
     }
 
-    async fn delete_group(self, _: Context, _: GroupName) -> Result<(), Failure> {
+    async fn delete_group(self, _: GroupName) -> Result<(), Failure> {
         Err(ErrorCode::UnknownGroup.into())
     }
 
-    async fn node_stats(self, _: Context) -> Result<NodeStats, Failure> {
+    async fn node_stats(self) -> Result<NodeStats, Failure> {
         Ok(NodeStats {
             node: self.id,
             ..NodeStats::default()
         })
     }
 
-    async fn upgrade_cluster(self, _: Context, _: UpgradeCluster) -> Result<ClusterLevel, Failure> {
+    async fn upgrade_cluster(self, _: UpgradeCluster) -> Result<ClusterLevel, Failure> {
         self.end_if_older().await;
         Err(ErrorCode::InvalidRequest.into())
     }
 
-    async fn node_states(self, _: Context) -> Result<Vec<NodeState>, Failure> {
+    async fn node_states(self) -> Result<Vec<NodeState>, Failure> {
         self.end_if_older().await;
         Err(ErrorCode::InvalidRequest.into())
     }
 
-    async fn order_moves(self, _: Context, _: OrderMoves) -> Result<MovePlan, Failure> {
+    async fn order_moves(self, _: OrderMoves) -> Result<MovePlan, Failure> {
         self.end_if_older().await;
         Err(ErrorCode::InvalidRequest.into())
     }
 
-    async fn set_replication(self, _: Context, _: SetReplication) -> Result<u32, Failure> {
-        Err(ErrorCode::InvalidRequest.into())
-    }
-
-    async fn chaos(self, _: Context, _: ChaosRequest) -> Result<ChaosState, Failure> {
-        Err(ErrorCode::InvalidRequest.into())
-    }
-
-    async fn group_positions(
-        self,
-        _: Context,
-        _: PositionsRequest,
-    ) -> Result<PositionsPage, Failure> {
+    async fn group_positions(self, _: PositionsRequest) -> Result<PositionsPage, Failure> {
         self.end_if_older().await;
         Ok(PositionsPage {
             groups: Vec::new(),
@@ -504,28 +525,12 @@ impl ClientApi for Service {
         })
     }
 
-    async fn describe_access(self, _: Context, _: AccessQuestion) -> Result<AccessReport, Failure> {
-        Err(ErrorCode::InvalidRequest.into())
-    }
-
-    async fn describe_user(
-        self,
-        _: Context,
-        _: floe_client::UserName,
-    ) -> Result<AccessReport, Failure> {
-        Err(ErrorCode::InvalidRequest.into())
-    }
-
-    async fn alter_access(self, _: Context, _: AccessEdits) -> Result<(), Failure> {
-        Err(ErrorCode::InvalidRequest.into())
-    }
-
-    async fn record_times(self, _: Context, _: RecordTimes) -> Result<Vec<RecordTime>, Failure> {
+    async fn record_times(self, _: RecordTimes) -> Result<Vec<RecordTime>, Failure> {
         self.end_if_older().await;
         Ok(Vec::new())
     }
 
-    async fn findings(self, _: Context) -> Result<NodeFindings, Failure> {
+    async fn findings(self) -> Result<NodeFindings, Failure> {
         self.end_if_older().await;
         Ok(NodeFindings {
             node: self.id,
