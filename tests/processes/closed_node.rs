@@ -330,17 +330,27 @@ async fn a_native_client_above_its_quota_is_held_back_and_loses_nothing() {
         "quota set --for-user root producer_byte_rate=1000 consumer_byte_rate=1000",
         b"",
     );
-    // Each is more than the quota allows in the time over which it is counted.
-    let lines = ["a", "b"].map(|letter| letter.repeat(20_000) + "\n");
-    for line in &lines {
+    let was_throttled = async |api: &str| {
+        let busy = format!("api=\"{api}\",code=\"{}\"", ErrorCode::Busy.number());
+        closed.page("/metrics").await.contains(&busy)
+    };
+    // One record exceeds the quota for as long as the node measures it, about ten seconds. On a
+    // loaded machine the next request can come later than that, so repeat until one is throttled.
+    let (mut letters, mut written) = ('a'..='h', String::new());
+    while !was_throttled("produce").await {
+        let letter = letters.next().expect("no produce request was throttled");
+        let line = letter.to_string().repeat(20_000) + "\n";
         closed.as_root("produce ledger --partition 0", line.as_bytes());
+        written += &line;
     }
-    let read = closed.as_root("consume ledger --until-end", b"");
-    assert_eq!(stdout(&read), lines.concat());
+    for reads in 1.. {
+        let read = closed.as_root("consume ledger --until-end", b"");
+        assert_eq!(stdout(&read), written);
+        if was_throttled("fetch").await {
+            break;
+        }
+        assert!(reads < 4, "no fetch request was throttled");
+    }
     let metrics = closed.page("/metrics").await;
-    for api in ["produce", "fetch"] {
-        let was_busy = format!("api=\"{api}\",code=\"{}\"", ErrorCode::Busy.number());
-        assert!(metrics.contains(&was_busy), "{api}: {metrics}");
-    }
     assert!(metrics.contains("reason=\"quota\""), "{metrics}");
 }
