@@ -84,7 +84,7 @@ async fn a_port_that_is_not_for_clients_is_named() {
         (
             b"HTTP/1.1 400 Bad Request\r\n\r\n",
             ErrorKind::Incompatible,
-            "metrics",
+            "the HTTP port",
         ),
         (b"", ErrorKind::Unavailable, "Kafka"),
     ];
