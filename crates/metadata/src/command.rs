@@ -334,7 +334,7 @@ pub struct NewTopic {
     pub if_not_exists: bool,
 }
 
-/// One completed rebalance. Fails unless the group is at `expected_generation` and the
+/// The result of a rebalance. It is refused unless the group is at `expected_generation` and the
 /// proposer is still the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rebalance {

@@ -35,7 +35,7 @@ pub enum MetadataEffect {
         /// `false` if it existed.
         created: bool,
     },
-    /// The topic is gone.
+    /// The topic was deleted.
     TopicDeleted {
         /// Its Raft groups.
         raft_groups: Vec<RaftGroupId>,

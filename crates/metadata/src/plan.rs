@@ -80,7 +80,7 @@ pub struct Move {
 /// Why replicas move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// A node is gone.
+    /// A node has failed.
     NodeGone,
     /// The target of a reassignment is unreachable, full or draining.
     TargetLost,
@@ -96,7 +96,7 @@ pub enum Cause {
     Disks,
     /// Other nodes have fewer replicas.
     Replicas,
-    /// Other nodes are the preferred leader of fewer groups.
+    /// Preferred leaders are unevenly distributed.
     Leaders,
     /// The reassignment was already in progress when this plan was made.
     UnderWay,
@@ -149,7 +149,7 @@ pub enum Obstacle {
         /// The nodes.
         nodes: Vec<NodeId>,
     },
-    /// No disk has room for it.
+    /// No disk has enough space for the replica.
     #[error("no other node has disk space for its {} MiB", bytes >> 20)]
     NoRoom {
         /// Size of the replica.

@@ -151,7 +151,7 @@ pub enum Refusal {
     /// An owner or assignment refers to a member that is not in the group.
     #[error("'{member_id}' is not a member of the group")]
     UnknownMember {
-        /// Who.
+        /// The member id.
         member_id: MemberId,
     },
     /// More members than a group may have.
@@ -276,7 +276,7 @@ pub enum AssignmentFault {
     Count {
         /// Partitions named.
         given: u32,
-        /// Partitions to be made.
+        /// The number of new partitions.
         wanted: u32,
     },
 }

@@ -184,7 +184,7 @@ pub enum CallError {
     Failed {
         /// Which node.
         node: NodeId,
-        /// What it said.
+        /// The error that it returned.
         failure: Failure,
     },
 }

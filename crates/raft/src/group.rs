@@ -59,7 +59,7 @@ pub struct Ballot {
 /// A member of a Raft group, with the leader's view of its progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Who and where.
+    /// The replica with its node and disk.
     pub replica: Voter,
     /// Whether it votes.
     pub votes: bool,

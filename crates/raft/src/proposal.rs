@@ -33,7 +33,7 @@ impl Proposal {
 /// overwrite it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocallyDurableEntry {
-    /// Its place in the log.
+    /// The entry's term and index.
     pub log_id: LogId,
     /// Offset of its first record.
     pub base_offset: Offset,
@@ -54,7 +54,7 @@ pub struct ObservedProposal {
 /// A committed and applied entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedEntry {
-    /// Its place in the log.
+    /// The entry's term and index.
     pub log_id: LogId,
     /// Offset of its first record.
     pub base_offset: Offset,

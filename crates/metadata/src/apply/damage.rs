@@ -14,7 +14,7 @@ use super::nodes::reserve_replicas;
 use super::{Change, Reach};
 use crate::{MembershipReport, MetadataEffect, Refusal, State};
 
-/// Notes which replicas of a node are damaged.
+/// Marks replicas of a node as damaged.
 pub(super) fn report(
     state: &mut State,
     node_id: NodeId,

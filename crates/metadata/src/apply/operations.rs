@@ -30,7 +30,7 @@ pub(super) fn set_voters(state: &mut State, nodes: &[NodeId]) -> Change {
     }
     let index = |node: NodeId| nodes.iter().position(|&one| one == node);
     let mut replicas = state.metadata_set.replicas.clone();
-    // Stable: the others keep their order.
+    // The sort is stable, so the other replicas keep their order.
     replicas.sort_by_key(|one| index(one.node_id).unwrap_or(nodes.len()));
     let voters = Some(nodes.len() as u32);
     if replicas == state.metadata_set.replicas && voters == state.operations.voters {

@@ -25,7 +25,7 @@ const IDS_AHEAD: u64 = 1 << 32;
 /// The jump of the producer id counter. It is smaller because producer ids must be unique in their
 /// low 32 bits.
 const PRODUCER_IDS_AHEAD: i64 = 1 << 28;
-/// The jump of a consumer group's generation, which has 31 bits.
+/// The amount by which a consumer group's generation, which has 31 bits, is advanced.
 const GENERATIONS_AHEAD: i32 = 1_000_000;
 
 impl State {

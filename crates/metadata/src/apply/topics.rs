@@ -211,7 +211,7 @@ fn extend(
     grow_at(state, topic, nodes)
 }
 
-/// Adds partitions to a topic until it has `count`.
+/// Adds automatically placed partitions to a topic until it has `count`.
 fn grow(state: &mut State, topic: &mut Topic, count: u32) -> Result<(), Refusal> {
     let first = topic.partitions.len() as u32;
     let raft_groups = next_raft_groups(state, count - first)?;
@@ -293,7 +293,7 @@ pub(super) fn place(
     assign_replicas(state, placed, raft_groups)
 }
 
-/// Replica sets for new Raft groups on these nodes.
+/// Creates replica sets for new Raft groups on the given nodes.
 fn assign_replicas(
     state: &mut State,
     placed: Vec<Vec<NodeId>>,

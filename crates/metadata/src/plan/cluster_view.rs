@@ -18,7 +18,7 @@ const WHOLE: u64 = 1_000_000;
 pub(super) const NEARLY_FULL: u64 = WHOLE / 100 * 90;
 /// An optional move may fill the target disk up to this level.
 pub(super) const OPTIONAL_MOVE_MAX: u64 = WHOLE / 100 * 80;
-/// Up to this, balancing cares more about replica counts than about disk usage.
+/// Below this disk usage, balancing gives replica counts priority over disk usage.
 pub(super) const HALF_FULL: u64 = WHOLE / 2;
 /// When the target disk of a move gets fuller than this, the move is redirected.
 pub(super) const FULL: u64 = WHOLE / 100 * 95;

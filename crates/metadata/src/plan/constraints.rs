@@ -268,7 +268,7 @@ impl ClusterView {
         Some(replaced(&group.nodes, node, target))
     }
 
-    /// What still is on nodes that are to leave, and why.
+    /// The replicas that remain on draining nodes, each with the reason.
     pub(super) fn stuck(&self) -> Vec<StuckReplica> {
         let mut stuck = Vec::new();
         for group in &self.groups {
@@ -320,7 +320,7 @@ impl ClusterView {
     }
 }
 
-/// `nodes` with `target` in the place of `node`.
+/// A copy of `nodes` in which `target` replaces `node`.
 pub(super) fn replaced(nodes: &[NodeId], node: NodeId, target: NodeId) -> Vec<NodeId> {
     let successor = |&one: &NodeId| if one == node { target } else { one };
     nodes.iter().map(successor).collect()

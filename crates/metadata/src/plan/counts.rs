@@ -51,7 +51,8 @@ impl Counts {
         *self.by_topic.entry((group.topic, node)).or_default() += change;
     }
 
-    /// The node's count of groups of the same kind as `group`.
+    /// The node's count among offsets partitions if `group` is one, and otherwise among topic
+    /// partitions.
     pub(super) fn total(&self, group: &RaftGroupPlacement, node: NodeId) -> i64 {
         self.of_kind(group.is_coordinator, node)
     }

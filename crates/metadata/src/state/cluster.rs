@@ -47,7 +47,7 @@ pub struct NodeRegistration {
 pub struct NodeRecord {
     /// Its latest registration.
     pub registration: NodeRegistration,
-    /// Its replica of the metadata group, on this disk.
+    /// The id of the node's metadata replica on its current disk.
     pub metadata_replica: ReplicaId,
     /// When it joined with this disk.
     pub registered_at_ms: i64,

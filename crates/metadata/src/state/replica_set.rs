@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ReplicaMove;
 
-/// One replica and its place.
+/// A replica with its node and disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Replica {
     /// The Raft voter or learner.

@@ -30,7 +30,7 @@ const SECTION_HEAD_BYTES: usize = 6;
 const STATE: u16 = 1;
 const ANSWERED: u16 = 2;
 const OPERATIONS: u16 = 3;
-/// From level 4 on.
+/// Present from feature level 4 on.
 const ACCESS: u16 = 4;
 
 impl State {

@@ -21,7 +21,7 @@ pub struct Topic {
     pub config: TopicConfig,
     /// The partitions, in index order.
     pub partitions: Vec<Arc<Partition>>,
-    /// Time of the proposal that made it.
+    /// The time at which the topic's creation was proposed.
     pub created_at_ms: i64,
 }
 

@@ -31,7 +31,7 @@ pub enum SettingKind {
     AlwaysFalse,
     /// A number from 0 to 1.
     Fraction,
-    /// One of these words.
+    /// One of these values.
     Choice(&'static [&'static str]),
     /// A comma-separated, possibly empty list of these values.
     Words(&'static [&'static str]),

@@ -122,7 +122,7 @@ impl LogStore {
         last.map_or_else(|| self.first_index(), |id| id.index.0 + 1)
     }
 
-    /// One contiguous run of entries that starts at `start`.
+    /// Reads consecutive entries from `start`, up to `end` or the read size limit.
     async fn read(&self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         let range = LogIndex(start)..LogIndex(end);
         let entries = self.log.read_entries(range, READ_BYTES_MAX).await;
@@ -256,7 +256,7 @@ impl RaftLogReader<Types> for LogStore {
         let mut keys = Vec::new();
         let mut low = first;
         while low.term < last.term {
-            // The last index whose term is `low.term`: binary search between `low` and `last`.
+            // Binary-search between `low` and `last` for the last index whose term is `low.term`.
             let (mut here, mut beyond) = (low, last);
             while here.index.next() < beyond.index {
                 let middle = LogIndex(here.index.0.midpoint(beyond.index.0));

@@ -15,7 +15,8 @@ use rand::rngs::StdRng;
 use super::group_tasks::{self, TaskFailure, TaskHandle};
 use super::watch::ReplicaWatch;
 
-/// Tokio, with [`RaftGroupTasks`](super::group_tasks::RaftGroupTasks) for the tasks of a group.
+/// The Tokio runtime, except that a group's tasks run in
+/// [`RaftGroupTasks`](super::group_tasks::RaftGroupTasks).
 #[derive(Debug)]
 pub(crate) struct RaftGroupRuntime(TokioRuntime);
 

@@ -15,7 +15,7 @@ use openraft::{OptionalSend, OptionalSync};
 use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
-/// Makes the channels.
+/// Creates the watch channels.
 pub(crate) struct ReplicaWatch;
 
 struct Channel<T> {

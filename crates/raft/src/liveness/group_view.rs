@@ -24,12 +24,12 @@ pub(crate) struct RaftGroupFacts {
     pub(crate) may_campaign: bool,
     /// The voters of each configuration. There are two configurations during joint consensus.
     pub(crate) configs: Vec<BTreeSet<ReplicaId>>,
-    /// Every member's home.
+    /// The node and disk of every member.
     pub(crate) members: Vec<Voter>,
 }
 
 impl RaftGroupFacts {
-    /// The home of a replica.
+    /// The node and disk of a replica.
     pub(crate) fn location(&self, replica: ReplicaId) -> Option<(NodeId, NodeUuid)> {
         let member = self
             .members
