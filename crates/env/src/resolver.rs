@@ -104,7 +104,7 @@ impl ResolvingNet {
                 entry.clone()
             }
             None => {
-                make_room(&mut entries);
+                evict_oldest_if_full(&mut entries);
                 let entry = watch::Sender::new(Entry::new(now));
                 entries.insert(addr.to_owned(), entry.clone());
                 entry
@@ -121,7 +121,7 @@ impl ResolvingNet {
     }
 }
 
-fn make_room(entries: &mut HashMap<String, watch::Sender<Entry>>) {
+fn evict_oldest_if_full(entries: &mut HashMap<String, watch::Sender<Entry>>) {
     if entries.len() < ADDRESSES_MAX {
         return;
     }

@@ -100,8 +100,8 @@ fn range(readers: &[(TopicShape, Vec<&MemberId>)]) -> Owners {
     for (shape, members) in readers {
         let each = shape.partitions as usize / members.len();
         let larger = shape.partitions as usize % members.len();
-        let shares = members.iter().enumerate().flat_map(|(place, &member)| {
-            std::iter::repeat_n(member, each + usize::from(place < larger))
+        let shares = members.iter().enumerate().flat_map(|(index, &member)| {
+            std::iter::repeat_n(member, each + usize::from(index < larger))
         });
         owners.extend(partitions(*shape).zip(shares.cloned()));
     }
@@ -144,9 +144,9 @@ impl<'a> StickyAssignment<'a> {
         for &(id, members) in &all {
             // The members are sorted, so a binary search finds the current owner.
             let owner = self.present.get(&id);
-            let place = owner.and_then(|owner| members.binary_search(&owner).ok());
-            if let Some(place) = place {
-                self.give(id, members[place]);
+            let index = owner.and_then(|owner| members.binary_search(&owner).ok());
+            if let Some(index) = index {
+                self.give(id, members[index]);
             }
         }
         for &(id, members) in &all {

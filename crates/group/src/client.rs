@@ -110,7 +110,7 @@ pub(crate) fn departing<M: Member>(
 /// Returns `GroupFull` if a change would exceed the limit on members or on record size. After the
 /// change the group has `count` members, and the added or updated member (`known`, if it already
 /// exists) takes `size_bytes`.
-pub(crate) fn check_room<M: Member>(
+pub(crate) fn check_limits<M: Member>(
     members: &Members<M>,
     known: Option<&MemberId>,
     count: usize,

@@ -3,6 +3,6 @@
 pub(crate) mod checkpoint_image;
 pub(crate) mod checkpointer;
 pub(crate) mod file_removal;
-pub(crate) mod machine;
 pub(crate) mod queue;
 pub(crate) mod segment_write;
+pub(crate) mod worker;

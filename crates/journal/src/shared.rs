@@ -8,7 +8,7 @@ use floe_env::{Clock, IoWake, Spawn, Vfs};
 use floe_model::{NodeUuid, RaftGroupId};
 use parking_lot::Mutex;
 
-use crate::background::queue::SegmentWork;
+use crate::background::queue::BackgroundQueue;
 use crate::health::Health;
 use crate::io_failure::IoFailure;
 use crate::log::table::RaftGroupTable;
@@ -34,7 +34,7 @@ pub(crate) struct Node {
     pub(crate) health: Health,
     pub(crate) queue: JournalQueue,
     pub(crate) space: JournalSpace,
-    pub(crate) work: SegmentWork,
+    pub(crate) work: BackgroundQueue,
     pub(crate) budget: TailBudget,
     pub(crate) cache: SegmentCache,
     pub(crate) counters: Counters,

@@ -90,7 +90,7 @@ impl Compression {
     /// Rejects compressed data that is valid in its format but that some Kafka clients cannot read.
     pub(crate) fn check_dialect(self, packed: &[u8]) -> Result<(), BatchError> {
         match self {
-            Self::Lz4 if !lz4::is_for_everybody(packed) => Err(BatchError::Lz4Dialect),
+            Self::Lz4 if !lz4::is_readable_by_java_client(packed) => Err(BatchError::Lz4Dialect),
             Self::None | Self::Gzip | Self::Snappy | Self::Lz4 | Self::Zstd => Ok(()),
         }
     }

@@ -278,8 +278,8 @@ fn check_base(expected: Offset, found: Offset) -> Result<(), EntryError> {
 fn split_batches(body: &Bytes, count: usize) -> Result<Vec<StampedBatch>, EntryError> {
     let mut batches = Vec::with_capacity(count);
     let mut rest = body.clone();
-    for place in 0..count {
-        let fault = |source| EntryError::Batch { place, source };
+    for index in 0..count {
+        let fault = |source| EntryError::Batch { index, source };
         let truncated = BatchError::Truncated {
             actual_bytes: rest.len(),
             needed_bytes: crate::BATCH_HEADER_BYTES,
@@ -305,10 +305,10 @@ fn join_batches(
         return Err(EntryError::BatchCount { count });
     }
     let mut batches = Vec::with_capacity(count);
-    for (place, (prefix, body)) in parts.into_iter().enumerate() {
+    for (index, (prefix, body)) in parts.into_iter().enumerate() {
         let prefix = prefix.ok_or(EntryError::BatchCount { count })?;
         let batch = StampedBatch::from_parts(prefix, body);
-        batches.push(batch.map_err(|source| EntryError::Batch { place, source })?);
+        batches.push(batch.map_err(|source| EntryError::Batch { index, source })?);
     }
     Ok(batches)
 }

@@ -209,10 +209,10 @@ pub enum EntryError {
         found: LeaderEpoch,
     },
     /// One of the batches is malformed.
-    #[error("entry batch {place}: {source}")]
+    #[error("entry batch {index}: {source}")]
     Batch {
         /// Place in the entry, from 0.
-        place: usize,
+        index: usize,
         /// What is wrong with it.
         source: BatchError,
     },

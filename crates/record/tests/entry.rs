@@ -145,12 +145,12 @@ fn sizes_and_counts_are_bounded_before_anything_is_reserved() {
     assert_eq!(damaged(1, &[0]), EntryError::BatchCount { count: 1 });
     assert!(matches!(
         damaged(2, &[2, 0]),
-        EntryError::Batch { place: 1, .. }
+        EntryError::Batch { index: 1, .. }
     ));
     for length in [-1_i32, i32::MIN, i32::MAX, 48, 1000] {
         let error = damaged(ENTRY_HEADER_BYTES + 8, &length.to_be_bytes());
         assert!(
-            matches!(error, EntryError::Batch { place: 0, .. }),
+            matches!(error, EntryError::Batch { index: 0, .. }),
             "{length}: {error}"
         );
     }

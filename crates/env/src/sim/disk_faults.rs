@@ -96,8 +96,8 @@ impl SimVfs {
         let newest = disk.newest.clone();
         let mut hurt = 0;
         for _ in 0..count {
-            let place = usize::try_from(rng.below(files.len() as u64)).unwrap_or(0);
-            let Some(&id) = files.get(place) else {
+            let index = usize::try_from(rng.below(files.len() as u64)).unwrap_or(0);
+            let Some(&id) = files.get(index) else {
                 break;
             };
             let file = &mut disk.files[id];

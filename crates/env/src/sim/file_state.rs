@@ -65,9 +65,9 @@ impl FileState {
         let mut kept = std::mem::take(&mut self.durable);
         if let Some((offset, before)) = self.in_flight.take() {
             // The write had not completed, so any of its sectors may still have the old contents.
-            for (place, sector) in before.chunks(SECTOR_BYTES).enumerate() {
+            for (index, sector) in before.chunks(SECTOR_BYTES).enumerate() {
                 if plan == CrashPlan::LoseUnsynced || rng.chance(0.5) {
-                    let at = offset + place * SECTOR_BYTES;
+                    let at = offset + index * SECTOR_BYTES;
                     kept[at..at + sector.len()].copy_from_slice(sector);
                 }
             }

@@ -48,7 +48,7 @@ impl ClassicGroup {
         let member_id = join.member_id.unwrap_or(join.new_member_id);
         let is_new = known.is_none() && !self.promised.contains_key(&member_id);
         let count = self.members.len() + self.promised.len() + usize::from(is_new);
-        client::check_room(&self.members, known.as_ref(), count, member.size_bytes())?;
+        client::check_limits(&self.members, known.as_ref(), count, member.size_bytes())?;
         self.check_protocols(known.as_ref(), &join.protocol_type, &member.protocols)?;
         match known {
             Some(former) if is_anonymous => {

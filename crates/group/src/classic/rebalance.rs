@@ -70,8 +70,8 @@ impl ClassicGroup {
         self.promised.retain(|_, until_ms| *until_ms > now_ms);
         let has_ended = self.phase == Phase::Completing && self.deadline_ms <= now_ms;
         let is_out = |member: &Member| {
-            let is_silent = member.deadline_ms().is_some_and(|at_ms| at_ms <= now_ms);
-            is_silent || (has_ended && member.syncing.is_none())
+            let is_expired = member.deadline_ms().is_some_and(|at_ms| at_ms <= now_ms);
+            is_expired || (has_ended && member.syncing.is_none())
         };
         let is_anybody_out = self.remove_those(is_out, actions);
         if is_anybody_out || has_ended {

@@ -53,7 +53,7 @@ impl ConsumerGroup {
         };
         let is_new = !self.members.contains_key(known);
         let changed = member.update(beat).map_err(|_| Refusal::InvalidPattern)?;
-        self.check_room(known, is_new, &member)?;
+        self.check_limits(known, is_new, &member)?;
         member.last_seen_ms = now_ms;
         // Detect a retried join: the member has its first epoch but did not receive the response.
         let is_retry = former.is_none() && member.previous_epoch == 0 && member.epoch > 0;
@@ -104,7 +104,7 @@ impl ConsumerGroup {
         let mut member = known.clone();
         let changed = member.update(beat).map_err(|_| Refusal::InvalidPattern)?;
         if changed != ProfileChange::Nothing {
-            self.check_room(&beat.member_id, false, &member)?;
+            self.check_limits(&beat.member_id, false, &member)?;
         }
         self.is_stale |= changed == ProfileChange::Subscription;
         self.is_changed |= changed != ProfileChange::Nothing;
@@ -138,8 +138,8 @@ impl ConsumerGroup {
     }
 
     /// Returns `GroupFull` if the change would exceed the limit on members or on record size.
-    fn check_room(&self, id: &MemberId, is_new: bool, member: &Member) -> Result<(), Refusal> {
+    fn check_limits(&self, id: &MemberId, is_new: bool, member: &Member) -> Result<(), Refusal> {
         let count = self.members.len() + usize::from(is_new);
-        client::check_room(&self.members, Some(id), count, member.size_bytes())
+        client::check_limits(&self.members, Some(id), count, member.size_bytes())
     }
 }

@@ -167,7 +167,7 @@ impl ConsumerGroup {
         let mut others = self.members.iter().filter(|(id, _)| **id != member_id);
         let agrees = others.all(|(_, other)| other.assignor == Some(assignor));
         let is_new = known.is_none();
-        let has_room = !is_new || self.members.len() < GROUP_MEMBERS_MAX;
+        let is_below_member_limit = !is_new || self.members.len() < GROUP_MEMBERS_MAX;
         let mut member = known.cloned().unwrap_or_else(|| Member::new(now_ms));
         if is_new {
             // A member that was removed may rejoin before it or the metadata has seen the removal.
@@ -183,7 +183,7 @@ impl ConsumerGroup {
         member.last_seen_ms = now_ms;
         // Enforce the size limit for decoding, so that the next coordinator can restore the member.
         let fits = member.native_record().subscription.len() <= SUBSCRIPTION_BYTES_MAX;
-        if member.client.session_timeout_ms == 0 || !(fits && agrees && has_room) {
+        if member.client.session_timeout_ms == 0 || !(fits && agrees && is_below_member_limit) {
             return Err(Refusal::Invalid);
         }
         self.members.remove(&member_id);
@@ -217,8 +217,11 @@ impl ConsumerGroup {
         if self.replication.is_closed() || beat.generation > self.replication.generation() {
             return Err(Refusal::NotCoordinator);
         }
-        let stranger = self.stranger();
-        let member = self.members.get_mut(&beat.member_id).ok_or(stranger)?;
+        let unknown_member = self.unknown_member();
+        let member = self
+            .members
+            .get_mut(&beat.member_id)
+            .ok_or(unknown_member)?;
         member.last_seen_ms = now_ms;
         if self.replication.is_loading() {
             return Err(Refusal::Loading);
@@ -247,14 +250,16 @@ impl ConsumerGroup {
         if self.replication.is_closed() {
             return Err(Refusal::NotCoordinator);
         }
-        self.members.remove(member_id).ok_or(self.stranger())?;
+        self.members
+            .remove(member_id)
+            .ok_or(self.unknown_member())?;
         self.is_stale = true;
         self.advance(now_ms, actions);
         Ok(Answer::Done)
     }
 
     /// The error for a request from a client that is not a known member.
-    fn stranger(&self) -> Refusal {
+    fn unknown_member(&self) -> Refusal {
         match self.replication.is_loading() {
             true => Refusal::Loading,
             false => Refusal::UnknownMember,

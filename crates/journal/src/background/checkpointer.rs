@@ -21,7 +21,7 @@ use floe_env::OpenMode;
 use floe_model::RaftGroupId;
 
 use crate::background::checkpoint_image::{CheckpointImage, GrowingImage};
-use crate::background::segment_write::Piece;
+use crate::background::segment_write::WriteOutcome;
 use crate::io_failure::IoFailure;
 use crate::log::core::RaftGroupCore;
 use crate::log::state::LogState;
@@ -66,21 +66,21 @@ impl Checkpointer {
     }
 
     /// Records the files that a write left unsynced.
-    pub(crate) fn note(&mut self, group: &Arc<RaftGroupCore>, piece: Piece) {
-        if piece.files.is_empty() {
+    pub(crate) fn note(&mut self, group: &Arc<RaftGroupCore>, outcome: WriteOutcome) {
+        if outcome.files.is_empty() {
             return;
         }
-        self.new_group_dirs |= piece.new_dir;
+        self.new_group_dirs |= outcome.new_dir;
         let dirty = self.dirty.entry(group.id).or_insert_with(|| UnsyncedFiles {
             group: group.clone(),
             files: BTreeSet::new(),
             unsynced_bytes: 0,
             new_names: false,
         });
-        dirty.new_names |= piece.new_names;
-        dirty.unsynced_bytes += piece.bytes;
+        dirty.new_names |= outcome.new_names;
+        dirty.unsynced_bytes += outcome.bytes;
         self.latest = Some(group.id);
-        dirty.files.extend(piece.files);
+        dirty.files.extend(outcome.files);
     }
 
     /// Discards a group's list of unsynced files, after those files were moved away.
@@ -108,7 +108,7 @@ impl Checkpointer {
     pub(crate) fn sync_large(&mut self, node: &Node) -> Result<bool, IoFailure> {
         let is_large = |id: &RaftGroupId| {
             let dirty = self.dirty.get(id);
-            dirty.is_some_and(|dirty| dirty.unsynced_bytes >= node.budget.piece_bytes())
+            dirty.is_some_and(|dirty| dirty.unsynced_bytes >= node.budget.chunk_bytes())
         };
         let Some(id) = self.latest.take().filter(is_large) else {
             return Ok(false);

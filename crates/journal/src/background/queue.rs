@@ -27,7 +27,7 @@ pub(crate) enum FileWork {
 }
 
 /// The work queue of the background worker.
-pub(crate) struct SegmentWork {
+pub(crate) struct BackgroundQueue {
     /// Held for one push or pop.
     inner: Mutex<Inner>,
     wake: IoWake,
@@ -38,7 +38,7 @@ struct Inner {
     dirty: VecDeque<DirtyRaftGroup>,
     files: VecDeque<FileWork>,
     checkpoint_wanted: bool,
-    room_wanted: bool,
+    journal_space_wanted: bool,
     closing: bool,
     /// Whether the worker has stopped.
     ended: bool,
@@ -56,11 +56,11 @@ pub(crate) struct PendingWork {
     /// The time at which the group at the front of the write queue became dirty.
     pub(crate) dirty_since: Option<Duration>,
     pub(crate) checkpoint_wanted: bool,
-    pub(crate) room_wanted: bool,
+    pub(crate) journal_space_wanted: bool,
     pub(crate) closing: bool,
 }
 
-impl SegmentWork {
+impl BackgroundQueue {
     pub(crate) fn new(wake: IoWake) -> Self {
         Self {
             inner: Mutex::new(Inner::default()),
@@ -85,7 +85,7 @@ impl SegmentWork {
     }
 
     /// Puts a group at the front of the queue, so that the worker continues with it immediately.
-    pub(crate) fn go_on_with(&self, dirty: DirtyRaftGroup) {
+    pub(crate) fn push_dirty_front(&self, dirty: DirtyRaftGroup) {
         self.inner.lock().dirty.push_front(dirty);
     }
 
@@ -126,8 +126,8 @@ impl SegmentWork {
     }
 
     /// Requests journal space: the worker takes a checkpoint as soon as one can free a segment.
-    pub(crate) fn want_room(&self) {
-        self.inner.lock().room_wanted = true;
+    pub(crate) fn want_journal_space(&self) {
+        self.inner.lock().journal_space_wanted = true;
         self.wake.wake();
     }
 
@@ -158,7 +158,7 @@ impl SegmentWork {
         PendingWork {
             dirty_since: inner.dirty.front().map(|first| first.since),
             checkpoint_wanted: std::mem::take(&mut inner.checkpoint_wanted),
-            room_wanted: std::mem::take(&mut inner.room_wanted),
+            journal_space_wanted: std::mem::take(&mut inner.journal_space_wanted),
             closing: inner.closing,
         }
     }

@@ -18,7 +18,7 @@ use floe_record::Entry;
 use crate::log::core::RaftGroupCore;
 use crate::log::position::LogPosition;
 use crate::log::state::LogState;
-use crate::log::tail_budget::PIECE_BYTES_MAX;
+use crate::log::tail_budget::WRITE_CHUNK_BYTES_MAX;
 use crate::metrics::Counters;
 use crate::segment::format::{FileKind, SEGMENT_HEADER_BYTES, encode_header, file_name};
 use crate::segment::index_file::{self, SegmentSummary};
@@ -29,7 +29,7 @@ use crate::segment::state_file;
 use crate::shared::Node;
 
 /// The outcome of one write step for a group.
-pub(crate) struct Piece {
+pub(crate) struct WriteOutcome {
     /// Files with new bytes, to be synced by the next checkpoint.
     pub(crate) files: Vec<String>,
     /// Whether a file was created, so the group's directory needs a sync.
@@ -42,7 +42,7 @@ pub(crate) struct Piece {
     pub(crate) more: bool,
 }
 
-impl Piece {
+impl WriteOutcome {
     /// Describes files that a previous process wrote and may not have synced.
     pub(crate) fn unsynced(files: Vec<String>) -> Self {
         Self {
@@ -82,10 +82,10 @@ struct WritePlan {
 }
 
 /// Writes the next chunk of `group`.
-pub(crate) fn write_piece(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<Piece> {
-    let plan = plan(&group.lock(), node.budget.piece_bytes());
+pub(crate) fn write_chunk(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<WriteOutcome> {
+    let plan = plan(&group.lock(), node.budget.chunk_bytes());
     match plan {
-        Plan::Nothing => Ok(Piece {
+        Plan::Nothing => Ok(WriteOutcome {
             files: Vec::new(),
             new_names: false,
             new_dir: false,
@@ -98,7 +98,7 @@ pub(crate) fn write_piece(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result
     }
 }
 
-fn plan(state: &LogState, piece_bytes: u64) -> Plan {
+fn plan(state: &LogState, chunk_bytes: u64) -> Plan {
     if !state.has_work() {
         return Plan::Nothing;
     }
@@ -121,7 +121,7 @@ fn plan(state: &LogState, piece_bytes: u64) -> Plan {
     };
     let (mut bytes, mut entries) = (0, Vec::new());
     for slot in state.tail.from(state.written.next_index()) {
-        if slot.entry.index >= end || bytes >= piece_bytes {
+        if slot.entry.index >= end || bytes >= chunk_bytes {
             break;
         }
         bytes += slot.entry.encoded_len() as u64;
@@ -179,14 +179,14 @@ fn carry_out_fill(
     first_index: LogIndex,
     mut walk: IndexWalk,
     gap: Range<u64>,
-) -> io::Result<Piece> {
+) -> io::Result<WriteOutcome> {
     let dir = node.group_dir(group.id);
     let segment = node
         .cache
         .open(&*node.vfs, &dir, (group.id, first_index), false)?;
     let scanned = scan(&*segment.file, gap, |entry, at| {
         walk.note(&entry, at);
-        if walk.passed_bytes() < PIECE_BYTES_MAX {
+        if walk.passed_bytes() < WRITE_CHUNK_BYTES_MAX {
             ControlFlow::Continue(())
         } else {
             ControlFlow::Break(())
@@ -208,7 +208,7 @@ fn carry_out_fill(
         index.give_up_gap();
     }
     state.segments.fill_gap(first_index, walk);
-    Ok(Piece {
+    Ok(WriteOutcome {
         files: Vec::new(),
         new_names: false,
         new_dir: false,
@@ -217,7 +217,11 @@ fn carry_out_fill(
     })
 }
 
-fn carry_out_roll(node: &Node, group: &Arc<RaftGroupCore>, roll: &RollPlan) -> io::Result<Piece> {
+fn carry_out_roll(
+    node: &Node,
+    group: &Arc<RaftGroupCore>,
+    roll: &RollPlan,
+) -> io::Result<WriteOutcome> {
     let dir = node.group_dir(group.id);
     let mut files = Vec::new();
     let mut bytes = 0;
@@ -260,7 +264,7 @@ fn carry_out_roll(node: &Node, group: &Arc<RaftGroupCore>, roll: &RollPlan) -> i
         node.cache.forget((group.id, summary.first_index));
     }
     Counters::add(&node.counters.segment_bytes_written, bytes);
-    Ok(Piece {
+    Ok(WriteOutcome {
         new_names: !files.is_empty(),
         files,
         new_dir: false,
@@ -273,7 +277,7 @@ fn carry_out_write(
     node: &Node,
     group: &Arc<RaftGroupCore>,
     write: &WritePlan,
-) -> io::Result<Piece> {
+) -> io::Result<WriteOutcome> {
     let dir = node.group_dir(group.id);
     let first_index = write.first.next_index();
     if write.is_new {
@@ -314,7 +318,7 @@ fn carry_out_write(
         node.budget.queue(group);
     }
     node.budget.enforce();
-    Ok(Piece {
+    Ok(WriteOutcome {
         files: vec![file_name(first_index, FileKind::Log)],
         new_names: write.is_new,
         new_dir: write.is_new && !group.dir_is_durable(),
@@ -345,7 +349,7 @@ fn note_written(state: &mut LogState, write: &WritePlan) -> u64 {
 /// Adds an entry at the end of a growing segment.
 pub(crate) fn note_entry(segment: &mut SegmentMeta, entry: &Entry) {
     if let Some(index) = &mut segment.index {
-        index.offer(IndexPoint {
+        index.add_if_due(IndexPoint {
             base_offset: entry.base_offset,
             index: entry.index,
             max_timestamp_ms: segment.max_timestamp_ms,
@@ -399,7 +403,7 @@ mod tests {
     /// Notes a write that was planned before the start moved behind `index`; what is counted as
     /// written by both.
     fn counted_with_purge_up_to(state: &mut LogState, index: u64) -> u64 {
-        let Plan::Write(write) = plan(state, PIECE_BYTES_MAX) else {
+        let Plan::Write(write) = plan(state, WRITE_CHUNK_BYTES_MAX) else {
             panic!("there is something to write");
         };
         let position = state.tail.position_after(LogIndex(index)).unwrap();
@@ -425,7 +429,7 @@ mod tests {
     fn what_a_purge_leaves_is_written_by_the_next_plan() {
         let (mut state, charged_bytes) = unwritten(4);
         assert_eq!(counted_with_purge_up_to(&mut state, 1), charged_bytes / 2);
-        let Plan::Write(write) = plan(&state, PIECE_BYTES_MAX) else {
+        let Plan::Write(write) = plan(&state, WRITE_CHUNK_BYTES_MAX) else {
             panic!("two entries are left");
         };
         assert!(write.is_new);

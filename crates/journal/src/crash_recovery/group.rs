@@ -69,7 +69,7 @@ pub(crate) fn recover_group(
     let accept_loss = mode == RecoveryMode::AcceptLoss;
     let damage = replay.damage.filter(|_| !accept_loss);
     let careful = match damage {
-        Some(_) => RecoveryMode::Look,
+        Some(_) => RecoveryMode::ReadOnly,
         None => mode,
     };
     let segments = recover_segments(vfs, dir, image, careful).map_err(io)?;
@@ -86,11 +86,11 @@ pub(crate) fn recover_group(
     state.tail = crate::log::tail::Tail::new(segments.written);
     refill_tail(&mut state, vfs, dir, replay, slots, accept_loss).map_err(io)?;
     settle(&mut state, replay);
-    let mends = mode != RecoveryMode::Look;
-    if mends && state.damage.is_none() {
+    let may_write = mode != RecoveryMode::ReadOnly;
+    if may_write && state.damage.is_none() {
         forget_later_states(vfs, dir, &mut state).map_err(io)?;
     }
-    if mends && image.kind == LogKind::State && !state.segments.states.is_empty() {
+    if may_write && image.kind == LogKind::State && !state.segments.states.is_empty() {
         // Sync the directory now, because the log may be purged up to a saved state before the next
         // checkpoint.
         vfs.sync_dir(dir).map_err(io)?;
@@ -101,13 +101,13 @@ pub(crate) fn recover_group(
         state.synced_growing = None;
     }
     match mode {
-        RecoveryMode::Mend | RecoveryMode::AcceptLoss if state.damage.is_some() => {
+        RecoveryMode::Normal | RecoveryMode::AcceptLoss if state.damage.is_some() => {
             rescue::write(vfs, dir, replay, slots)?;
             state.rescued = true;
         }
         // The group is undamaged, so any rescue file predates a repair and may contradict the log.
-        RecoveryMode::Mend => rescue::remove(vfs, dir).map_err(io)?,
-        RecoveryMode::Look | RecoveryMode::AcceptLoss => {}
+        RecoveryMode::Normal => rescue::remove(vfs, dir).map_err(io)?,
+        RecoveryMode::ReadOnly | RecoveryMode::AcceptLoss => {}
     }
     Ok(state)
 }

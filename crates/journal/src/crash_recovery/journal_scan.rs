@@ -262,7 +262,7 @@ impl Scan<'_> {
         let frames = view.frames.iter().enumerate();
         let bad = frames
             .filter(|(_, (frame, range))| crc32c::crc32c(payload(range)) != frame.payload_crc);
-        bad.map(|(place, _)| place).collect()
+        bad.map(|(frame_index, _)| frame_index).collect()
     }
 
     fn report(
@@ -272,9 +272,9 @@ impl Scan<'_> {
         bad: &[usize],
         found: &mut impl FnMut(ScanItem<'_>),
     ) {
-        for (place, (frame, range)) in view.frames.iter().enumerate() {
+        for (frame_index, (frame, range)) in view.frames.iter().enumerate() {
             let position = at + range.start;
-            if bad.contains(&place) {
+            if bad.contains(&frame_index) {
                 let damage = Damage::Journal {
                     seg_seq: self.header.seg_seq,
                     position: position as u64,

@@ -15,9 +15,9 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::background::checkpointer::Checkpointer;
-use crate::background::machine::SegmentMachine;
-use crate::background::queue::{FileWork, SegmentWork};
-use crate::background::segment_write::Piece;
+use crate::background::queue::{BackgroundQueue, FileWork};
+use crate::background::segment_write::WriteOutcome;
+use crate::background::worker::BackgroundWorker;
 use crate::crash_recovery::segments::RecoveryMode;
 use crate::crash_recovery::store::{RecoveredRaftGroup, RecoveredStore, recover};
 use crate::health::Health;
@@ -51,7 +51,7 @@ impl Journal {
         node_id: NodeId,
         env: &Env,
     ) -> BoxFuture<'_, Result<Self, OpenError>> {
-        Box::pin(async move { Self::open_in(config, node_id, env, RecoveryMode::Mend).await })
+        Box::pin(async move { Self::open_in(config, node_id, env, RecoveryMode::Normal).await })
     }
 
     pub(crate) async fn open_in(
@@ -88,7 +88,7 @@ impl Journal {
                 recovered.end.next_seg_seq - 1,
                 wakes.prewriter.clone(),
             ),
-            work: SegmentWork::new(wakes.segments.clone()),
+            work: BackgroundQueue::new(wakes.segments.clone()),
             budget: TailBudget::new(config.tail_bytes, config.journal_bytes),
             cache: SegmentCache::new(config.segment_files_open),
             counters: Counters::new(),
@@ -254,7 +254,7 @@ fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Che
     ));
     node.budget.appended(unwritten_bytes);
     node.budget.committed(unwritten_bytes - uncommitted_bytes);
-    checkpointer.note(&group, Piece::unsynced(unsynced));
+    checkpointer.note(&group, WriteOutcome::unsynced(unsynced));
     if group.lock().enter_write_queue() {
         node.work.push_dirty(group.clone(), node.clock.now());
     }
@@ -279,7 +279,7 @@ fn start(
     } else {
         None
     };
-    let machine = SegmentMachine::new(node.clone(), checkpointer);
+    let machine = BackgroundWorker::new(node.clone(), checkpointer);
     let segments = env
         .spawn
         .io_thread("floe-segments", wakes.segments.clone(), machine)?;

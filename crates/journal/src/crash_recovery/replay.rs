@@ -71,7 +71,7 @@ impl Replay {
     /// Applies one frame.
     pub(crate) fn frame(&mut self, frame: &FrameHeader, payload: &[u8], locator: Locator) {
         let id = frame.group;
-        if self.deleted.contains(&id) && self.is_of_before(frame.kind) {
+        if self.deleted.contains(&id) && self.predates_deletion(frame.kind) {
             return;
         }
         let malformed = Damage::Journal {
@@ -110,7 +110,7 @@ impl Replay {
     /// Whether a frame for a group that is listed as deleted was written before the deletion and
     /// can be skipped. After journal damage, the frame may instead belong to a renewed group whose
     /// RENEW frame was lost, so it is not skipped.
-    fn is_of_before(&self, kind: FrameKind) -> bool {
+    fn predates_deletion(&self, kind: FrameKind) -> bool {
         match kind {
             FrameKind::Create => true,
             FrameKind::Renew | FrameKind::Delete => false,

@@ -36,9 +36,9 @@ use crate::segment::state_file;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecoveryMode {
     /// Change nothing.
-    Look,
+    ReadOnly,
     /// Truncate invalid unsynced data and remove obsolete files.
-    Mend,
+    Normal,
     /// Like `Normal`, but also discard damaged entries and all entries after them.
     AcceptLoss,
 }
@@ -85,18 +85,18 @@ pub(crate) fn recover_segments(
             damage: None,
         },
     };
-    for (place, first_index) in logs.iter().enumerate() {
-        let next = logs.get(place + 1);
+    for (nth, first_index) in logs.iter().enumerate() {
+        let next = logs.get(nth + 1);
         if next.is_some_and(|next| *next <= image.start.next_index()) {
             found.remove(&[*first_index])?;
         } else if !found.take_segment(*first_index)? {
             if found.out.damage.is_none() {
-                found.remove(&logs[place..])?;
+                found.remove(&logs[nth..])?;
             }
             break;
         }
     }
-    found.judge();
+    found.check_synced_end();
     found.take_states(&named)?;
     Ok(found.out)
 }
@@ -110,12 +110,12 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn mends(&self) -> bool {
-        self.mode != RecoveryMode::Look
+    fn may_write(&self) -> bool {
+        self.mode != RecoveryMode::ReadOnly
     }
 
     fn remove(&self, logs: &[LogIndex]) -> io::Result<()> {
-        for index in logs.iter().filter(|_| self.mends()) {
+        for index in logs.iter().filter(|_| self.may_write()) {
             for kind in [FileKind::Log, FileKind::Index] {
                 match self
                     .vfs
@@ -126,7 +126,7 @@ impl Recovery<'_> {
                 }
             }
         }
-        if self.mends() && !logs.is_empty() {
+        if self.may_write() && !logs.is_empty() {
             // Make the removal durable, so that a power failure cannot restore stale files next to
             // new ones.
             self.vfs.sync_dir(self.dir)?;
@@ -149,7 +149,7 @@ impl Recovery<'_> {
         let promised = strict && start < synced;
         let trusted = promised && (growing.is_some() || first_index < synced);
         let path = self.dir.join(file_name(first_index, FileKind::Log));
-        let mode = if self.mends() {
+        let mode = if self.may_write() {
             OpenMode::WRITE
         } else {
             OpenMode::READ
@@ -157,7 +157,7 @@ impl Recovery<'_> {
         let file = self.vfs.open(&path, mode)?;
         let len_bytes = file.len_bytes()?;
         let must_be_whole = trusted && growing.is_none();
-        if self.mends() && !must_be_whole {
+        if self.may_write() && !must_be_whole {
             // Rewrite before validating: the kernel may drop clean pages between two reads, but not dirty ones.
             let from = growing.map_or(0, |growing| growing.len_bytes);
             write_back(&*file, from..len_bytes)?;
@@ -198,7 +198,7 @@ impl Recovery<'_> {
             self.push(meta);
             return Ok(self.refuse(true, Damage::Checksum { position }));
         }
-        if !whole && self.mends() {
+        if !whole && self.may_write() {
             file.set_len(meta.len_bytes)?;
             // Sync the truncation now, because the segment may be sealed without another write.
             file.sync_data()?;
@@ -290,7 +290,7 @@ impl Recovery<'_> {
     }
 
     /// Marks the group as damaged if the recovered segments end before the synced position.
-    fn judge(&mut self) {
+    fn check_synced_end(&mut self) {
         let image = self.image;
         let needed = image.synced.next_index().max(image.start.next_index());
         if self.out.written.next_index() <= image.start.next_index() {
@@ -309,7 +309,7 @@ impl Recovery<'_> {
     /// missing or corrupt.
     fn read_state(&self, index: LogIndex, unsynced: bool) -> io::Result<Option<LogPosition>> {
         let path = self.dir.join(file_name(index, FileKind::State));
-        if unsynced && self.mends() {
+        if unsynced && self.may_write() {
             match write_back_all(self.vfs, &path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
@@ -343,7 +343,7 @@ impl Recovery<'_> {
             };
             match position.filter(|position| position.next_index() == *index) {
                 Some(position) => self.out.states.push(position),
-                None if torn_perhaps(*index) && self.mends() => {
+                None if torn_perhaps(*index) && self.may_write() => {
                     // The file is torn, or belongs to entries lost in a crash. Remove it now: once later
                     // entries are synced, recovery would trust it without reading it.
                     let path = self.dir.join(file_name(*index, FileKind::State));

@@ -176,12 +176,12 @@ pub(crate) fn replay_journal(
     };
     let live = in_order(&files);
     let mut prev_crc = None;
-    for (place, (file, header)) in live.iter().enumerate() {
+    for (nth, (file, header)) in live.iter().enumerate() {
         if header.seg_seq > journal.end.next_seg_seq {
             journal.lose_segment();
             prev_crc = None;
         }
-        let next = live.get(place + 1).map(|(_, next)| next);
+        let next = live.get(nth + 1).map(|(_, next)| next);
         let next = next.filter(|next| next.seg_seq == header.seg_seq + 1);
         let next_lsn = next.map(|next| next.first_lsn);
         let bytes = read_segment(vfs, file, mode);
@@ -249,7 +249,7 @@ fn read_segment(
     mode: RecoveryMode,
 ) -> io::Result<AlignedBuffer> {
     let mut bytes = read_direct(vfs, &file.path)?;
-    if mode == RecoveryMode::Look {
+    if mode == RecoveryMode::ReadOnly {
         return Ok(bytes);
     }
     let (opened, direct) = open_for_writing(vfs, &file.path)?;

@@ -100,7 +100,7 @@ impl RaftGroupCore {
         // replication of metadata and committed offsets.
         let is_pressed = self.kind == LogKind::Data
             && (node.budget.is_writer_far_behind(bytes) || journal_use_over());
-        if is_pressed || !node.queue.has_room(bytes) {
+        if is_pressed || !node.queue.has_capacity(bytes) {
             return Err(AppendError::Full);
         }
         let mut state = self.state.lock();
@@ -111,7 +111,7 @@ impl RaftGroupCore {
         let mut charged_bytes = 0;
         let last = stamped.len().saturating_sub(1);
         let mut frames = Vec::with_capacity(stamped.len());
-        for (place, entry) in stamped.into_iter().enumerate() {
+        for (nth, entry) in stamped.into_iter().enumerate() {
             charged_bytes += state.push(entry.clone());
             frames.push(QueuedFrame {
                 group: self.clone(),
@@ -122,7 +122,7 @@ impl RaftGroupCore {
                     reappend: false,
                 },
                 applied,
-                done: if place == last { done.take() } else { None },
+                done: if nth == last { done.take() } else { None },
             });
         }
         node.budget.appended(charged_bytes);
@@ -156,7 +156,7 @@ impl RaftGroupCore {
                 || node.budget.is_writer_behind(bytes)
                 || (uncommitted > 0 && node.budget.is_uncommitted_full(bytes)));
         let over = uncommitted > 0 && uncommitted + bytes > node.config.uncommitted_group_bytes;
-        if pressed || over || !node.queue.has_room(bytes) {
+        if pressed || over || !node.queue.has_capacity(bytes) {
             return Err(AppendError::Full);
         }
         Ok(())

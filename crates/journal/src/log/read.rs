@@ -310,7 +310,7 @@ fn position_in_sealed(
 struct Batches {
     from: Offset,
     upto: Offset,
-    room_bytes: usize,
+    remaining_bytes: usize,
     taken: bool,
     out: Vec<StampedBatch>,
 }
@@ -320,7 +320,7 @@ impl Batches {
         Self {
             from,
             upto,
-            room_bytes: max_bytes,
+            remaining_bytes: max_bytes,
             taken: false,
             out: Vec::new(),
         }
@@ -332,14 +332,15 @@ impl Batches {
                 continue;
             }
             let size_bytes = batch.size_bytes();
-            if batch.next_offset() > self.upto || (self.taken && size_bytes > self.room_bytes) {
+            if batch.next_offset() > self.upto || (self.taken && size_bytes > self.remaining_bytes)
+            {
                 return ControlFlow::Break(());
             }
-            self.room_bytes = self.room_bytes.saturating_sub(size_bytes);
+            self.remaining_bytes = self.remaining_bytes.saturating_sub(size_bytes);
             self.taken = true;
             self.out.push(batch.clone());
         }
-        stop_when(self.room_bytes == 0)
+        stop_when(self.remaining_bytes == 0)
     }
 }
 

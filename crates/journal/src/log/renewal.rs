@@ -83,10 +83,10 @@ impl Journal {
             kind,
             meta: meta.clone(),
         };
-        let (table, newcomer) = (Arc::downgrade(node), made.clone());
+        let (table, new_group) = (Arc::downgrade(node), made.clone());
         let succeed = move || {
             if let Some(node) = table.upgrade() {
-                take_over(&node, newcomer);
+                replace_group(&node, new_group);
             }
         };
         durable(node, &made, body, meta.len() + 1, succeed).await?;
@@ -98,7 +98,7 @@ impl Journal {
 
     /// Empties the directories of groups that the store does not know, so that their ids can be
     /// reused.
-    pub(crate) async fn set_strangers_aside(&self) -> Result<(), StoreError> {
+    pub(crate) async fn set_unknown_groups_aside(&self) -> Result<(), StoreError> {
         let node = self.node().clone();
         let list = move || stored_groups(&*node.vfs, &node.config.dir);
         let listed = self.node().spawn.blocking(list).await;
@@ -135,12 +135,12 @@ impl Journal {
 }
 
 /// Replaces the old group with the renewed one in the group table. Runs on the journal thread.
-fn take_over(node: &Node, newcomer: Arc<RaftGroupCore>) {
-    let id = newcomer.id;
+fn replace_group(node: &Node, new_group: Arc<RaftGroupCore>) {
+    let id = new_group.id;
     let mut groups = node.groups.lock();
     groups.deleted.remove(&id);
     groups.lost.remove(&id);
-    let former = groups.live.insert(id, newcomer);
+    let former = groups.live.insert(id, new_group);
     drop(groups);
     if let Some(former) = former {
         former.forget(node);

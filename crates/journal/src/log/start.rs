@@ -224,7 +224,7 @@ impl RaftGroupCore {
             None => drop_all(&mut state, position),
         };
         let position = kept.unwrap_or(position);
-        state.segments.begin_anew();
+        state.segments.clear();
         state.segments.add_state(position);
         state.resets += 1;
         state.structural_in_flight += 1;

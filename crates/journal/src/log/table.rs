@@ -108,12 +108,12 @@ impl Journal {
         };
         // Add the group to the table on the journal thread, so that every checkpoint image taken
         // after the CREATE frame includes it.
-        let (table, newcomer) = (Arc::downgrade(node), made.clone());
+        let (table, new_group) = (Arc::downgrade(node), made.clone());
         let join = move || {
             if let Some(node) = table.upgrade() {
                 let mut groups = node.groups.lock();
-                if !groups.deleted.contains(&newcomer.id) {
-                    groups.live.entry(newcomer.id).or_insert(newcomer);
+                if !groups.deleted.contains(&new_group.id) {
+                    groups.live.entry(new_group.id).or_insert(new_group);
                 }
             }
         };

@@ -82,12 +82,12 @@ impl Tail {
 
     /// The slot of `index`.
     pub(crate) fn get(&self, index: LogIndex) -> Option<&TailSlot> {
-        self.slots.get(self.place(index)?)
+        self.slots.get(self.slot_index(index)?)
     }
 
     pub(crate) fn get_mut(&mut self, index: LogIndex) -> Option<&mut TailSlot> {
-        let place = self.place(index)?;
-        self.slots.get_mut(place)
+        let slot_index = self.slot_index(index)?;
+        self.slots.get_mut(slot_index)
     }
 
     /// The position after entry `index`, if that entry is in the tail or immediately precedes it.
@@ -154,9 +154,9 @@ impl Tail {
         freed
     }
 
-    fn place(&self, index: LogIndex) -> Option<usize> {
-        let place = index.0.checked_sub(self.front.next_index().0)?;
-        usize::try_from(place).ok()
+    fn slot_index(&self, index: LogIndex) -> Option<usize> {
+        let slot_index = index.0.checked_sub(self.front.next_index().0)?;
+        usize::try_from(slot_index).ok()
     }
 }
 

@@ -22,8 +22,8 @@ use crate::log::core::RaftGroupCore;
 const SHARE_BYTES_MIN: u64 = 256 << 10;
 /// The smaller of the two chunk sizes for segment writes. A chunk ends with the entry that reaches
 /// the size.
-const PIECE_BYTES_MIN: u64 = 256 << 10;
-pub(crate) const PIECE_BYTES_MAX: u64 = 1 << 20;
+const WRITE_CHUNK_BYTES_MIN: u64 = 256 << 10;
+pub(crate) const WRITE_CHUNK_BYTES_MAX: u64 = 1 << 20;
 
 /// The budget of one node.
 pub(crate) struct TailBudget {
@@ -99,12 +99,12 @@ impl TailBudget {
     /// The number of bytes to write and sync to a partition segment at a time. Small chunks keep
     /// journal latency low, because journal writes queue behind them at the disk. Under heavy load,
     /// larger chunks give better throughput.
-    pub(crate) fn piece_bytes(&self) -> u64 {
+    pub(crate) fn chunk_bytes(&self) -> u64 {
         let is_behind =
             self.gathered_bytes() > self.gathered_bytes_max + self.gathered_bytes_max / 8;
-        match is_behind || self.uncommitted_bytes.load(Ordering::Relaxed) > PIECE_BYTES_MAX {
-            true => PIECE_BYTES_MAX,
-            false => PIECE_BYTES_MIN,
+        match is_behind || self.uncommitted_bytes.load(Ordering::Relaxed) > WRITE_CHUNK_BYTES_MAX {
+            true => WRITE_CHUNK_BYTES_MAX,
+            false => WRITE_CHUNK_BYTES_MIN,
         }
     }
 
@@ -171,15 +171,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_small_unless_producers_queue_up_or_segments_fall_behind() {
+    fn chunks_are_small_unless_producers_queue_up_or_segments_fall_behind() {
         let budget = TailBudget::new(256 << 20, 1 << 30);
         budget.appended(33 << 20);
-        assert_eq!(budget.piece_bytes(), PIECE_BYTES_MAX);
+        assert_eq!(budget.chunk_bytes(), WRITE_CHUNK_BYTES_MAX);
         budget.committed(33 << 20);
         assert!(budget.is_write_due());
-        assert_eq!(budget.piece_bytes(), PIECE_BYTES_MIN);
+        assert_eq!(budget.chunk_bytes(), WRITE_CHUNK_BYTES_MIN);
         budget.appended(8 << 20);
         budget.committed(8 << 20);
-        assert_eq!(budget.piece_bytes(), PIECE_BYTES_MAX);
+        assert_eq!(budget.chunk_bytes(), WRITE_CHUNK_BYTES_MAX);
     }
 }

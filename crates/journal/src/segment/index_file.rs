@@ -36,8 +36,8 @@ pub(crate) struct SegmentSummary {
 /// The whole file.
 pub(crate) fn encode(group: RaftGroupId, summary: &SegmentSummary, index: &SparseIndex) -> Vec<u8> {
     let points = index.points();
-    let room = FIXED_BYTES + summary.terms.len() * TERM_BYTES + points.len() * POINT_BYTES + 8;
-    let mut out = Vec::with_capacity(room);
+    let capacity = FIXED_BYTES + summary.terms.len() * TERM_BYTES + points.len() * POINT_BYTES + 8;
+    let mut out = Vec::with_capacity(capacity);
     let last = summary.end.id.unwrap_or_default();
     out.put_u32_le(MAGIC);
     out.put_u16_le(VERSION);

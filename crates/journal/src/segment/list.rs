@@ -77,7 +77,7 @@ pub(crate) struct SegmentList {
 
 impl SegmentList {
     /// Forgets all segments and states; the settings stay.
-    pub(crate) fn begin_anew(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Self {
             roll_bytes: self.roll_bytes,
             roll_ms: self.roll_ms,
@@ -130,15 +130,15 @@ impl SegmentList {
 
     /// Notes a state file.
     pub(crate) fn add_state(&mut self, position: LogPosition) {
-        let place = self
+        let insert_at = self
             .states
             .partition_point(|state| state.next_index() < position.next_index());
         if self
             .states
-            .get(place)
+            .get(insert_at)
             .is_none_or(|state| state.id != position.id)
         {
-            self.states.insert(place, position);
+            self.states.insert(insert_at, position);
         }
     }
 

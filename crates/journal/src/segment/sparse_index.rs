@@ -72,7 +72,7 @@ impl SparseIndex {
         let before = |point: &IndexPoint| point.position < gap.bytes.start;
         let before = self.points.partition_point(before).checked_sub(1);
         Some(IndexWalk {
-            last_point: before.map(|place| self.points[place].position),
+            last_point: before.map(|point_index| self.points[point_index].position),
             from: gap.bytes.start,
             end: gap.bytes.start,
             max_timestamp_ms: gap.max_timestamp_ms,
@@ -87,13 +87,13 @@ impl SparseIndex {
         if walk.from > gap.bytes.start || walk.end <= gap.bytes.start {
             return;
         }
-        let place = self
+        let point_index = self
             .points
             .partition_point(|point| point.position < gap.bytes.start);
         let missing = walk.points.into_iter();
         let missing = missing.filter(|point| gap.bytes.contains(&point.position));
         let missing: Vec<_> = missing.collect();
-        self.points.splice(place..place, missing);
+        self.points.splice(point_index..point_index, missing);
         gap.bytes.start = walk.end;
         gap.max_timestamp_ms = walk.max_timestamp_ms;
         if gap.bytes.is_empty() {
@@ -117,7 +117,7 @@ impl SparseIndex {
     }
 
     /// Adds `point` if it is at least `INDEX_STEP_BYTES` after the previous point.
-    pub(crate) fn offer(&mut self, point: IndexPoint) {
+    pub(crate) fn add_if_due(&mut self, point: IndexPoint) {
         let due = self
             .points
             .last()
@@ -144,8 +144,8 @@ impl SparseIndex {
     }
 
     fn last_where(&self, holds: impl Fn(&IndexPoint) -> bool) -> Option<u64> {
-        let place = self.points.partition_point(holds).checked_sub(1)?;
-        Some(self.points.get(place)?.position)
+        let point_index = self.points.partition_point(holds).checked_sub(1)?;
+        Some(self.points.get(point_index)?.position)
     }
 }
 
@@ -203,8 +203,8 @@ mod tests {
     #[test]
     fn finds_the_last_point_at_or_before() {
         let mut index = SparseIndex::default();
-        (0..4).for_each(|n| index.offer(point(n)));
-        index.offer(IndexPoint {
+        (0..4).for_each(|n| index.add_if_due(point(n)));
+        index.add_if_due(IndexPoint {
             position: 3 * INDEX_STEP_BYTES + 1,
             ..point(4)
         });
@@ -247,7 +247,7 @@ mod tests {
             // Timestamps of producers are not in order.
             let timestamp_ms = 1000 + (n.cast_signed() * 7919) % 40;
             let entry = entry(n, timestamp_ms);
-            index.offer(IndexPoint {
+            index.add_if_due(IndexPoint {
                 base_offset: entry.base_offset,
                 index: entry.index,
                 max_timestamp_ms: max,

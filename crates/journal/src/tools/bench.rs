@@ -146,8 +146,8 @@ pub fn run_bench(config: BenchConfig, env: &Env) -> BoxFuture<'_, Result<BenchRe
         let batch = batch_of(batch_bytes).ok_or(BenchError::BatchBytes { batch_bytes })?;
         let journal = Journal::open(config.journal.clone(), NodeId(1), env).await?;
         let mut groups = Vec::new();
-        for place in 0..u64::from(config.groups.max(1)) {
-            let id = RaftGroupId(RaftGroupId::PARTITIONS_FIRST.0 + place);
+        for nth in 0..u64::from(config.groups.max(1)) {
+            let id = RaftGroupId(RaftGroupId::PARTITIONS_FIRST.0 + nth);
             groups.push(
                 journal
                     .create_group(id, LogKind::Data, Bytes::new())
@@ -254,11 +254,11 @@ async fn generate(
     let deadline = env.clock.now() + config.duration;
     let mut refused = 0;
     let mut next = vec![LogIndex(0); groups.len()];
-    let mut place = 0;
+    let mut nth = 0;
     while env.clock.now() < deadline && !config.stop.is_cancelled() {
         let permit = window.clone().acquire_owned().await;
         let permit = permit.expect("the semaphore is never closed");
-        let (group, index) = (&groups[place], next[place]);
+        let (group, index) = (&groups[nth], next[nth]);
         let entry = Entry {
             term: Term(1),
             index,
@@ -295,8 +295,8 @@ async fn generate(
         };
         match group.append(vec![entry], Box::new(done)) {
             Ok(()) => {
-                next[place] = index.next();
-                place = (place + 1) % groups.len();
+                next[nth] = index.next();
+                nth = (nth + 1) % groups.len();
             }
             Err(AppendError::Full) => {
                 refused += 1;
@@ -337,7 +337,7 @@ fn cpu_seconds(env: &Env) -> f64 {
         let text = String::from_utf8_lossy(&bytes[..len]).into_owned();
         // The second field is a name in parentheses and may hold spaces.
         let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
-        let ticks = |place: usize| fields.get(place)?.parse::<f64>().ok();
+        let ticks = |nth: usize| fields.get(nth)?.parse::<f64>().ok();
         Some((ticks(11)? + ticks(12)?) / TICKS_PER_SECOND)
     };
     read().unwrap_or(0.0)

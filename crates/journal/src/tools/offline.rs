@@ -81,7 +81,7 @@ impl OfflineStore {
             )
         };
         let meta = node_meta::read(&*vfs, dir)?.ok_or_else(missing)?;
-        let journal = replay_journal(&*vfs, dir, &meta, RecoveryMode::Look)?;
+        let journal = replay_journal(&*vfs, dir, &meta, RecoveryMode::ReadOnly)?;
         Ok(Self {
             vfs,
             dir: dir.to_owned(),
@@ -154,7 +154,7 @@ impl OfflineStore {
             open: std::collections::BTreeMap::new(),
         };
         let io = |error| OpenError::io(&dir, error);
-        let state = recover_group(&*self.vfs, &dir, replay, &mut slots, RecoveryMode::Look)?;
+        let state = recover_group(&*self.vfs, &dir, replay, &mut slots, RecoveryMode::ReadOnly)?;
         let mut group = OfflineRaftGroup {
             id,
             kind: replay.image.kind,

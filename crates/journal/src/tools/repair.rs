@@ -51,11 +51,11 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Vec<GivenUp>, RepairError> 
         config,
         node_id,
         damages,
-    } = look(dir, env).await?;
+    } = inspect(dir, env).await?;
     let journal = Journal::open_in(config, node_id, env, RecoveryMode::AcceptLoss).await?;
     let node = journal.node().clone();
     node.groups.lock().lost.clear();
-    journal.set_strangers_aside().await?;
+    journal.set_unknown_groups_aside().await?;
     let groups: Vec<_> = node.groups.lock().live.values().cloned().collect();
     let mut last = None;
     for group in &groups {
@@ -91,7 +91,7 @@ pub async fn repair(dir: &Path, env: &Env) -> Result<Vec<GivenUp>, RepairError> 
 /// # Errors
 /// Fails if the directory is in use, is unreadable, or has damage that affects the whole store.
 pub async fn open_stopped(dir: &Path, env: &Env) -> Result<Journal, OpenError> {
-    let stopped = look(dir, env).await?;
+    let stopped = inspect(dir, env).await?;
     Journal::open(stopped.config, stopped.node_id, env).await
 }
 
@@ -102,23 +102,23 @@ struct StoppedStore {
     damages: Vec<(RaftGroupId, Damage)>,
 }
 
-async fn look(dir: &Path, env: &Env) -> Result<StoppedStore, OpenError> {
-    let (vfs, looked_at) = (env.vfs.clone(), dir.to_owned());
-    let look = move || {
-        let offline = OfflineStore::open(vfs, &looked_at)?;
+async fn inspect(dir: &Path, env: &Env) -> Result<StoppedStore, OpenError> {
+    let (vfs, path) = (env.vfs.clone(), dir.to_owned());
+    let inspect = move || {
+        let offline = OfflineStore::open(vfs, &path)?;
         let node_id = offline.identity().node_id;
         Ok::<_, OpenError>((node_id, offline.journal_segment_bytes(), offline.damages()?))
     };
-    let looked = env.spawn.blocking(look).await;
+    let inspected = env.spawn.blocking(inspect).await;
     let (node_id, segment_bytes, damages) =
-        looked.map_err(|source| OpenError::io(dir, source))??;
+        inspected.map_err(|source| OpenError::io(dir, source))??;
     let mut config = JournalConfig {
         prewrite: false,
         ..JournalConfig::new(dir)
     };
     match segment_bytes {
         Some(segment_bytes) => config.journal_segment_bytes = segment_bytes,
-        None => check_room(env, &config)?,
+        None => check_free_space(env, &config)?,
     }
     Ok(StoppedStore {
         config,
@@ -129,7 +129,7 @@ async fn look(dir: &Path, env: &Env) -> Result<StoppedStore, OpenError> {
 
 /// Checks that the disk has space for one journal segment. If the whole journal was lost, repair
 /// creates a new one and would otherwise wait for space forever.
-fn check_room(env: &Env, config: &JournalConfig) -> Result<(), OpenError> {
+fn check_free_space(env: &Env, config: &JournalConfig) -> Result<(), OpenError> {
     let (dir, needed_bytes) = (&config.dir, config.journal_segment_bytes);
     match env.vfs.available_bytes(dir) {
         Ok(available_bytes) if available_bytes < needed_bytes => Err(OpenError::DiskTooSmall {

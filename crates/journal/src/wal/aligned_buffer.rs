@@ -24,8 +24,8 @@ impl AlignedBuffer {
         self.bytes.clear();
         let too_large = self.bytes.capacity() > KEPT_BYTES + JOURNAL_BLOCK_BYTES;
         if self.bytes.capacity() < len + JOURNAL_BLOCK_BYTES || (too_large && len <= KEPT_BYTES) {
-            let room = len.next_power_of_two().max(64 << 10);
-            self.bytes = Vec::with_capacity(room + JOURNAL_BLOCK_BYTES);
+            let capacity = len.next_power_of_two().max(64 << 10);
+            self.bytes = Vec::with_capacity(capacity + JOURNAL_BLOCK_BYTES);
         }
         self.start = self.bytes.as_ptr().align_offset(JOURNAL_BLOCK_BYTES);
         self.bytes.resize(self.start, 0);

@@ -15,7 +15,7 @@ use crate::wal::frame::{
 use crate::wal::queue::{FrameBody, QueuedFrame};
 
 /// Where in the journal a bundle goes.
-pub(crate) struct BundlePlace {
+pub(crate) struct BundleLocation {
     /// The segment header to write first, if this is the segment's first bundle.
     pub(crate) segment_header: Option<SegmentHeader>,
     pub(crate) seg_seq: u64,
@@ -37,12 +37,12 @@ pub(crate) fn padded_bytes(frames: &[QueuedFrame]) -> usize {
 /// CRC.
 pub(crate) fn encode_bundle(
     frames: &[QueuedFrame],
-    place: &BundlePlace,
+    location: &BundleLocation,
     buffer: &mut AlignedBuffer,
 ) -> u32 {
     let padded_len = padded_bytes(frames);
     buffer.prepare(JOURNAL_BLOCK_BYTES + padded_len);
-    if let Some(header) = &place.segment_header {
+    if let Some(header) = &location.segment_header {
         header.encode_into(buffer.tail());
     }
     let bundle_at = buffer.len();
@@ -65,12 +65,12 @@ pub(crate) fn encode_bundle(
     buffer.pad_to(bundle_at + padded_len);
     let fits = "a bundle is smaller than a segment, whose size is a u32";
     let header = BundleHeader {
-        seg_seq: place.seg_seq,
-        first_lsn: place.first_lsn,
+        seg_seq: location.seg_seq,
+        first_lsn: location.first_lsn,
         body_len: u32::try_from(body_len).expect(fits),
         padded_len: u32::try_from(padded_len).expect(fits),
         frame_count,
-        prev_bundle_crc: place.prev_bundle_crc,
+        prev_bundle_crc: location.prev_bundle_crc,
     };
     header.write(buffer.bytes_from(bundle_at))
 }

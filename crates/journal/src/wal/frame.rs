@@ -61,8 +61,8 @@ pub(crate) struct FrameHeader {
 
 impl FrameHeader {
     /// Writes the header to the first 48 bytes of the given slice.
-    pub(crate) fn write(&self, place: &mut [u8]) {
-        let mut out = &mut place[..FRAME_HEADER_BYTES];
+    pub(crate) fn write(&self, bytes: &mut [u8]) {
+        let mut out = &mut bytes[..FRAME_HEADER_BYTES];
         out.put_u64_le(self.group.0);
         out.put_u64_le(self.id.index.0);
         out.put_u64_le(self.id.term.0);

@@ -94,7 +94,7 @@ impl JournalQueue {
     }
 
     /// Whether the queue can accept `bytes` more. Only appends are subject to this limit.
-    pub(crate) fn has_room(&self, bytes: u64) -> bool {
+    pub(crate) fn has_capacity(&self, bytes: u64) -> bool {
         let inner = self.inner.lock();
         inner.bytes == 0 || inner.bytes + bytes <= QUEUE_BYTES_MAX
     }

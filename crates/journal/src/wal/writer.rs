@@ -25,7 +25,7 @@ use crate::io_failure::IoFailure;
 use crate::metrics::Counters;
 use crate::shared::Node;
 use crate::wal::aligned_buffer::AlignedBuffer;
-use crate::wal::bundle_encoder::{BundlePlace, encode_bundle, padded_bytes};
+use crate::wal::bundle_encoder::{BundleLocation, encode_bundle, padded_bytes};
 use crate::wal::file::open_for_writing;
 use crate::wal::file_header::{JOURNAL_BLOCK_BYTES, SegmentHeader};
 use crate::wal::queue::{FrameBody, QueuedFrame};
@@ -117,14 +117,14 @@ impl JournalWriter {
     /// Writes the frames in `taken` as one bundle.
     fn write_taken(&mut self) -> Step {
         let padded = padded_bytes(&self.taken) as u64;
-        if let Err(wait) = self.make_room(padded) {
-            return self.without_room(wait);
+        if let Err(wait) = self.reserve_space(padded) {
+            return self.wait_for_space(wait);
         }
         let Some(current) = &mut self.current else {
             return Step::IdleFor(SPACE_RETRY);
         };
         let opens = current.used_bytes == 0;
-        let place = BundlePlace {
+        let location = BundleLocation {
             segment_header: opens.then(|| SegmentHeader {
                 node_uuid: self.node.node_uuid,
                 seg_seq: current.seg_seq,
@@ -136,7 +136,7 @@ impl JournalWriter {
             first_lsn: self.end.lsn,
             prev_bundle_crc: self.end.prev_bundle_crc,
         };
-        let crc = encode_bundle(&self.taken, &place, &mut self.buffer);
+        let crc = encode_bundle(&self.taken, &location, &mut self.buffer);
         let bytes = self.buffer.as_slice();
         let began = self.node.clock.now();
         let path = self.node.space.path(current.segment.slot);
@@ -148,7 +148,7 @@ impl JournalWriter {
             Err(IoFailure::Space) => {
                 self.node.health.refuse_write();
                 self.node.work.wake();
-                return self.without_room(Step::IdleFor(SPACE_RETRY));
+                return self.wait_for_space(Step::IdleFor(SPACE_RETRY));
             }
             Err(IoFailure::Unopened { path, source } | IoFailure::Fatal { path, source }) => {
                 let cause = self.node.health.poison(&path, source);
@@ -176,7 +176,7 @@ impl JournalWriter {
     }
 
     /// Handles a lack of space by keeping the frames for a retry after `wait`.
-    fn without_room(&mut self, wait: Step) -> Step {
+    fn wait_for_space(&mut self, wait: Step) -> Step {
         // The disk has no space for a new journal file, but a checkpoint may free an existing one.
         if self.node.space.usage().sealed > 0 {
             self.node.work.want_checkpoint();
@@ -191,7 +191,7 @@ impl JournalWriter {
 
     /// Ensures that the current segment has space for `padded` bytes, switching to a new segment if
     /// necessary.
-    fn make_room(&mut self, padded: u64) -> Result<(), Step> {
+    fn reserve_space(&mut self, padded: u64) -> Result<(), Step> {
         let segment_bytes = self.node.config.journal_segment_bytes;
         if let Some(current) = &self.current
             && current.used_bytes.max(JOURNAL_BLOCK_BYTES as u64) + padded <= segment_bytes
@@ -231,7 +231,7 @@ impl JournalWriter {
         let usage = self.node.space.usage();
         self.node.health.set_journal_full(usage.is_full);
         if usage.used * 4 >= usage.max {
-            self.node.work.want_room();
+            self.node.work.want_journal_space();
         }
         Ok(())
     }

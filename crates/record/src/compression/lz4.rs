@@ -50,7 +50,7 @@ pub(super) fn decompress(packed: &[u8], limit_bytes: usize) -> Result<Vec<u8>, F
 
 /// Whether Kafka's Java client can read this data. It supports only a single frame with independent
 /// blocks and no dictionary.
-pub(super) fn is_for_everybody(packed: &[u8]) -> bool {
+pub(super) fn is_readable_by_java_client(packed: &[u8]) -> bool {
     let flags = packed.get(MAGIC.len()).copied().unwrap_or(0);
     let is_one = split_frame(packed).is_some_and(|(_, behind)| behind.is_empty());
     is_one && flags & (FLAG_INDEPENDENT | FLAG_DICTIONARY) == FLAG_INDEPENDENT

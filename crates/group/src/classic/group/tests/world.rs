@@ -70,7 +70,7 @@ struct Client {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Wish {
+enum Intent {
     Join,
     Sync,
     Heartbeat,
@@ -84,7 +84,7 @@ pub(super) struct World {
     group: ClassicGroup,
     clients: Vec<Client>,
     next_id: u64,
-    asked: BTreeMap<Ticket, (usize, Wish)>,
+    asked: BTreeMap<Ticket, (usize, Intent)>,
     backend: Backend,
     /// The newest generation that any client ever heard of.
     heard: i32,
@@ -116,10 +116,10 @@ impl World {
         match act {
             Act::Join(client) => self.join(client.into()),
             Act::Sync(client) => self.sync(client.into()),
-            Act::Heartbeat(client) => self.claim_and(client.into(), Wish::Heartbeat),
-            Act::Leave(client) => self.claim_and(client.into(), Wish::Leave),
+            Act::Heartbeat(client) => self.claim_and(client.into(), Intent::Heartbeat),
+            Act::Leave(client) => self.claim_and(client.into(), Intent::Leave),
             Act::Commit(client) => {
-                self.claim_and(client.into(), Wish::Commit);
+                self.claim_and(client.into(), Intent::Commit);
                 self.commit_late(client.into());
             }
             Act::Restart(client) => {
@@ -150,23 +150,23 @@ impl World {
         })
     }
 
-    fn claim_and(&mut self, client: usize, wish: Wish) {
+    fn claim_and(&mut self, client: usize, intent: Intent) {
         let Some(claim) = self.claim(client) else {
             return;
         };
-        let question = match wish {
-            Wish::Heartbeat => Question::Heartbeat(claim),
-            Wish::Commit => Question::Commit(claim, Vec::new()),
-            Wish::Leave | Wish::Join | Wish::Sync => Question::Leave(vec![Departure {
+        let question = match intent {
+            Intent::Heartbeat => Question::Heartbeat(claim),
+            Intent::Commit => Question::Commit(claim, Vec::new()),
+            Intent::Leave | Intent::Join | Intent::Sync => Question::Leave(vec![Departure {
                 member_id: Some(claim.member_id),
                 instance_id: claim.instance_id,
             }]),
         };
-        self.ask(client, wish, question);
+        self.ask(client, intent, question);
     }
 
     fn is_busy(&self, client: usize) -> bool {
-        let busy = [(client, Wish::Join), (client, Wish::Sync)];
+        let busy = [(client, Intent::Join), (client, Intent::Sync)];
         self.asked.values().any(|asked| busy.contains(asked))
     }
 
@@ -179,7 +179,7 @@ impl World {
         let mut join = super::join(known, &format!("c{client}-{}", self.next_id));
         join.client.instance_id = instance_of(client);
         join.is_id_required = client == 2;
-        self.ask(client, Wish::Join, Question::Join(join));
+        self.ask(client, Intent::Join, Question::Join(join));
     }
 
     fn sync(&mut self, client: usize) {
@@ -199,12 +199,12 @@ impl World {
                 false => Vec::new(),
             },
         };
-        self.ask(client, Wish::Sync, Question::Sync(sync));
+        self.ask(client, Intent::Sync, Question::Sync(sync));
     }
 
-    fn ask(&mut self, client: usize, wish: Wish, question: Question) {
+    fn ask(&mut self, client: usize, intent: Intent, question: Question) {
         self.next_id += 1;
-        self.asked.insert(Ticket(self.next_id), (client, wish));
+        self.asked.insert(Ticket(self.next_id), (client, intent));
         self.event(asked(self.next_id, question));
     }
 
@@ -213,8 +213,8 @@ impl World {
             match action {
                 Action::Answer(ticket, answer) => {
                     // A client that restarted does not hear it.
-                    if let Some((client, wish)) = self.asked.remove(&ticket) {
-                        self.answer(client, wish, answer);
+                    if let Some((client, intent)) = self.asked.remove(&ticket) {
+                        self.answer(client, intent, answer);
                     }
                 }
                 sent => self.backend.send(sent),
@@ -222,26 +222,26 @@ impl World {
         }
     }
 
-    fn answer(&mut self, client: usize, wish: Wish, answer: Reply) {
+    fn answer(&mut self, client: usize, intent: Intent, answer: Reply) {
         let known = &mut self.clients[client];
-        match (wish, answer) {
-            (Wish::Join, Ok(Answer::Join(joined))) => self.joined(client, &joined),
-            (Wish::Join, Ok(Answer::MemberIdRequired(id))) => {
+        match (intent, answer) {
+            (Intent::Join, Ok(Answer::Join(joined))) => self.joined(client, &joined),
+            (Intent::Join, Ok(Answer::MemberIdRequired(id))) => {
                 known.member_id = Some(id.as_str().to_owned());
                 known.generation = 0;
             }
-            (Wish::Sync, Ok(Answer::Sync(synced))) => {
+            (Intent::Sync, Ok(Answer::Sync(synced))) => {
                 let id = super::member(known.member_id.as_deref().unwrap());
                 let stored = self.backend.record.assignments.get(&id);
                 assert_eq!(stored, Some(&synced.assignment), "not in metadata");
             }
-            (Wish::Commit, Ok(Answer::Commit(_))) => {
+            (Intent::Commit, Ok(Answer::Commit(_))) => {
                 let claim = self.claim(client).unwrap();
                 if self.commit(&claim) {
                     assert_eq!(claim.generation.0, self.heard, "a stale commit passed");
                 }
             }
-            (Wish::Heartbeat, Ok(Answer::Done)) | (Wish::Leave, Ok(Answer::Leave(_))) => {}
+            (Intent::Heartbeat, Ok(Answer::Done)) | (Intent::Leave, Ok(Answer::Leave(_))) => {}
             (_, Err(Refusal::UnknownMember | Refusal::FencedInstance)) => {
                 known.member_id = None;
                 known.generation = 0;

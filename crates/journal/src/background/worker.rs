@@ -20,7 +20,7 @@ use crate::StoreError;
 use crate::background::checkpointer::{Checkpointer, awaits_writes, reappend_oldest};
 use crate::background::file_removal::{clean, remove_group};
 use crate::background::queue::{DirtyRaftGroup, FileWork, PendingWork};
-use crate::background::segment_write::write_piece;
+use crate::background::segment_write::write_chunk;
 use crate::io_failure::IoFailure;
 use crate::node_meta::NodeMeta;
 use crate::shared::Node;
@@ -39,7 +39,7 @@ const SPACE_CHECK: Duration = Duration::from_secs(1);
 const SPACE_HOLD: Duration = Duration::from_secs(2);
 
 /// The state of the background worker.
-pub(crate) struct SegmentMachine {
+pub(crate) struct BackgroundWorker {
     node: Arc<Node>,
     checkpointer: Checkpointer,
     linger: Duration,
@@ -51,7 +51,7 @@ pub(crate) struct SegmentMachine {
     last_checkpoint: Duration,
     checkpoint_at: Option<Duration>,
     /// When to check next whether a checkpoint could free journal space.
-    room_at: Option<Duration>,
+    journal_space_at: Option<Duration>,
     space_checked: Option<Duration>,
     /// The count of out-of-space write failures at the last free space check.
     refused_writes: u64,
@@ -63,7 +63,7 @@ pub(crate) struct SegmentMachine {
     closed: bool,
 }
 
-impl SegmentMachine {
+impl BackgroundWorker {
     pub(crate) fn new(node: Arc<Node>, checkpointer: Checkpointer) -> Self {
         let now = node.clock.now();
         let interval = Duration::from_millis(node.config.checkpoint_interval_ms);
@@ -75,7 +75,7 @@ impl SegmentMachine {
             write_up_to: None,
             last_checkpoint: now,
             checkpoint_at: None,
-            room_at: None,
+            journal_space_at: None,
             space_checked: None,
             refused_writes: 0,
             refused_at: None,
@@ -132,11 +132,11 @@ impl SegmentMachine {
         let Some(DirtyRaftGroup { group, since }) = self.node.work.pop_dirty() else {
             return Ok(());
         };
-        let written = write_piece(&self.node, &group);
+        let written = write_chunk(&self.node, &group);
         match written {
-            Ok(piece) => {
-                let more = piece.more;
-                self.checkpointer.note(&group, piece);
+            Ok(outcome) => {
+                let more = outcome.more;
+                self.checkpointer.note(&group, outcome);
                 if more {
                     let dirty = DirtyRaftGroup { group, since };
                     // Under load, requeue at the back so that one busy group cannot starve the
@@ -144,7 +144,7 @@ impl SegmentMachine {
                     if self.node.budget.is_write_due() {
                         self.node.work.return_dirty(dirty);
                     } else {
-                        self.node.work.go_on_with(dirty);
+                        self.node.work.push_dirty_front(dirty);
                     }
                     return Ok(());
                 }
@@ -212,14 +212,15 @@ impl SegmentMachine {
         if pending.checkpoint_wanted && !self.checkpointer.is_running() {
             self.checkpoint_at = Some(self.checkpoint_at.map_or(soonest, |at| at.min(soonest)));
         }
-        if pending.room_wanted {
-            self.room_at = Some(self.room_at.map_or(soonest, |at| at.min(soonest)));
+        if pending.journal_space_wanted {
+            self.journal_space_at =
+                Some(self.journal_space_at.map_or(soonest, |at| at.min(soonest)));
         }
         let mut asked = self.checkpoint_at.is_some_and(|at| now >= at);
-        if self.room_at.is_some_and(|at| now >= at) {
+        if self.journal_space_at.is_some_and(|at| now >= at) {
             // A checkpoint frees nothing until the entries of the oldest journal segment are written.
             let too_early = awaits_writes(&self.node);
-            self.room_at = too_early.then_some(now + PRESSED_PAUSE);
+            self.journal_space_at = too_early.then_some(now + PRESSED_PAUSE);
             asked |= !too_early;
         }
         let ending = pending.closing && pending.dirty_since.is_none();
@@ -247,7 +248,7 @@ impl SegmentMachine {
                 if pressed && !pending.closing {
                     let queued = reappend_oldest(&self.node);
                     if queued || self.checkpointer.is_dirty() || usage.is_full {
-                        self.room_at = Some(now + PRESSED_PAUSE);
+                        self.journal_space_at = Some(now + PRESSED_PAUSE);
                     }
                 }
                 Ok(())
@@ -290,7 +291,7 @@ impl SegmentMachine {
         let wakes = [
             dirty_since.map(|since| since + self.linger),
             self.checkpoint_at,
-            self.room_at,
+            self.journal_space_at,
             self.sync_at(),
             (self.node.health.is_disk_full() || self.unnoted_segment().is_some())
                 .then_some(now + SPACE_RETRY),
@@ -342,7 +343,7 @@ impl SegmentMachine {
     }
 }
 
-impl IoMachine for SegmentMachine {
+impl IoMachine for BackgroundWorker {
     fn step(&mut self) -> Step {
         let step = self.next();
         if matches!(step, Step::Done) {
