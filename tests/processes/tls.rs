@@ -94,7 +94,11 @@ fn floe_writes_and_reads_over_tls_and_says_what_is_wrong_with_a_certificate() {
         &["requires TLS", "--ca FILE"],
     );
     let output = node.floe(&["topic", "list", "--ca", &foreign], b"");
-    refused(&output, 1, &["not signed by an authority", "--ca FILE"]);
+    refused(
+        &output,
+        1,
+        &["not signed by a trusted certificate authority", "--ca FILE"],
+    );
     let output = node.floe(&["topic", "list", "--ca", "nowhere.pem"], b"");
     refused(&output, 2, &["nowhere.pem", "--ca FILE"]);
     drop(node);

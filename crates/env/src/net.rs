@@ -179,7 +179,9 @@ impl Listener for RealListener {
         Box::pin(async move {
             let (stream, peer_addr) = self.listener.accept().await?;
             if self.files_kept > 0 && files_left(&stream) < self.files_kept {
-                return Err(io::Error::other("too many open files for more clients"));
+                return Err(io::Error::other(
+                    "too many open files to accept more clients",
+                ));
             }
             prepare(&stream)?;
             Ok(Connection {

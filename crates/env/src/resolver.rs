@@ -172,7 +172,7 @@ impl Entry {
                     tracing::warn!(%addr, took_ms, "a DNS lookup was slow; check this machine's DNS servers");
                 }
                 if self.failure.take().is_some() {
-                    tracing::info!(%addr, "the DNS lookup succeeds again");
+                    tracing::info!(%addr, "DNS lookups are succeeding again");
                 }
                 (self.last_good, self.was_slow) = (Some(addresses), is_slow);
             }

@@ -110,25 +110,25 @@ pub struct CertificateState {
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// The peer responded with something other than TLS.
-    #[error("no TLS is spoken there")]
+    #[error("the remote port does not use TLS")]
     NotTls,
     /// The handshake did not complete in time.
-    #[error("no TLS handshake in time")]
+    #[error("the TLS handshake timed out")]
     Timeout,
     /// The connection broke.
-    #[error("connection lost before TLS was agreed on: {0}")]
+    #[error("the connection was lost during the TLS handshake: {0}")]
     Io(io::Error),
     /// This side rejected the peer's certificate.
     #[error("its certificate {0}")]
     Certificate(CertificateFault),
     /// The peer aborted the handshake.
-    #[error("the other side broke off: {reason}")]
+    #[error("the peer aborted the TLS handshake: {reason}")]
     Refused {
         /// The reason that the peer gave.
         reason: String,
     },
     /// The handshake failed with a protocol error.
-    #[error("no TLS: {reason}")]
+    #[error("TLS protocol error: {reason}")]
     Protocol {
         /// A description of the error.
         reason: String,
@@ -160,22 +160,22 @@ impl TlsError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateFault {
     /// The certificate has expired.
-    #[error("ended on {on}")]
+    #[error("expired on {on}")]
     Expired {
         /// The last day, as YYYY-MM-DD.
         on: String,
     },
     /// The certificate is not valid yet, or a clock is wrong.
-    #[error("begins on {on} only")]
+    #[error("is not valid before {on}")]
     NotYetValid {
         /// The first day, as YYYY-MM-DD.
         on: String,
     },
     /// The certificate was not issued by a trusted certificate authority.
-    #[error("is not signed by an authority that is trusted here")]
+    #[error("is not signed by a trusted certificate authority")]
     UnknownAuthority,
     /// The certificate does not have the expected name.
-    #[error("is for {}, not for {wanted}", names_or_nobody(.names))]
+    #[error("is for {}, not for {wanted}", list_names(.names))]
     WrongName {
         /// The names in the certificate.
         names: Vec<String>,
@@ -183,16 +183,16 @@ pub enum CertificateFault {
         wanted: String,
     },
     /// Something else.
-    #[error("is refused: {reason}")]
+    #[error("was rejected: {reason}")]
     Other {
         /// A description of the problem.
         reason: String,
     },
 }
 
-fn names_or_nobody(names: &[String]) -> String {
+fn list_names(names: &[String]) -> String {
     match names {
-        [] => "nobody".to_owned(),
+        [] => "no host name".to_owned(),
         names => names.join(", "),
     }
 }

@@ -327,7 +327,7 @@ impl VfsFile for RealFile {
     #[cfg(target_os = "linux")]
     fn evict_from_cache(&self) {
         if let Err(error) = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed) {
-            tracing::debug!(%error, "the file stays in the page cache");
+            tracing::debug!(%error, "cannot evict a file from the page cache");
         }
     }
 }

@@ -25,7 +25,7 @@ pub enum OpenError {
         found: NodeId,
     },
     /// Written by a later version.
-    #[error("{} has format {found}; this version reads up to {supported}", path.display())]
+    #[error("{} has format version {found}, but this build supports versions up to {supported}", path.display())]
     NewerFormat {
         /// The file.
         path: PathBuf,
@@ -35,19 +35,19 @@ pub enum OpenError {
         supported: u16,
     },
     /// The file system cannot be written.
-    #[error("{} cannot be written", path.display())]
+    #[error("{} is not writable", path.display())]
     ReadOnly {
         /// What was to be written.
         path: PathBuf,
     },
     /// No space is left.
-    #[error("disk full at {}", path.display())]
+    #[error("cannot write {}: disk full", path.display())]
     DiskFull {
         /// What was to be written.
         path: PathBuf,
     },
     /// The disk has too little free space to create a journal.
-    #[error("{} has {available_bytes} bytes free, a node needs {needed_bytes}", dir.display())]
+    #[error("{} has {available_bytes} bytes free, but a node needs {needed_bytes}", dir.display())]
     DiskTooSmall {
         /// The directory.
         dir: PathBuf,
@@ -137,10 +137,10 @@ pub enum Damage {
     Missing,
     /// The group was marked as damaged earlier. The node's log output from that time has the
     /// details.
-    #[error("found damaged before")]
+    #[error("previously marked as damaged")]
     Recorded,
     /// A journal bundle is unreadable, so the group may have lost frames.
-    #[error("journal damaged in segment {seg_seq} at byte {position}")]
+    #[error("journal segment {seg_seq} is damaged at byte {position}")]
     Journal {
         /// The journal segment.
         seg_seq: u64,
@@ -163,20 +163,20 @@ pub struct PoisonCause {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
     /// An earlier write or sync failed, and the store accepts no further changes.
-    #[error("store stopped after a failed write: {0}")]
+    #[error("storage stopped after a failed write: {0}")]
     Poisoned(PoisonCause),
     /// The store is shutting down.
-    #[error("store is shutting down")]
+    #[error("storage is shutting down")]
     Closed,
     /// No disk space; nothing was changed.
     #[error("disk full")]
     Full,
     /// The group was deleted. Its id can be reused only through `renew_group`.
-    #[error("group {0} was deleted")]
+    #[error("Raft group {0} was deleted")]
     Deleted(RaftGroupId),
     /// The journal lost frames of this group, possibly including its CREATE frame. Creating the
     /// group again is unsafe, because it would forget its votes and acknowledged entries.
-    #[error("group {group} was lost: {damage}")]
+    #[error("the data of Raft group {group} was lost: {damage}")]
     Lost {
         /// The group.
         group: RaftGroupId,
@@ -184,13 +184,13 @@ pub enum StoreError {
         damage: Damage,
     },
     /// The group does not exist.
-    #[error("group {0} does not exist")]
+    #[error("Raft group {0} does not exist")]
     UnknownGroup(RaftGroupId),
     /// No checkpoint image records the group as damaged, so it cannot be renewed.
-    #[error("group {0} is not recorded as damaged")]
+    #[error("Raft group {0} is not recorded as damaged")]
     NotDamaged(RaftGroupId),
     /// The group already exists with a different kind or different meta data.
-    #[error("group {0} exists and differs")]
+    #[error("Raft group {0} already exists with a different kind or meta data")]
     GroupDiffers(RaftGroupId),
     /// The directory belongs to another cluster.
     #[error("data directory belongs to cluster {found}")]
@@ -199,7 +199,7 @@ pub enum StoreError {
         found: ClusterId,
     },
     /// The given state is not newer than the group's current state.
-    #[error("state at {given:?} is behind {have:?}")]
+    #[error("cannot store the state at {given:?}: the log's state is at {have:?}")]
     StateBehind {
         /// The state's position.
         given: LogId,
@@ -207,7 +207,7 @@ pub enum StoreError {
         have: LogId,
     },
     /// Too large for one frame.
-    #[error("{size_bytes} bytes exceed the largest frame of {limit_bytes}")]
+    #[error("{size_bytes} bytes exceed the journal's frame size limit of {limit_bytes} bytes")]
     TooLarge {
         /// Bytes given.
         size_bytes: u64,
@@ -228,7 +228,7 @@ pub enum StoreError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum AppendError {
     /// The entry does not continue the log.
-    #[error("entry {got} does not follow: {expected} is next")]
+    #[error("expected log index {expected}, but got {got}")]
     Gap {
         /// The next index of the log.
         expected: LogIndex,
@@ -236,7 +236,7 @@ pub enum AppendError {
         got: LogIndex,
     },
     /// The entry's base offset differs from the offset that this log would assign.
-    #[error("entry {index} is stamped {got}, this log gives it {expected}")]
+    #[error("entry {index} has base offset {got}, but the log expects {expected}")]
     OffsetMismatch {
         /// The entry.
         index: LogIndex,
@@ -246,13 +246,13 @@ pub enum AppendError {
         got: Offset,
     },
     /// The entry's term is lower than the previous entry's, or too large for a leader epoch.
-    #[error("entry {index} has a term out of order")]
+    #[error("entry {index} has a term that is too large or lower than the previous entry's")]
     Term {
         /// The entry.
         index: LogIndex,
     },
     /// Larger than a frame may be.
-    #[error("{size_bytes} bytes exceed the largest frame of {limit_bytes}")]
+    #[error("{size_bytes} bytes exceed the journal's frame size limit of {limit_bytes} bytes")]
     TooLarge {
         /// Bytes given.
         size_bytes: u64,
@@ -260,10 +260,10 @@ pub enum AppendError {
         limit_bytes: u64,
     },
     /// A capacity limit was reached (see [`StoreStatus`] and the configuration). Retry later.
-    #[error("store is full, try later")]
+    #[error("storage is full; retry later")]
     Full,
     /// Entries at or below the applied index cannot be truncated.
-    #[error("index {index} is final: applied up to {applied}")]
+    #[error("cannot truncate at index {index}: entries up to {applied} are already applied")]
     Applied {
         /// The index given.
         index: LogIndex,
@@ -271,7 +271,7 @@ pub enum AppendError {
         applied: LogIndex,
     },
     /// The purge would remove entries that no saved state covers.
-    #[error("purge up to {upto:?} refused: the state covers {covered:?}")]
+    #[error("cannot purge up to {upto:?}: the saved state covers only {covered:?}")]
     NotCovered {
         /// The position asked for.
         upto: LogId,
@@ -279,16 +279,16 @@ pub enum AppendError {
         covered: Option<LogId>,
     },
     /// The group lost data and accepts no changes.
-    #[error("group is damaged: {0}")]
+    #[error("the Raft group is damaged: {0}")]
     Damaged(Damage),
     /// The group was deleted.
-    #[error("group was deleted")]
+    #[error("the Raft group was deleted")]
     Deleted,
     /// The store is shutting down.
-    #[error("store is shutting down")]
+    #[error("storage is shutting down")]
     Closed,
     /// An earlier write or sync failed, and the store accepts no further changes.
-    #[error("store stopped after a failed write: {0}")]
+    #[error("storage stopped after a failed write: {0}")]
     Poisoned(PoisonCause),
 }
 
@@ -296,13 +296,13 @@ pub enum AppendError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
     /// The entries were purged.
-    #[error("log starts after {log_start:?}")]
+    #[error("the entries were purged; the log starts after {log_start:?}")]
     Purged {
         /// The last purged entry.
         log_start: Option<LogId>,
     },
     /// The log does not reach that far.
-    #[error("index {index} is not in the log: {next} is next")]
+    #[error("index {index} is not in the log; the next index is {next}")]
     Gap {
         /// The index asked for.
         index: LogIndex,
@@ -310,7 +310,7 @@ pub enum ReadError {
         next: LogIndex,
     },
     /// The offset is outside the range that this replica stores.
-    #[error("offset outside {first}..{next}")]
+    #[error("the offset is outside the stored range {first}..{next}")]
     OffsetOutOfRange {
         /// First offset here.
         first: Offset,
@@ -318,7 +318,7 @@ pub enum ReadError {
         next: Offset,
     },
     /// A checksum failed, and the group is now marked as damaged.
-    #[error("damaged: {0}")]
+    #[error("the log is damaged: {0}")]
     Damaged(Damage),
     /// The operating system failed.
     #[error("{}: {source}", path.display())]

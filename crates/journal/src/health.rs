@@ -52,7 +52,7 @@ impl Health {
         if let Some(cause) = &facts.cause {
             return cause.clone();
         }
-        tracing::error!(path = %path.display(), error = %source, "store stopped after a failed write");
+        tracing::error!(path = %path.display(), error = %source, "storage stopped after a failed write");
         let cause = PoisonCause {
             path: path.to_owned(),
             source: Arc::new(source),
@@ -104,9 +104,11 @@ impl Health {
             facts.disk = disk;
             self.publish(&facts);
             if disk {
-                tracing::warn!("the disk is full: produce is refused until there is space again");
+                tracing::warn!(
+                    "the disk is full: produce requests are refused until space is freed"
+                );
             } else {
-                tracing::info!("the disk has space again");
+                tracing::info!("the disk is no longer full");
             }
         }
     }

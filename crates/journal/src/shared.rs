@@ -86,7 +86,7 @@ impl Node {
             }
             IoFailure::Unopened { path, source } => {
                 let path = path.display();
-                tracing::warn!(%path, error = %source, "no file can be opened now: tried again");
+                tracing::warn!(%path, error = %source, "out of file descriptors; the operation will be retried");
                 StoreError::Full
             }
             IoFailure::Fatal { path, source } => {

@@ -20,7 +20,7 @@ pub enum InvalidName {
     #[error("name '.' or '..' is reserved")]
     Dots,
     /// Longer than the limit.
-    #[error("name of {length} bytes exceeds {limit}")]
+    #[error("name is {length} bytes long; the limit is {limit}")]
     TooLong {
         /// Bytes given.
         length: usize,
@@ -28,7 +28,7 @@ pub enum InvalidName {
         limit: usize,
     },
     /// A character outside `[a-zA-Z0-9._-]` in a topic, or a control character in a group.
-    #[error("name has the character {character:?}; allowed are letters, digits, '.', '_' and '-'")]
+    #[error("name contains {character:?}; only letters, digits, '.', '_' and '-' are allowed")]
     Character {
         /// The first offender.
         character: char,

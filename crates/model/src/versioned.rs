@@ -19,7 +19,7 @@ pub enum DecodeError {
     #[error("empty input")]
     Empty,
     /// Written by another, probably newer, build.
-    #[error("version {found}, this build reads {VERSION}")]
+    #[error("unsupported encoding version {found}; this build reads version {VERSION}")]
     Version {
         /// The version byte.
         found: u8,
@@ -33,13 +33,13 @@ pub enum DecodeError {
         limit: usize,
     },
     /// The input has extra bytes after the value.
-    #[error("{excess} bytes follow the value")]
+    #[error("{excess} unexpected bytes after the value")]
     Trailing {
         /// Bytes left over.
         excess: usize,
     },
     /// The input has a section that only newer builds understand.
-    #[error("section {found} is of a newer build")]
+    #[error("section {found} was written by a newer build")]
     Section {
         /// Its number.
         found: u16,

@@ -44,7 +44,7 @@ pub enum Compression {
 
 /// The name is not one of Kafka's compression types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("unknown compression; known are none, gzip, snappy, lz4 and zstd")]
+#[error("unknown compression type; expected none, gzip, snappy, lz4 or zstd")]
 pub struct UnknownCompression;
 
 /// Why a payload does not decompress.

@@ -17,7 +17,7 @@ pub enum BatchError {
         needed_bytes: usize,
     },
     /// The length field disagrees with the bytes given.
-    #[error("batch length field says {stated}, {actual_bytes} bytes follow it")]
+    #[error("batch length field is {stated}, but {actual_bytes} bytes follow it")]
     Length {
         /// The field's value.
         stated: i32,
@@ -25,13 +25,13 @@ pub enum BatchError {
         actual_bytes: usize,
     },
     /// A format other than v2.
-    #[error("batch has magic {magic}, only 2 is supported")]
+    #[error("batch has magic {magic}, but only 2 is supported")]
     Magic {
         /// The magic byte.
         magic: i8,
     },
     /// The record count or last offset delta is out of range, or the two are inconsistent.
-    #[error("batch counts {record_count} records up to offset delta {last_offset_delta}")]
+    #[error("invalid record count {record_count} for last offset delta {last_offset_delta}")]
     Counts {
         /// Records the header claims.
         record_count: i32,
@@ -39,7 +39,9 @@ pub enum BatchError {
         last_offset_delta: i32,
     },
     /// An idempotent producer without epoch or sequence.
-    #[error("batch of producer {producer_id} has epoch {producer_epoch}, sequence {base_sequence}")]
+    #[error(
+        "producer {producer_id} sent an invalid epoch or sequence ({producer_epoch}, {base_sequence})"
+    )]
     Producer {
         /// The producer id, not negative.
         producer_id: i64,
@@ -49,7 +51,7 @@ pub enum BatchError {
         base_sequence: i32,
     },
     /// Larger than the limit, as stored.
-    #[error("batch of {size_bytes} bytes exceeds {limit_bytes}")]
+    #[error("batch of {size_bytes} bytes exceeds the limit of {limit_bytes}")]
     TooLarge {
         /// Bytes of the batch.
         size_bytes: usize,
@@ -57,7 +59,7 @@ pub enum BatchError {
         limit_bytes: usize,
     },
     /// The checksum over the body disagrees.
-    #[error("batch crc is {stated:08x}, its bytes give {computed:08x}")]
+    #[error("batch CRC mismatch: stored {stated:08x}, computed {computed:08x}")]
     Crc {
         /// The field's value.
         stated: u32,
@@ -71,7 +73,7 @@ pub enum BatchError {
         code: u8,
     },
     /// The compressed records are not valid in their format.
-    #[error("records are not valid {compression}")]
+    #[error("records are not valid {compression} data")]
     Decompression {
         /// The format the attributes name.
         compression: Compression,
@@ -109,10 +111,10 @@ pub enum BatchError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFault {
     /// A field extends past the end of its record, or the record past the end of the batch.
-    #[error("field reaches beyond the bytes that hold it")]
+    #[error("a field extends past the end of the record or batch")]
     Truncated,
     /// A variable-length number has too many bytes or bits.
-    #[error("number does not fit its type")]
+    #[error("a varint is too large for its type")]
     Varint,
     /// A length or count below what its field allows.
     #[error("length {length} is not allowed")]
@@ -138,7 +140,7 @@ pub enum RecordFault {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// The bytes end before the entry does.
-    #[error("entry needs {needed} bytes")]
+    #[error("incomplete entry: {needed} bytes are needed")]
     Incomplete {
         /// The number of bytes, counted from the start of the entry, needed to continue decoding.
         needed: usize,
@@ -156,20 +158,20 @@ pub enum EntryError {
         kind: u8,
     },
     /// Larger than `limits::ENTRY_BYTES_MAX`, or smaller than its parts.
-    #[error("entry size of {size_bytes} bytes is not possible")]
+    #[error("invalid entry size of {size_bytes} bytes")]
     Size {
         /// The size stated or reached.
         size_bytes: usize,
     },
     /// A `Data` entry has no batches or more than `limits::ENTRY_BATCHES_MAX`, or another kind of
     /// entry has batches.
-    #[error("batch count {count} is not possible for this kind")]
+    #[error("invalid batch count {count} for this kind of entry")]
     BatchCount {
         /// The count stated or found.
         count: usize,
     },
     /// The checksum of the header and batch prefixes does not match.
-    #[error("entry header crc is {stated:08x}, its bytes give {computed:08x}")]
+    #[error("entry header CRC mismatch: stored {stated:08x}, computed {computed:08x}")]
     HeaderCrc {
         /// The field's value.
         stated: u32,
@@ -177,7 +179,7 @@ pub enum EntryError {
         computed: u32,
     },
     /// The checksum of a `Membership` or `Control` body does not match.
-    #[error("entry body crc is {stated:08x}, its bytes give {computed:08x}")]
+    #[error("entry body CRC mismatch: stored {stated:08x}, computed {computed:08x}")]
     BodyCrc {
         /// The field's value.
         stated: u32,
@@ -185,7 +187,7 @@ pub enum EntryError {
         computed: u32,
     },
     /// The header's offset count is not the sum over the batches.
-    #[error("entry states {stated} offsets, its batches hold {found}")]
+    #[error("entry header has an offset count of {stated}, but its batches have {found}")]
     OffsetCount {
         /// The header's value.
         stated: u64,
@@ -193,7 +195,7 @@ pub enum EntryError {
         found: u64,
     },
     /// A base offset does not continue from the preceding entry or batch.
-    #[error("base offset {found} where the log gives {expected}")]
+    #[error("base offset is {found}, but the log expects {expected}")]
     BaseOffset {
         /// What the log gives.
         expected: Offset,
@@ -201,7 +203,7 @@ pub enum EntryError {
         found: Offset,
     },
     /// A batch's leader epoch differs from its entry's term.
-    #[error("batch has leader epoch {found}, its entry {expected:?}")]
+    #[error("batch has leader epoch {found}, but its entry has {expected:?}")]
     Epoch {
         /// The epoch for the entry's term, or `None` if the term is too large for an epoch.
         expected: Option<LeaderEpoch>,

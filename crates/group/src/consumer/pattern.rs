@@ -26,7 +26,7 @@ pub struct TopicPattern {
 
 /// The pattern is not a valid regular expression or exceeds the size limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid regular expression, or one that is too large")]
+#[error("the regular expression is invalid or too large")]
 pub struct InvalidPattern;
 
 impl TopicPattern {

@@ -22,10 +22,10 @@ pub enum OffsetsEffect {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     /// The coordinator has not fenced the group yet.
-    #[error("group is not fenced yet")]
+    #[error("the coordinator is still loading the group")]
     NotFenced,
     /// The command's generation does not match the current fence.
-    #[error("generation is {current}, not {given}")]
+    #[error("the group's generation is {current}, not {given}")]
     StaleGeneration {
         /// The current generation.
         current: Generation,
@@ -34,13 +34,13 @@ pub enum Refusal {
     },
     /// A different fence already exists for this generation, which indicates two coordinators or a
     /// bug.
-    #[error("generation {generation} is fenced with other members")]
+    #[error("generation {generation} is already fenced with different members")]
     FenceConflict {
         /// The generation.
         generation: Generation,
     },
     /// The member epoch is not the listed one.
-    #[error("member epoch is {current}, not {given}")]
+    #[error("the member epoch is {current}, not {given}")]
     StaleMemberEpoch {
         /// The member's current epoch.
         current: i32,
@@ -48,7 +48,7 @@ pub enum Refusal {
         given: i32,
     },
     /// The committer is not a member of the current generation.
-    #[error("'{member_id}' is not a member")]
+    #[error("'{member_id}' is not a member of the group")]
     UnknownMember {
         /// The unknown member's id.
         member_id: MemberId,
@@ -57,13 +57,13 @@ pub enum Refusal {
     #[error("group has members")]
     HasMembers,
     /// The committer uses a different protocol than the group.
-    #[error("group is {kind:?}")]
+    #[error("the group uses the {kind:?} protocol")]
     WrongKind {
         /// The group's current protocol.
         kind: MembershipKind,
     },
     /// The metadata string of an offset is too long.
-    #[error("{length} bytes of offset metadata exceed {limit}")]
+    #[error("{length} bytes of offset metadata exceed the limit of {limit}")]
     MetadataTooLong {
         /// Bytes given.
         length: u32,
@@ -72,7 +72,7 @@ pub enum Refusal {
     },
     /// A native commit has an outdated or missing fencing token for a partition. None of its
     /// offsets are stored.
-    #[error("token of partition {} is not its owner's", .partition.partition)]
+    #[error("the fencing token for partition {} is outdated", .partition.partition)]
     FencedToken {
         /// The first such partition.
         partition: TopicIdPartition,
@@ -82,7 +82,7 @@ pub enum Refusal {
         owner: Option<FencingToken>,
     },
     /// The group was to be deleted as unused, but offsets have been committed since.
-    #[error("group has offsets")]
+    #[error("the group has committed offsets")]
     HasOffsets,
 }
 

@@ -240,7 +240,7 @@ fn adopt(node: &Arc<Node>, recovered: RecoveredRaftGroup, checkpointer: &mut Che
         unsynced,
     } = recovered;
     if let Some(damage) = state.damage {
-        tracing::error!(group = %id, %damage, "group is damaged");
+        tracing::error!(group = %id, %damage, "the log of a Raft group is damaged");
         node.work.want_checkpoint();
     }
     let unwritten_bytes = state.unwritten_bytes();

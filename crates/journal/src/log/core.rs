@@ -439,7 +439,7 @@ impl RaftGroupCore {
         if state.damage.is_some() {
             return;
         }
-        tracing::error!(group = %self.id, %damage, "group is damaged");
+        tracing::error!(group = %self.id, %damage, "the log of a Raft group is damaged");
         state.damage = Some(damage);
         drop(state);
         if let Ok(node) = self.node() {

@@ -148,7 +148,7 @@ impl RaftGroupCore {
                 None
             }
             Err(error) => {
-                tracing::error!(path = %path.display(), %error, "state file is unreadable");
+                tracing::error!(path = %path.display(), %error, "cannot read a state file");
                 None
             }
         }

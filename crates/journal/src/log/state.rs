@@ -277,7 +277,7 @@ impl LogState {
         }
         let position = self.tail.position_after(id.index)?;
         if position.id != Some(id) {
-            tracing::error!(?id, log = ?position.id, "applied entry is not the one in the log");
+            tracing::error!(?id, log = ?position.id, "the applied entry does not match the entry in the log");
             return None;
         }
         let (mut committed_bytes, mut roll) = (0, false);

@@ -37,10 +37,10 @@ impl WriteMode {
         }
         let path = path.display();
         match writes {
-            JournalWrites::Direct => tracing::info!(%path, "journal writes are direct"),
+            JournalWrites::Direct => tracing::info!(%path, "the journal uses direct I/O"),
             JournalWrites::Buffered => tracing::warn!(
                 %path,
-                "the file system refuses direct writes: journal writes are buffered and synced one by one"
+                "the file system does not support direct I/O; the journal uses buffered writes with a sync after each"
             ),
         }
     }

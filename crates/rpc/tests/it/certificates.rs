@@ -189,11 +189,11 @@ async fn foreign_and_outdated_certificates_are_refused_and_not_gone_around() {
     let foreign = stranger.node(2, Mode::Optional);
     refused(
         &met(&one, &foreign, identity(2)).await,
-        &["not signed by an authority"],
+        &["not signed by a trusted certificate authority"],
     );
     let old = authority.files("old", &authority.signed_for(2, 20));
     let required = machine(2, old.clone(), Mode::Required);
-    refused(&met(&one, &required, identity(2)).await, &["ended on"]);
+    refused(&met(&one, &required, identity(2)).await, &["expired on"]);
     // Where it may, a node with such a certificate goes on without.
     let optional = machine(2, old, Mode::Optional);
     assert!(!optional.net.tls(Port::Peer).unwrap().is_offered());

@@ -132,7 +132,10 @@ async fn a_certificate_that_is_refused_is_told_apart_by_what_is_wrong() {
     let wanted = "127.0.0.1".to_owned();
     assert_eq!(misnamed, CertificateFault::WrongName { names, wanted });
     let expired = fault(outcome(&files, &files.sign("127.0.0.1", 20)).await);
-    assert!(expired.to_string().starts_with("ended on 20"), "{expired}");
+    assert!(
+        expired.to_string().starts_with("expired on 20"),
+        "{expired}"
+    );
     let early = fault(outcome(&files, &files.sign("127.0.0.1", -5)).await);
     assert!(matches!(early, CertificateFault::NotYetValid { .. }));
     let foreign = fault(outcome(&files, &stranger.sign("127.0.0.1", 0)).await);
