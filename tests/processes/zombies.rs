@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use floe_client::{Client, Consumer, Record, Start};
+use floe_testkit::eventually_within;
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, binary};
@@ -101,16 +102,6 @@ async fn ends(client: &Client) -> BTreeMap<u32, i64> {
     ends.into_iter().map(end).collect()
 }
 
-async fn until<F: Future<Output = bool>>(what: &str, mut reached: impl FnMut() -> F) {
-    let waiting = async {
-        while !reached().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    let in_time = tokio::time::timeout(LIMIT, waiting).await;
-    assert!(in_time.is_ok(), "{what}: not within {LIMIT:?}");
-}
-
 async fn read(consumer: &mut Consumer, count: usize) -> Vec<(u32, i64)> {
     let mut places = Vec::new();
     let reading = async {
@@ -133,7 +124,7 @@ async fn a_member_that_sleeps_past_its_session_neither_commits_nor_reads_as_owne
     produce(&client, 0..FIRST).await;
 
     let zombie = Member::start(&cluster);
-    until("the first member reads everything", async || {
+    eventually_within(LIMIT, "the first member reads everything", async || {
         zombie.printed().len() == FIRST as usize
     })
     .await;
@@ -142,12 +133,15 @@ async fn a_member_that_sleeps_past_its_session_neither_commits_nor_reads_as_owne
     loop {
         produce(&client, produced..produced + 10).await;
         produced += 10;
-        until("the first member reads on", async || {
+        eventually_within(LIMIT, "the first member reads on", async || {
             zombie.printed().len() == produced as usize
         })
         .await;
         zombie.signal("STOP");
-        until("the first member stops", async || zombie.is_stopped()).await;
+        eventually_within(LIMIT, "the first member stops", async || {
+            zombie.is_stopped()
+        })
+        .await;
         if committed(&client).await.values().sum::<i64>() < i64::from(produced) {
             break;
         }

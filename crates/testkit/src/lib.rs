@@ -1,15 +1,15 @@
-//! What tests of several crates share: generators, deterministic values and a model log.
+//! Test support that several crates share: generators, deterministic data and a polling helper.
 //!
-//! Invariant: no cluster, no clock, no randomness of its own. Generators are proptest strategies;
-//! everything else is a pure function of its arguments. `model`, `env` and `record` may use this
-//! crate only from their `tests/` folders, where they are not compiled twice.
+//! The generators are proptest strategies, and the data is a pure function of its arguments. The
+//! testkit never starts a cluster. `model`, `env` and `record` may use it only from their `tests/`
+//! folders, because a unit test would see two copies of their types.
 
 mod generate;
-mod model_log;
 mod values;
+mod wait;
 
 pub use generate::{
     any_batch, any_compression, any_entry, any_entry_body, any_header, any_record, any_records,
 };
-pub use model_log::{ModelLog, Place};
 pub use values::{batch, batch_of, data_entry, record, value};
+pub use wait::{eventually, eventually_within};

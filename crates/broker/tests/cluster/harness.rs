@@ -14,6 +14,7 @@ use floe_rpc::{
     ClientConnection, CreateTopic, Failure, Fetch, FetchPart, PartitionKey, Produce, ProducePart,
     ProducerIdentity, TopicInfo, connect_client,
 };
+pub(crate) use floe_testkit::eventually;
 use tempfile::TempDir;
 
 /// Nothing here takes longer, however slow the machine.
@@ -325,18 +326,6 @@ fn log() {
 
 fn node_id(place: usize) -> NodeId {
     NodeId(u32::try_from(place).unwrap())
-}
-
-/// Waits until `condition` holds.
-pub(crate) async fn eventually<F: Future<Output = bool>>(what: &str, condition: impl Fn() -> F) {
-    let holds = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    if tokio::time::timeout(PATIENCE, holds).await.is_err() {
-        panic!("not within {PATIENCE:?}: {what}");
-    }
 }
 
 pub(crate) fn topic_name(name: &str) -> TopicName {

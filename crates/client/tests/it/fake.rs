@@ -16,6 +16,7 @@ use floe_client::{
 use floe_env::{Connection, Env, Listener};
 use floe_model::{ClusterId, Incarnation, NodeUuid};
 use floe_rpc::{ClientPort, PeerIdentity, ServerLimits, Topics, serve_client};
+use floe_testkit::eventually_within;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -370,13 +371,7 @@ async fn serve(
 
 /// Waits until `condition` holds; fails the test when it does not within ten seconds.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let wait = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    let in_time = tokio::time::timeout(Duration::from_secs(10), wait).await;
-    assert!(in_time.is_ok(), "not in time: {what}");
+    eventually_within(Duration::from_secs(10), what, async || condition()).await;
 }
 
 /// Watches for `window` that `condition` holds: for what must not happen, which no event announces.

@@ -21,6 +21,7 @@ use floe_env::{Env, RealNet, Rng, SimClock, SimVfs, Spawn};
 use floe_journal::{Journal, JournalConfig, LogKind, RaftGroupLog, StoreError};
 use floe_model::{LogId, LogIndex, NodeId, Offset, RaftGroupId, Term};
 use floe_record::{BatchBuilder, Compression, Entry, EntryBody, Record, StampedBatch};
+use floe_testkit::eventually_within;
 
 const GROUP: RaftGroupId = RaftGroupId(1000);
 
@@ -129,11 +130,6 @@ fn the_time_that_an_append_waits_for_a_hanging_disk_is_reported() {
 
 /// Waits in virtual time until `holds`.
 async fn until(mut holds: impl FnMut() -> bool) {
-    for _ in 0..10_000 {
-        if holds() {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    panic!("it never came to hold");
+    let limit = Duration::from_secs(50);
+    eventually_within(limit, "the expected state", async || holds()).await;
 }

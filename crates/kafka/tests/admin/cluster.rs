@@ -12,6 +12,7 @@ use floe_kafka_codec::Request;
 use floe_kafka_codec::messages::{CreatableTopic, CreateTopicsRequest};
 use floe_model::{Acks, NodeId, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicName};
 use floe_record::{BatchBuilder, Compression, Record};
+pub(crate) use floe_testkit::eventually;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -233,17 +234,5 @@ impl Client {
         let (header, response) = R::decode_response(&bytes, version).unwrap();
         assert_eq!(header.correlation_id, self.correlation_id);
         Ok(response)
-    }
-}
-
-/// Waits until `fact` holds.
-pub(crate) async fn eventually(what: &str, mut fact: impl AsyncFnMut() -> bool) {
-    let found = async {
-        while !fact().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    if tokio::time::timeout(PATIENCE, found).await.is_err() {
-        panic!("not within {PATIENCE:?}: {what}");
     }
 }

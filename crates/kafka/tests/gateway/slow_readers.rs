@@ -5,6 +5,7 @@ use std::time::Duration;
 use floe_kafka::GatewayLimits;
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{FetchRequest, FetchResponse};
+use floe_testkit::eventually;
 
 use crate::server::{PATIENCE, Server, batch, fetch_request};
 
@@ -20,12 +21,10 @@ fn held_bytes(server: &Server) -> usize {
 }
 
 async fn until(server: &Server, holds: impl Fn(usize) -> bool) {
-    let held = async {
-        while !holds(held_bytes(server)) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, held).await.unwrap();
+    eventually("the expected memory usage", async || {
+        holds(held_bytes(server))
+    })
+    .await;
 }
 
 fn request(offset: i64, max_wait_ms: i32) -> FetchRequest {

@@ -11,6 +11,7 @@ use floe_rpc::{
     Context, PeerApiRequest, PeerApiResponse, PeerIdentity, ServerError, ServerLimits,
     serve_client, serve_peer,
 };
+use floe_testkit::eventually_within;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -213,11 +214,5 @@ where
 
 /// Waits until `condition` holds.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let waiting = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    let held = tokio::time::timeout(PATIENCE, waiting).await;
-    assert!(held.is_ok(), "{what}");
+    eventually_within(PATIENCE, what, async || condition()).await;
 }
