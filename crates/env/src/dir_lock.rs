@@ -86,7 +86,8 @@ mod tests {
         outcome.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
-    /// What another machine does in effect: its lock on the directory is not visible here.
+    /// Locks only the lock file, like a process on another machine whose directory lock is not
+    /// visible here.
     fn lock_from_another_machine(dir: &Path) -> io::Result<File> {
         Ok(lock_file(&dir.join(FILE_NAME), true)?)
     }

@@ -339,7 +339,7 @@ mod tests {
 
     #[test]
     fn a_synchronous_file_waits_for_its_data_and_not_for_its_timestamps() {
-        // Without O_DIRECT, which not every temporary directory has.
+        // Avoid `O_DIRECT`, which some temporary directories do not support.
         let dir = tempfile::tempdir().unwrap();
         let file = OpenOptions::new()
             .write(true)

@@ -279,7 +279,7 @@ mod tests {
         assert_eq!(decode(&encode(&later)), Err(DIRECTORY_VERSION + 1));
     }
 
-    /// The first release refuses every other version than 1 there.
+    /// The first release refuses any value other than 1 in this field.
     #[test]
     fn a_directory_of_a_higher_level_says_so_where_the_first_release_looks() {
         let sealed = NodeMeta {

@@ -16,7 +16,7 @@ fn broken() -> (Env, Faults) {
     Faults::around(&Env::real().unwrap(), None)
 }
 
-/// A connection that `env` made, its other end, and the address it was made to.
+/// Opens a connection through `env`. Returns both of its ends and the listener's address.
 async fn connected(env: &Env) -> (Stream, Stream, String) {
     let mut listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().to_string();
@@ -184,7 +184,7 @@ fn requests_to_a_supervisor_survive_their_line() {
 
 #[test]
 fn a_process_whose_parent_is_another_is_not_attached() {
-    // This process stays as it is: its parent is the test runner, not process 1 of this number.
+    // Attaching fails because the id is not that of this process's parent.
     assert!(Supervisor::attach(u32::MAX).is_err());
     set_parent_process_death_signal(None).unwrap();
 }

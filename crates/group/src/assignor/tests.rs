@@ -62,7 +62,7 @@ fn is_even(loads: &BTreeMap<MemberId, usize>) -> bool {
     loads.values().max().unwrap() - loads.values().min().unwrap() <= 1
 }
 
-/// A partition of a subscribed topic has exactly one owner (owners are a map), a subscriber.
+/// Whether every partition of a subscribed topic is owned by one of its subscribers.
 fn is_complete(subscriptions: &Subscriptions, topics: &Topics, owners: &Owners) -> bool {
     let mut wanted = BTreeMap::new();
     for (name, shape) in topics {
@@ -116,7 +116,7 @@ fn range_gives_a_static_member_the_same_under_whatever_id_it_comes_back() {
     let before = owned_by(&members[0], [Some("one"), Some("two"), None, None]);
     let after = owned_by(&members[3], [None, Some("two"), None, Some("one")]);
     assert_eq!((before, after), (vec![0, 1], vec![0, 1]));
-    // Members without such a name come behind those that have one.
+    // Members without an instance id are ordered after static members.
     let unnamed = owned_by(&members[0], [None, Some("two"), None, None]);
     assert_eq!(unnamed, [2, 3]);
 }
@@ -142,7 +142,7 @@ proptest! {
         prop_assert!(is_complete(&subscriptions, &topics, &owners));
         prop_assert_eq!(&owners, &run(assignor, &subscriptions, &topics, &present));
         if sticky {
-            // Nothing can be moved to make it more even, and what is settled stays.
+            // No move can improve the balance, and repeating the assignment changes nothing.
             let loads = loads(&subscriptions, &owners);
             for (id, owner) in &owners {
                 let name = topics.iter().find(|(_, shape)| shape.topic_id == id.topic_id).unwrap().0;
@@ -177,7 +177,8 @@ proptest! {
         prop_assert!(is_complete(&subscriptions, &topics, &owners));
         prop_assert!(is_even(&loads(&subscriptions, &owners)));
         let moved = owners.iter().filter(|(id, owner)| present[id] != **owner).count();
-        // Each member may keep its even share; of the larger shares there are only so many.
+        // Each member can keep an even share of its partitions, and only `larger` members can keep
+        // one more.
         let (each, larger) = (all.len() / subscriptions.len(), all.len() % subscriptions.len());
         let had = |m: &MemberId| present.values().filter(|owner| *owner == m).count();
         let small: usize = subscriptions.keys().map(|m| had(m).min(each)).sum();

@@ -1,4 +1,5 @@
-//! The rules of the offsets log, one by one, and over random interleavings with rebalances.
+//! Unit tests of the offsets state machine, and property tests that interleave commits with
+//! rebalances.
 #![allow(clippy::unwrap_used)]
 
 mod commits;

@@ -1,4 +1,4 @@
-//! Metadata and the offsets log as a coordinator has them behind it, for worlds around a group.
+//! A model of the cluster metadata and the offsets log, shared by the group simulations.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -10,7 +10,7 @@ pub(crate) struct Backend {
     /// In metadata.
     pub(crate) record: Record,
     pub(crate) log: OffsetsState,
-    /// On its way: at most one, which groups promise.
+    /// The action in flight. A group never has more than one.
     pub(crate) sent: Option<Action>,
     last_token: u64,
 }
@@ -21,7 +21,8 @@ impl Backend {
         assert_eq!(former, None, "two steps on their way");
     }
 
-    /// What is on its way happens or not, and the group hears of it or not.
+    /// Resolves the pending action. `happens` tells whether it is applied, and `is_heard` whether
+    /// the group gets the result.
     pub(crate) fn arrive(&mut self, happens: bool, is_heard: bool) -> Option<Event> {
         Some(match self.sent.take()? {
             Action::Propose(proposal) => {

@@ -377,7 +377,7 @@ mod tests {
     use super::*;
     use crate::log::start::move_start;
 
-    /// A log of `count` applied and durable entries of which nothing is written.
+    /// A log of `count` applied and durable entries, none of which is in a segment yet.
     fn unwritten(count: u64) -> (LogState, u64) {
         let mut state = LogState::new(LogPosition::ORIGIN);
         let mut charged_bytes = 0;
@@ -400,8 +400,8 @@ mod tests {
         (state, charged_bytes)
     }
 
-    /// Notes a write that was planned before the start moved behind `index`; what is counted as
-    /// written by both.
+    /// Plans a write, purges up to `index`, and then completes the write. Returns the total bytes
+    /// that both report as written.
     fn counted_with_purge_up_to(state: &mut LogState, index: u64) -> u64 {
         let Plan::Write(write) = plan(state, WRITE_CHUNK_BYTES_MAX) else {
             panic!("there is something to write");

@@ -468,7 +468,7 @@ mod tests {
 
     use super::*;
 
-    /// A chunk, and the batch of one value at its start.
+    /// Returns a read buffer and the single-record batch at its start.
     fn chunk(value_bytes: usize) -> (Bytes, StampedBatch) {
         let mut builder = BatchBuilder::new(Compression::None);
         builder.push(&Record {

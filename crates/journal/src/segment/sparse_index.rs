@@ -239,7 +239,7 @@ mod tests {
         entry
     }
 
-    /// Positions, timestamps and entries of a segment, and the index that its writer had.
+    /// Builds a segment's entries with their positions, and its complete sparse index.
     fn segment() -> (Vec<(u64, Entry)>, SparseIndex, u64) {
         let (mut entries, mut index, mut at, mut max) =
             (Vec::new(), SparseIndex::default(), 64, i64::MIN);

@@ -75,7 +75,8 @@ fn truncated_streams_are_refused() {
     let plain = text(200_000);
     for compression in PACKED {
         let packed = compression.compress(plain.clone());
-        // Snappy's framing has no end mark: a cut between chunks is for the record parser.
+        // Snappy's framing has no end mark, so only the record parser can detect a cut between
+        // chunks.
         for cut in [1, 2, 4, 5, 9, packed.len() / 2] {
             let cut = &packed[..packed.len() - cut];
             assert!(
@@ -244,7 +245,7 @@ proptest! {
         }
     }
 
-    /// Damage behind a valid start reaches deeper into the decoders than noise does.
+    /// Corrupting valid data exercises more of each decoder than random input does.
     #[test]
     fn damaged_packed_bytes_never_panic(
         codec in 0_usize..4,

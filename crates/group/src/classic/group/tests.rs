@@ -1,5 +1,5 @@
-//! Single rules of a classic group, and random worlds of members, pauses, lost answers and
-//! coordinator failures, with the real offsets state machine behind.
+//! Unit tests of the classic protocol, and randomized simulations with pauses, lost responses and
+//! coordinator failovers against the real offsets state machine.
 #![allow(clippy::unwrap_used)]
 
 mod world;
@@ -28,7 +28,7 @@ pub(super) fn group(initial_rebalance_delay_ms: u32) -> ClassicGroup {
     ClassicGroup::new(name, Generation(0), limits(initial_rebalance_delay_ms))
 }
 
-/// A join under the old rules, which need no id first.
+/// A join request from an old client, which does not have to obtain a member id first.
 pub(super) fn join(member_id: Option<&str>, new_member_id: &str) -> Join {
     let protocol = |name: &str| Protocol {
         name: name.to_owned(),
@@ -81,8 +81,7 @@ fn asked(ticket: u64, question: Question) -> Event {
 
 type Reply = Result<Answer, Refusal>;
 
-/// Carries out what the group wants of metadata and of the offsets log, at once; gives back the
-/// answers.
+/// Handles `event`, completes all resulting proposals and fences, and returns the responses.
 fn settle(group: &mut ClassicGroup, now_ms: u64, event: Event) -> Vec<(u64, Reply)> {
     let mut answers = Vec::new();
     let mut events = vec![event];
@@ -424,7 +423,7 @@ fn a_static_member_that_returns_unchanged_keeps_generation_and_assignment() {
     assert_eq!(answers, refused(Refusal::FencedInstance));
     let answers = settle(&mut group, 0, asked(1, Question::Sync(sync("b", 1, &[]))));
     assert!(matches!(&answers[0].1, Ok(Answer::Sync(synced)) if synced.assignment == [7]));
-    // One that knows no skipping is told that somebody else leads.
+    // A client that cannot skip the assignment is told that its old member id is the leader.
     let answers = settle(&mut group, 0, asked(1, Question::Join(instance("c", "i"))));
     assert_eq!(joined(&answers[0].1).leader, member("b"));
 }
@@ -526,8 +525,8 @@ fn joins_are_answered_only_when_metadata_and_the_fence_have_the_generation() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
-    /// No two members with one instance id, generations only grow, no stale commit passes, and
-    /// every question is answered once.
+    /// Instance ids stay unique, generations never decrease, stale commits are refused, and every
+    /// request is answered exactly once.
     #[test]
     fn worlds_keep_the_rules(delay in prop_oneof![Just(0_u32), Just(3_000)], acts in prop::collection::vec(any::<Act>(), 1..150)) {
         let mut world = World::new(delay);

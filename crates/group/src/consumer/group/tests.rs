@@ -1,5 +1,5 @@
-//! Single rules of a consumer group, and random worlds of members, pauses, lost answers and
-//! coordinator failures, with the real offsets state machine behind.
+//! Unit tests of KIP-848 groups, and randomized simulations with pauses, lost responses and
+//! coordinator failovers against the real offsets state machine.
 #![allow(clippy::unwrap_used)]
 
 mod world;
@@ -105,7 +105,7 @@ pub(super) fn reply(answer: Result<Answer, Refusal>) -> Reply {
     }
 }
 
-/// The group as metadata has it after a proposal.
+/// The metadata record that results from committing `proposal`.
 fn recorded(proposal: &Proposal) -> Record {
     let Proposal::Rebalance {
         expected,
@@ -137,8 +137,7 @@ fn answer(ticket: u64, reply: Reply) -> Action {
     Action::Answer(Ticket(ticket), reply.map(Answer::ConsumerHeartbeat))
 }
 
-/// Carries out what the group wants of metadata and of the offsets log, at once; gives back the
-/// answers.
+/// Handles `event`, completes all resulting proposals and fences, and returns the responses.
 fn settle(group: &mut ConsumerGroup, now_ms: u64, event: Event) -> Vec<Reply> {
     let mut answers = Vec::new();
     let mut events = vec![event];
@@ -224,7 +223,7 @@ fn a_partition_is_handed_over_only_when_its_holder_says_it_gave_it_up() {
     else {
         panic!("nothing to give up");
     };
-    // It still owns both, says nothing, says it again: `b` waits.
+    // Member `b` receives nothing until `a` confirms that it released the revoked partitions.
     assert_eq!(said(&mut group, 0, holding("a", 1, &[0, 1])), unchanged(1));
     assert_eq!(said(&mut group, 0, beat("a", 1)), unchanged(1));
     assert_eq!(said(&mut group, 0, beat("b", 2)), unchanged(2));
@@ -283,7 +282,8 @@ fn an_epoch_that_is_not_the_current_one_is_fenced_except_for_one_lost_answer() {
         assignment: Some(kept),
     });
     assert_eq!(said(&mut group, 0, late), again);
-    // With more than it may hold, or without saying, it is not that.
+    // The previous epoch is refused if the member reports extra partitions or omits its owned
+    // partitions.
     let zombie = said(&mut group, 0, holding("a", 1, &[0, 1, 2, 3]));
     assert_eq!(zombie, Err(Refusal::FencedMemberEpoch));
     let silent = said(&mut group, 0, beat("a", 1));
@@ -324,7 +324,7 @@ fn a_member_commits_in_a_former_epoch_what_it_has_had_since_then_and_nothing_els
     let kept: Vec<_> = kept.unwrap().into_iter().collect();
     let given_up = parts(&[0, 1]).into_iter().find(|id| !kept.contains(id));
     let given_up = [given_up.unwrap()];
-    // Told to give it up, it still commits what it has read.
+    // A member can still commit offsets for a partition that is being revoked.
     assert_eq!(group.commit_epoch(&member("a"), 1, &given_up), Ok(1));
     let freed = holding("a", 1, &[kept[0].partition.0]);
     assert_eq!(said(&mut group, 0, freed), unchanged(2));
@@ -333,7 +333,8 @@ fn a_member_commits_in_a_former_epoch_what_it_has_had_since_then_and_nothing_els
     assert_eq!(group.commit_epoch(&member("a"), 1, &given_up), stale);
     let both = [kept[0], given_up[0]];
     assert_eq!(group.commit_epoch(&member("a"), 1, &both), stale);
-    // Back where it was, the partition is a new one: what was read before must not count.
+    // A partition that returns to its earlier owner must not accept commits from the earlier
+    // ownership.
     said(&mut group, 0, beat("b", -1)).unwrap();
     let all = said(&mut group, 0, beat("a", 2)).unwrap();
     assert_eq!(all.assignment, Some(parts(&[0, 1])));
@@ -342,7 +343,7 @@ fn a_member_commits_in_a_former_epoch_what_it_has_had_since_then_and_nothing_els
     assert_eq!(group.commit_epoch(&member("a"), 2, &given_up), stale);
     assert_eq!(group.commit_epoch(&member("a"), now + 1, &kept), stale);
     assert_eq!(group.commit_epoch(&member("a"), 0, &kept), stale);
-    // Who joins again under its id is somebody else.
+    // A member that rejoins with the same id cannot commit with its earlier epoch.
     let back = said(&mut group, 0, join("a")).unwrap();
     assert_eq!(group.commit_epoch(&member("a"), now, &kept), stale);
     assert_eq!(
@@ -444,7 +445,7 @@ fn a_pattern_takes_in_topics_that_come_later() {
         assignment: Some([at(1, 0), at(2, 0)].into()),
     });
     assert_eq!(said(&mut group, 0, beat("a", 1)), both);
-    // Topics that nobody reads are no reason for an epoch.
+    // A change to a topic without subscribers does not start a new epoch.
     settle(&mut group, 0, Event::TopicsChanged(topics(&[1, 1]).into()));
     assert_eq!(said(&mut group, 0, beat("a", 2)), unchanged(2));
     let bad = Heartbeat {

@@ -1,5 +1,5 @@
-//! Single rules of groups with native members, and random worlds of members, lost replies, pauses
-//! and coordinator failures, with the real offsets state machine behind.
+//! Unit tests of native groups, and randomized simulations with pauses, lost responses and
+//! coordinator failovers against the real offsets state machine.
 #![allow(clippy::unwrap_used)]
 
 mod world;
@@ -220,7 +220,7 @@ fn a_partition_moves_only_after_its_holder_gave_it_up() {
     let mut group = group_of_a();
     group.on_event(1000, sticky("b"));
     assert_eq!(group.on_event(1200, Event::Tick), []);
-    // The holder is told to give one up, but has not yet.
+    // The owner is told to release a partition but still reports holding it.
     assert_eq!(
         assigned(&group.on_event(1250, heartbeat("a", 1, &[0, 1]))),
         (1, vec![1])
@@ -243,7 +243,7 @@ fn a_heartbeat_from_before_a_partition_was_heard_of_does_not_give_it_up() {
     let mut group = group_of_a();
     group.on_event(1000, sticky("b"));
     assert_eq!(group.on_event(1200, Event::Tick), []);
-    // Sent in generation 0 and delayed until now; the holder has long heard of generation 1.
+    // This heartbeat was delayed since generation 0, so its empty partition list is not a release.
     assert_eq!(group.on_event(1250, heartbeat("a", 0, &[])).len(), 1);
     let actions = group.on_event(1250, heartbeat("a", 1, &[1]));
     assert_eq!(proposal(&actions).owners[&id(0)], member("b"));
@@ -256,7 +256,7 @@ fn a_partition_on_its_way_to_another_is_not_named_to_its_former_holder() {
     group.on_event(1200, Event::Tick);
     let actions = group.on_event(1300, heartbeat("a", 1, &[1]));
     let proposed = proposal(&actions);
-    // The target is the former holder again, but metadata may have the other one already.
+    // The partition's target is its old owner again, but the metadata may already assign it to `b`.
     let left = Action::Answer(Ticket(1), Ok(Answer::Done));
     assert_eq!(group.on_event(1310, leave("b")), [left]);
     assert_eq!(
@@ -292,7 +292,7 @@ fn naming_a_partition_again_takes_back_that_it_was_given_up() {
         (1, vec![0, 1])
     );
     group.on_event(1050, sticky("c"));
-    // It holds both again, so that the newcomer has to wait.
+    // Member `a` holds both partitions again, so the new member has to wait.
     let actions = group.on_event(1300, Event::Tick);
     assert_eq!(actions, []);
     let actions = group.on_event(1310, heartbeat("a", 1, &[1]));
@@ -424,7 +424,7 @@ fn a_new_coordinator_fences_first_and_grants_a_full_session() {
         group.on_event(50_300, Event::Tick)[..],
         [Action::Fence(_)]
     ));
-    // A session timeout passes while nobody could be heard.
+    // A full session timeout passes while the coordinator is still loading.
     group.on_event(64_000, Event::Tick);
     assert_eq!(
         group.on_event(65_000, Event::FenceApplied(Generation(1))),
@@ -454,7 +454,7 @@ fn a_static_member_that_comes_back_takes_its_partitions_over() {
     group.on_event(0, named("b1", "b"));
     let actions = group.on_event(200, Event::Tick);
     complete(&mut group, 200, &proposal(&actions));
-    // Sorts after "b1", so that only the inheritance gives it the former partition.
+    // The id sorts after "b1", so only its instance id can give it the previous partition.
     group.on_event(300, named("x2", "a"));
     let out = refused(Refusal::UnknownMember);
     assert_eq!(group.on_event(301, heartbeat("a1", 1, &[0])), [out]);

@@ -1,4 +1,4 @@
-//! Who may commit: the rules, one by one.
+//! Tests of which commits a fence accepts.
 
 use super::*;
 
@@ -125,10 +125,10 @@ fn a_commit_that_arrives_behind_a_later_one_of_the_same_owner_changes_nothing_th
     let numbered = |number, offsets: &[_]| commit(Committer::Owner { number }, offsets);
     take(numbered(2, &[(0, 20, Some(5))]));
     take(numbered(1, &[(0, 10, Some(5)), (1, 11, Some(6))]));
-    // Another attempt, and a member that went back on purpose.
+    // A retried commit and a deliberate rewind are both accepted.
     take(numbered(2, &[(0, 20, Some(5))]));
     take(numbered(3, &[(1, 7, Some(6))]));
-    // Partition 0 has a new owner, which counts its commits by itself.
+    // Partition 0 gets a new owner, which numbers its commits independently.
     take(fence(
         2,
         MembershipKind::Native,

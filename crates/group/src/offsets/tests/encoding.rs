@@ -61,8 +61,8 @@ fn golden_bytes_of_commands() {
     }
 }
 
-/// The first part is a snapshot from before commits had a number. Fields that got another meaning
-/// since kept their place: what was the time of the commit is the time from which on its age counts.
+/// The first part of the bytes is a snapshot from before commits were numbered. The field that
+/// stored the commit time now stores the start of the retention period, at the same position.
 #[test]
 fn golden_bytes_of_a_snapshot() {
     let mut state = OffsetsState::new();

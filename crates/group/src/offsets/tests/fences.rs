@@ -1,4 +1,4 @@
-//! Fences: which of them follow each other, and what a deletion leaves of them.
+//! Tests of which fences may replace each other, and of how deleting a group affects its fence.
 
 use super::*;
 
@@ -108,7 +108,8 @@ fn a_repeated_fence_does_not_bring_a_deleted_group_back() {
     };
     assert_eq!(apply(&mut state, empty(8)), Err(stale));
     assert_eq!(state.fenced(&group()), None);
-    // Outsiders may begin anew, and a deletion that comes again is none of a later generation.
+    // Non-members can use the group again, and a repeated deletion does not affect a later
+    // generation.
     apply(&mut state, empty(9)).unwrap();
     apply(&mut state, commit(Committer::Standalone, &[(0, 3, None)])).unwrap();
     apply(

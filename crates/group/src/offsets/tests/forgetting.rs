@@ -1,4 +1,4 @@
-//! What makes stored offsets go, and what keeps them.
+//! Tests of offset deletion and expiry.
 
 use proptest::prelude::*;
 
@@ -103,7 +103,7 @@ fn offsets_of_a_group_age_from_when_its_last_member_left() {
     );
     let empty = |generation| fence(generation, MembershipKind::Classic, &[], &[]);
     super::super::apply(&mut state, 1_000, empty(5)).unwrap();
-    // The next coordinator fences again: the group is as empty as it was.
+    // A new coordinator's empty fence does not restart the retention period.
     super::super::apply(&mut state, 2_000, empty(5)).unwrap();
     super::super::apply(&mut state, 3_000, empty(6)).unwrap();
     assert!(!aged(&state, 1_000));
@@ -170,7 +170,7 @@ fn a_group_goes_once_it_has_neither_members_nor_offsets() {
     assert_eq!((state.fenced(&group()), is_unused(&state)), (None, false));
     let stale = fence(5, MembershipKind::Classic, &[("a", 0)], &[]);
     assert!(apply(&mut state, stale).is_err());
-    // Whoever joined before the deletion came is of a later generation.
+    // A member that joined before the deletion was applied has a later generation.
     apply(
         &mut state,
         fence(7, MembershipKind::Classic, &[("a", 0)], &[]),
@@ -182,7 +182,7 @@ fn a_group_goes_once_it_has_neither_members_nor_offsets() {
 
 #[derive(Clone, Copy, Debug)]
 enum GroupEvent {
-    /// So many members are there from now on.
+    /// Sets the number of members in the group.
     Members(usize),
     Commit(u32),
     Expire(i64),
@@ -197,8 +197,8 @@ fn happening() -> impl Strategy<Value = GroupEvent> {
 }
 
 proptest! {
-    /// An offset goes if and only if nobody has used it for as long as is said, where every member
-    /// uses all offsets of its group.
+    /// An offset expires exactly when it has been unused for the retention period. All offsets of a
+    /// group count as used while it has members.
     #[test]
     fn an_offset_goes_only_after_nobody_used_it_for_the_time(
         happenings in proptest::collection::vec(happening(), 1..60),

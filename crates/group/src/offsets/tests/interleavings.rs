@@ -1,21 +1,21 @@
-//! Commits of members and zombies over random interleavings with rebalances.
+//! Property tests that interleave rebalances with commits from current and former members.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// A coordinator, some members and some zombies. Metadata is a counter of generations and one
-/// of tokens.
+/// A model of a group with current and former members. Two counters stand in for the metadata's
+/// generations and tokens.
 #[derive(Default)]
 struct World {
     state: OffsetsState,
     generation: i32,
     next_token: u64,
-    /// The right that the last fence gave to each member, by kind.
+    /// The protocol, members and tokens of the latest fence.
     kind: Option<MembershipKind>,
     members: BTreeMap<MemberId, i32>,
     tokens: BTreeMap<TopicIdPartition, FencingToken>,
-    /// Everything that was ever granted: what zombies hold.
+    /// Every commit credential ever issued, including those that former members still hold.
     granted: Vec<(Committer, TopicIdPartition, Option<FencingToken>)>,
 }
 
@@ -75,7 +75,7 @@ impl World {
         self.granted.push((Committer::Standalone, id(0), None));
     }
 
-    /// The rule in other words than the code's.
+    /// An independent implementation of the rule that decides whether a commit is accepted.
     fn is_right(&self, right: &(Committer, TopicIdPartition, Option<FencingToken>)) -> bool {
         let Some(kind) = self.kind else { return false };
         match &right.0 {

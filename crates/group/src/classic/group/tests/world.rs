@@ -1,5 +1,5 @@
-//! A world around a classic group: metadata, the offsets log, and clients that join, sync,
-//! pause, restart and commit. Checks itself after every step.
+//! A simulation of a classic group with its metadata, offsets log and clients. The invariants are
+//! checked after every step.
 
 use std::collections::BTreeSet;
 
@@ -19,15 +19,16 @@ pub(super) enum Act {
     Sync(u8),
     Heartbeat(u8),
     Leave(u8),
-    /// Forgets who it is; static clients come back under their instance id.
+    /// The client restarts and loses its member id. A static client keeps its instance id.
     Restart(u8),
     Commit(u8),
     Pass(u16),
-    /// The oldest proposal or fence on its way arrives, gets lost, or loses its answer.
+    /// The pending proposal or fence succeeds. The next two variants lose the request or its
+    /// response.
     Arrive,
     Lose,
     LoseAnswer,
-    /// All clients that ask for nothing join and sync, and all that is on its way arrives.
+    /// All idle clients join and sync, and all pending messages are delivered.
     Settle,
     FailOver {
         is_arriving: bool,
@@ -58,14 +59,15 @@ impl Arbitrary for Act {
     }
 }
 
-/// What a client believes. The first two are static, the third needs an id first.
+/// A client's view of its membership. The first two clients are static, and the third must obtain a
+/// member id before it joins.
 #[derive(Default)]
 struct Client {
     member_id: Option<String>,
     generation: i32,
     is_leader: bool,
     members: Vec<String>,
-    /// Who it was before it restarted, as what it may still have on its way says.
+    /// The client's identity before its last restart, which delayed requests still carry.
     former: Option<Claim>,
 }
 
@@ -86,7 +88,7 @@ pub(super) struct World {
     next_id: u64,
     asked: BTreeMap<Ticket, (usize, Intent)>,
     backend: Backend,
-    /// The newest generation that any client ever heard of.
+    /// The highest generation that any client has received.
     heard: i32,
 }
 
@@ -212,7 +214,7 @@ impl World {
         for action in self.group.on_event(self.now_ms, event) {
             match action {
                 Action::Answer(ticket, answer) => {
-                    // A client that restarted does not hear it.
+                    // A client that has restarted does not receive the response.
                     if let Some((client, intent)) = self.asked.remove(&ticket) {
                         self.answer(client, intent, answer);
                     }
@@ -272,7 +274,7 @@ impl World {
         known.generation = generation;
     }
 
-    /// Straight into the offsets log, as a commit that was on its way for long.
+    /// Applies a commit directly to the offsets log, as if it had been delayed after validation.
     fn commit(&mut self, claim: &Claim) -> bool {
         let partition = TopicIdPartition {
             topic_id: TopicId([1; 16]),
@@ -298,7 +300,7 @@ impl World {
         offsets::apply(&mut self.backend.log, 0, command).is_ok()
     }
 
-    /// A commit of before a restart does not pass once the static member is back.
+    /// Checks that a commit from before a restart is refused once the static member has rejoined.
     fn commit_late(&mut self, client: usize) {
         let known = &self.clients[client];
         let is_back = instance_of(client).is_some() && known.generation > 0;
@@ -335,7 +337,7 @@ impl World {
 
     fn pass(&mut self, ms: u64) {
         self.now_ms += ms;
-        // Bounded: a deadline that does not move is a busy loop.
+        // Limit the iterations, because a deadline that never advances would loop forever.
         for _ in 0..20 {
             match self.group.next_deadline_ms() {
                 Some(due) if due <= self.now_ms => self.event(Event::Tick),
@@ -345,15 +347,16 @@ impl World {
         panic!("the deadline stands still at {}", self.now_ms);
     }
 
-    /// What is on its way happens or not, and the group hears of it or not.
+    /// Resolves the pending step. `happens` tells whether it is applied, and `is_heard` whether the
+    /// group gets the result.
     fn arrive(&mut self, happens: bool, is_heard: bool) {
         if let Some(event) = self.backend.arrive(happens, is_heard) {
             self.event(event);
         }
     }
 
-    /// Another coordinator. What was on its way from the old one may still have got there;
-    /// whoever waited asks again.
+    /// Fails over to a new coordinator. The old one's pending step may still be applied, and
+    /// waiting clients retry.
     fn fail_over(&mut self, is_arriving: bool) {
         let _nobody_hears_it = self.backend.arrive(is_arriving, false);
         self.asked.clear();
@@ -388,7 +391,7 @@ impl World {
         }
     }
 
-    /// Without losses and with time passing, nobody waits for ever.
+    /// Checks that every request is eventually answered when no messages are lost.
     pub(super) fn answer_everything(&mut self) {
         for _ in 0..200 {
             if self.asked.is_empty() {

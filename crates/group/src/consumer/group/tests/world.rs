@@ -1,5 +1,5 @@
-//! A small world: clients that behave, are slow, or are gone; a metadata record and an offsets
-//! log that do what is proposed, late or without saying so; and coordinators that come and go.
+//! A simulation of a KIP-848 group with slow and failing clients, delayed or unconfirmed proposals,
+//! and coordinator failovers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,7 +19,7 @@ pub(crate) enum Act {
     GiveUp(u8),
     Restart(u8),
     Leave(u8),
-    /// The next of what the coordinator asked for happens; `.0` says how it answers.
+    /// Performs the coordinator's next pending action. The number selects the outcome.
     Deliver(u8),
     Pass(u8),
     Failover,
@@ -144,7 +144,7 @@ impl World {
         self.event(asked(ticket.0, heartbeat));
     }
 
-    /// A client holds what it was told, once it gave up the rest.
+    /// Makes a client release its revoked partitions, so that it holds exactly its assignment.
     fn give_up(&mut self, who: usize) {
         let client = &mut self.clients[who];
         client.holds.clone_from(&client.told);
@@ -216,7 +216,7 @@ impl World {
                 }
                 client.epoch = member_epoch;
                 if let Some(assignment) = assignment {
-                    // What is new it holds at once, what is to go takes it a while.
+                    // The client takes new partitions immediately and releases revoked ones later.
                     client.holds.extend(assignment.difference(&client.told));
                     client.told = assignment;
                 }
@@ -257,7 +257,7 @@ impl World {
         apply(&mut self.backend.log.clone(), 0, commit).is_ok()
     }
 
-    /// Of those that may commit no two hold the same partition.
+    /// Checks that no two clients that may commit hold the same partition.
     pub(crate) fn check(&self) {
         let mut holders = BTreeMap::new();
         for client in self.clients.iter().filter(|client| self.may_commit(client)) {
@@ -268,13 +268,13 @@ impl World {
         }
     }
 
-    /// Without further trouble everybody that is left soon holds its share, and all is held.
+    /// Runs without faults and checks that all partitions end up assigned to the remaining members.
     pub(crate) fn calm_down(&mut self) {
         for round in 0..40_u64 {
             while !self.wanted.is_empty() {
                 self.deliver(7);
             }
-            // Whoever is gone for good is missed in time.
+            // Advance time quickly at first, so that the sessions of failed clients expire.
             self.now_ms += if round < 12 { 5_000 } else { 200 };
             for who in 0..self.clients.len() {
                 self.give_up(who);

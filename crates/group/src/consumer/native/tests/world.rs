@@ -1,5 +1,5 @@
-//! A world around a native group: metadata, the offsets log, and clients that join, pause,
-//! lose replies and commit. Checks itself after every step.
+//! A simulation of a native group with its metadata, offsets log and clients. The invariants are
+//! checked after every step.
 
 use floe_model::Offset;
 
@@ -7,7 +7,7 @@ use super::*;
 use crate::offsets::{self, CommittedOffset, Committer, OffsetCommit};
 use crate::replication::tests::Backend;
 
-/// One thing that may happen. Numbers are taken modulo what there is.
+/// One simulation step. Indexes are taken modulo the number of candidates.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Act {
     Join(u8),
@@ -18,7 +18,8 @@ pub(super) enum Act {
     Leave(u8),
     Commit(u8),
     Pass(u16),
-    /// The oldest proposal or fence on its way arrives, gets lost, or loses its answer.
+    /// The pending proposal or fence succeeds. The next two variants lose the request or its
+    /// response.
     Arrive,
     Lose,
     LoseAnswer,
@@ -66,7 +67,7 @@ pub(super) struct World {
     group: ConsumerGroup,
     clients: Vec<Client>,
     backend: Backend,
-    /// The newest token that any client ever heard of, by partition.
+    /// The highest token that any client has received for each partition.
     heard: BTreeMap<TopicIdPartition, FencingToken>,
 }
 
@@ -196,7 +197,7 @@ impl World {
         }
     }
 
-    /// Members and zombies commit all that they believe to hold; a zombie then forgets it.
+    /// Commits every partition that the client believes it holds. A fenced client then drops them.
     fn commit(&mut self, client: usize) {
         for (&partition, &token) in &self.clients[client].held {
             let commit = OffsetCommit {
@@ -236,7 +237,8 @@ impl World {
         }
     }
 
-    /// The step on its way happens or not, and its answer arrives or not.
+    /// Resolves the pending step. `happens` tells whether it is applied, and `is_answered` whether
+    /// the group gets the result.
     fn arrive(&mut self, happens: bool, is_answered: bool) {
         self.check_handover();
         if let Some(event) = self.backend.arrive(happens, is_answered) {
@@ -244,7 +246,7 @@ impl World {
         }
     }
 
-    /// Nothing is about to be taken from a member that holds it.
+    /// Checks that the pending proposal takes no partition from a member that still holds it.
     fn check_handover(&self) {
         let Some(Action::Propose(Proposal::Rebalance {
             expected,
@@ -270,7 +272,7 @@ impl World {
         }
     }
 
-    /// Another node takes over. What the former one had on its way is applied before, or never.
+    /// Fails over to a new coordinator. The old one's pending step is applied first or not at all.
     fn fail_over(&mut self, is_arriving: bool) {
         if is_arriving {
             self.check_handover();
@@ -286,7 +288,7 @@ impl World {
         }
     }
 
-    /// Everybody behaves; soon every partition has one owner that holds it, and nobody else.
+    /// Runs without faults until each partition is held by exactly one client, its owner.
     pub(super) fn settle(&mut self) {
         let mut behaving = 0;
         for round in 0..150 {
@@ -345,7 +347,7 @@ impl World {
         self.check_record();
     }
 
-    /// Metadata, the offsets log and the group are of one mind.
+    /// Checks that the metadata, the offsets log and the group's state agree.
     fn check_record(&self) {
         let record = &self.backend.record;
         let replication = &self.group.replication;
