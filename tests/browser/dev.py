@@ -31,7 +31,7 @@ class Dev:
         said = []
         for line in self.process.stdout:
             said.append(line)
-            if found := re.match(r"look at them:  (http\S+)", line):
+            if found := re.match(r"web console:  (http\S+)", line):
                 self.url = found[1]
                 return
         raise AssertionError("".join(said))

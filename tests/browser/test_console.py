@@ -35,7 +35,7 @@ class ConsoleTest(unittest.TestCase):
             visitor = Visitor(browser)
             page = visitor.page
             page.goto(self.dev.url)
-            visitor.wait_for("document.body.innerText.includes('All is well. Any one node may die.')")
+            visitor.wait_for("document.body.innerText.includes('Healthy. The cluster tolerates the loss of any one node.')")
             # Who is behind? It stands on the first page.
             self.assertIn("analytics", page.inner_text("main"))
             page.get_by_role("link", name="courier.location").click()
@@ -52,12 +52,12 @@ class ConsoleTest(unittest.TestCase):
             visitor.wait_for("document.querySelectorAll('.records li').length === 3")
 
             page.goto(f"{self.dev.url}/group?name=analytics")
-            page.get_by_role("button", name="Move positions").click()
+            page.get_by_role("button", name="Reset offsets").click()
             page.locator("dialog select").select_option("end")
-            page.get_by_role("button", name="See what happens").click()
-            self.assertIn("1 are skipped", visitor.text(".preview"))
+            page.get_by_role("button", name="Preview").click()
+            self.assertIn("1 will be skipped", visitor.text(".preview"))
             self.assertEqual(self.dev.ask("GET", "group?name=analytics")["group"]["lag"], 1, "a preview")
-            page.get_by_role("button", name="Move", exact=True).click()
+            page.get_by_role("button", name="Reset", exact=True).click()
             page.locator("dialog").wait_for(state="detached")
             self.assertEqual(self.dev.ask("GET", "group?name=analytics")["group"]["lag"], 0)
             self.assertEqual(visitor.complaints, [])

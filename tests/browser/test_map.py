@@ -32,7 +32,7 @@ class MapTest(unittest.TestCase):
 
             behind = "document.querySelector('[data-group=analytics] .behind').innerText.replace(',', '')"
             visitor.wait_for(f"parseInt({behind}) > 1000")
-            self.assertIn("keeps up", page.inner_text("[data-group=notifications] .state"))
+            self.assertIn("keeping up", page.inner_text("[data-group=notifications] .state"))
             page.get_by_role("button", name="Resume Analytics").click()
             visitor.wait_for(f"{state_of('group=analytics')}.includes('keeps up')")
             visitor.wait_for(ALL_HEARD)

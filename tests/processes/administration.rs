@@ -139,7 +139,7 @@ fn leaders_move_where_they_are_sent_and_back_to_the_preferred_replicas() {
         assert!(Instant::now() < deadline, "node 3 is not missed");
     }
     let output = cluster.floe(&["cluster", "elect", "--to", "3"]);
-    refused(&output, 4, &["node 3 is not alive"]);
+    refused(&output, 4, &["node 3 is unreachable"]);
     let alone = cluster.floe(&["cluster", "elect", "--partition", "1"]);
     assert_eq!(alone.status.code(), Some(2), "a partition of what topic?");
 }
@@ -270,7 +270,7 @@ fn a_group_reads_again_from_where_it_is_put_and_is_deleted() {
                 "end",
             ],
             3,
-            "partition 0 only",
+            "only partition 0",
         ),
         (&["seek", "g", "--topic", "t", "--to", "later"], 2, "later"),
         (&["delete", "gg"], 3, "'g'"),

@@ -107,7 +107,11 @@ fn disks_and_clocks_may_go_wrong_beside_the_records_of_others() {
     assert!(landed > 0, "{found}\n{said}");
     cluster.floe(&["topic", "alter", "orders", "--set", "retention.ms=60000"]);
     let short = cluster.floe(&["chaos", "--seconds", "8", "--topic", "orders"]);
-    refused(&short, 2, &["'orders' removes records", "retention.ms=-1"]);
+    refused(
+        &short,
+        2,
+        &["'orders' could delete records", "retention.ms=-1"],
+    );
     assert!(
         cluster
             .floe(&["topic", "describe", "orders"])
@@ -166,7 +170,7 @@ fn every_kill_counts_and_the_report_has_the_same_number() {
     let log = |node| fs::read_to_string(cluster.home(node).join("log")).unwrap();
     let restarts = |node| {
         log(node)
-            .matches("the node ended and is started again")
+            .matches("the node exited and will be restarted")
             .count()
     };
     let killed: usize = cluster.nodes().map(restarts).sum();

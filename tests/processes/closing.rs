@@ -142,7 +142,7 @@ async fn a_running_cluster_is_closed_and_opened_while_people_write_and_read() {
     refused(
         &cluster.floe(&["topic", "list"]),
         1,
-        &["log in", "--user NAME"],
+        &["authenticate", "--user NAME"],
     );
     let (wrong, servers) = (Client::builder().login("app", "x"), cluster.servers());
     let error = wrong.connect(&servers).await.unwrap_err();
@@ -185,7 +185,7 @@ async fn a_running_cluster_is_closed_and_opened_while_people_write_and_read() {
         users.progress(100).await;
         cluster.start(node);
         users.progress(100).await;
-        refused(&cluster.floe(&["topic", "list"]), 1, &["log in"]);
+        refused(&cluster.floe(&["topic", "list"]), 1, &["authenticate"]);
     }
 
     // And back.

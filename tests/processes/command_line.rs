@@ -181,7 +181,7 @@ fn a_group_is_moved_only_to_offsets_that_exist_and_a_new_one_is_pointed_out() {
         said.contains("from 0 to 3") && said.contains("99"),
         "{said}"
     );
-    assert!(said.contains("'readers' is new"), "{said}");
+    assert!(said.contains("new group 'readers'"), "{said}");
     let described = json(&cluster.floe(&["group", "describe", "readers", "-o", "json"]));
     assert_eq!(described["partitions"][0]["committed_offset"], 3);
     assert_eq!(seek("readers", "2"), (2, String::new()));

@@ -118,7 +118,7 @@ fn a_demo_whose_nodes_cannot_start_says_why_at_once() {
         .output()
         .unwrap();
     // Whichever of them was first.
-    let words = [" of the demo ended: the disk of", "TMPDIR=DIR"];
+    let words = [" of the demo exited: the disk of", "TMPDIR=DIR"];
     refused(&output, 1, &words);
     assert!(began.elapsed() < START_LIMIT);
 }

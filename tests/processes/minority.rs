@@ -75,7 +75,11 @@ fn a_survivor_without_a_majority_says_so() {
     refused(&produced, 4, &["producer id", "controller"]);
 
     let elected = cluster.floe(&["cluster", "elect"]);
-    refused(&elected, 4, &["no leader is moving", "without one: 3"]);
+    refused(
+        &elected,
+        4,
+        &["no leader was transferred", "without a leader: 3"],
+    );
     let made = cluster.floe(&["topic", "create", "u", "--timeout", "2s"]);
     refused(&made, 5, &["outcome unknown", "floe cluster status"]);
 

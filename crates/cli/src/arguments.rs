@@ -8,13 +8,13 @@ use clap::{Args, ValueEnum};
 use crate::server::config::value::parse_duration;
 use crate::ui::program::quoted;
 
-/// Where `floe dev` listens, and what is asked unless a command is told otherwise.
+/// The address of `floe dev`, which is also the default of `--server`.
 pub(crate) const DEFAULT_SERVER: &str = "localhost:9192";
 
 /// Which cluster to talk to, and how long to wait for it.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ConnectArgs {
-    /// Nodes to ask first, HOST:PORT[,HOST:PORT...]
+    /// Bootstrap nodes, as HOST:PORT[,HOST:PORT...]
     #[arg(
         long,
         env = "FLOE_SERVER",
@@ -23,16 +23,16 @@ pub(crate) struct ConnectArgs {
         value_name = "HOST:PORT"
     )]
     pub(crate) server: String,
-    /// Connect over TLS, to nodes whose certificates an authority in this PEM file has signed
+    /// Connect over TLS, and verify the nodes' certificates with the CA in this PEM file
     #[arg(long, env = "FLOE_CA", hide_env_values = true, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// Show this certificate, whose user you are then; its private key is the .key file beside it
+    /// Authenticate with this client certificate; its private key is the .key file next to it
     #[arg(long, env = "FLOE_CERT", hide_env_values = true, value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,
-    /// Log in as this user, with the password of --password-file or FLOE_PASSWORD
+    /// Authenticate as this user, with the password from --password-file or FLOE_PASSWORD
     #[arg(long, env = "FLOE_USER", hide_env_values = true, value_name = "NAME")]
     pub(crate) user: Option<String>,
-    /// File with the user's password
+    /// File that contains the user's password
     #[arg(
         long,
         env = "FLOE_PASSWORD_FILE",
@@ -40,7 +40,7 @@ pub(crate) struct ConnectArgs {
         value_name = "FILE"
     )]
     pub(crate) password_file: Option<PathBuf>,
-    /// Servers, authority and user of this section of ~/.config/floe/profiles.toml
+    /// Take the servers, CA and user from this section of ~/.config/floe/profiles.toml
     #[arg(
         long,
         env = "FLOE_PROFILE",
@@ -48,11 +48,10 @@ pub(crate) struct ConnectArgs {
         value_name = "NAME"
     )]
     pub(crate) profile: Option<String>,
-    /// Log in as the owner of this machine, to the node that runs here with this data directory
+    /// Authenticate as the local administrator of the node that runs on this machine with this data directory
     #[arg(long, value_name = "DIR")]
     pub(crate) local: Option<PathBuf>,
-    /// Give up when the cluster does not answer or finish for this long [default: 10s; 30s where
-    /// the cluster has work to do]
+    /// How long to wait for the cluster [default: 10s for queries, 30s for changes]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     pub(crate) timeout: Option<Duration>,
 }
@@ -64,7 +63,7 @@ impl ConnectArgs {
     }
 }
 
-/// What a suggested command needs at its end to mean the cluster at `server`, and the same user.
+/// The flags to append to a suggested command so that it uses the same cluster and credentials as this one.
 pub(crate) fn here(server: &str) -> String {
     if let Some(flag) = ["--local", "--profile"].into_iter().find_map(repeated) {
         return flag;
@@ -81,12 +80,13 @@ pub(crate) fn here(server: &str) -> String {
         .collect()
 }
 
-/// A flag as it was typed, for the next command.
+/// Repeats a flag and its value from the command line, quoted for the shell.
 fn repeated(flag: &str) -> Option<String> {
     typed(flag).map(|value| format!(" {flag} {}", quoted(&value)))
 }
 
-/// What was typed behind a flag. What comes from the environment is there for the next command, too.
+/// The value of a flag on the command line. Environment variables are ignored, because a suggested command
+/// inherits them anyway.
 pub(crate) fn typed(flag: &str) -> Option<String> {
     typed_in(flag, std::env::args())
 }
@@ -105,7 +105,7 @@ fn typed_in(flag: &str, mut words: impl Iterator<Item = String>) -> Option<Strin
 /// How to print.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct OutputArgs {
-    /// Form of what goes to stdout
+    /// Output format
     #[arg(short = 'o', long, value_enum, default_value_t = OutputForm::Table, value_name = "FORM")]
     pub(crate) output: OutputForm,
 }
@@ -113,9 +113,9 @@ pub(crate) struct OutputArgs {
 /// Forms of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OutputForm {
-    /// For people
+    /// Text for people to read
     Table,
-    /// For programs: one JSON document, or one a line for produce and consume
+    /// One JSON document; for produce and consume, one JSON object per line
     Json,
 }
 

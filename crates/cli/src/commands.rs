@@ -1,7 +1,7 @@
-//! The tree of commands. `docs/cli.md` is generated from it.
+//! The tree of subcommands, from which `docs/cli.md` is generated.
 //!
-//! Every command's own arguments stand beside its code, and those that several share in `arguments`. Only
-//! `main` knows this tree.
+//! Each command defines its arguments next to its code. Arguments that several commands share are in
+//! `arguments`.
 
 pub(crate) mod bench;
 pub(crate) mod chaos;
@@ -26,17 +26,17 @@ use crate::server::config;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
-/// Floe: an event-streaming broker whose partitions are Raft groups.
+/// Floe: a Kafka-compatible, Raft-replicated event-streaming broker.
 #[derive(Debug, Parser)]
 #[command(
     name = "floe",
     disable_version_flag = true,
     max_term_width = 100,
-    after_help = "Exit codes: 0 ok, 1 failed, 2 usage, 3 not found, 4 unavailable or timed out, \
-                  5 partial or unknown.\nStart here: floe dev"
+    after_help = "Exit codes: 0 success, 1 failure, 2 invalid usage, 3 not found, 4 unavailable or timed out, \
+     5 partial or unknown outcome.\nTo get started, run: floe dev"
 )]
 pub(crate) struct Cli {
-    /// Print version, commit, disk format and wire format
+    /// Print the version, the commit, and the disk and wire format versions
     #[arg(short = 'V', long)]
     pub(crate) version: bool,
     /// What to do
@@ -49,61 +49,63 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a node
     Serve(serve::ServeArgs),
-    /// Run a three-node cluster in this process, to try things
+    /// Run a three-node development cluster in this process
     Dev(dev::DevArgs),
-    /// Run the delivery story on a cluster of real processes
+    /// Run the delivery demo, with a live map, on a local cluster
     Demo(demo::DemoArgs),
     /// Create, list, describe, alter and delete topics
     #[command(subcommand)]
     Topic(topic::TopicCommand),
-    /// Write records from stdin, one a line
+    /// Write records from stdin to a topic, one per line
     Produce(produce::ProduceArgs),
-    /// Read records
+    /// Read records from a topic
     Consume(consume::ConsumeArgs),
-    /// Consumer groups: who reads what, and how far
+    /// List, describe and delete consumer groups, and reset their offsets
     #[command(subcommand)]
     Group(group::GroupCommand),
-    /// State of the cluster
+    /// Show the cluster's status, elect leaders, rebalance and upgrade
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Say what is wrong with the cluster, and what to type next
+    /// Diagnose problems in the cluster and suggest fixes
     ///
-    /// Asks every node and shows the worst first. An error, which ends in exit code 1, is that something
-    /// does not work or is being lost; a warning, that the next failure would do that.
+    /// The command checks every node and lists the most severe findings first. An error means that something
+    /// is unavailable or that data is being lost, and results in exit code 1. A warning means that the next
+    /// failure could have that effect.
     Doctor(doctor::DoctorArgs),
-    /// Nodes that come and go
+    /// List, drain and decommission nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
-    /// Who can log in
+    /// Manage users and their passwords
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Who may do what: rules for users, topics, groups and the cluster
+    /// Manage ACLs for topics, consumer groups and the cluster
     #[command(subcommand)]
     Acl(acl::AclCommand),
-    /// Whether logins are needed and rules hold
+    /// Show or change whether the cluster requires authentication and enforces ACLs
     ///
-    /// An open cluster serves everybody. It is prepared as soon as it has a superuser: nothing is refused
-    /// yet, and `floe access status` shows what would be. Closed, it serves only users, as far as rules allow.
+    /// An open cluster gives every client full access. It becomes prepared when it has a superuser: anonymous
+    /// clients are still accepted, and `floe access status` shows which requests would be denied. A closed
+    /// cluster requires authentication and enforces ACLs.
     #[command(subcommand)]
     Access(access::AccessCommand),
-    /// How much clients may take of each node
+    /// Manage client quotas
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Measure
+    /// Run benchmarks against a cluster or the local disk
     #[command(subcommand)]
     Bench(bench::BenchCommand),
-    /// Break a cluster that allows it, under load, and judge what clients saw
+    /// Inject faults into a test cluster under load, and verify its guarantees
     Chaos(chaos::ChaosArgs),
-    /// Look into the data directory of a stopped node
+    /// Inspect and repair the data directory of a stopped node
     #[command(subcommand)]
     Log(log::LogCommand),
-    /// Make certificates for TLS
+    /// Create a certificate authority and issue TLS certificates
     #[command(subcommand)]
     Cert(cert::CertCommand),
-    /// Configuration of a node
+    /// Show the configuration of a node
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Print version, commit, disk format and wire format
+    /// Print the version, the commit, and the disk and wire format versions
     Version(version::VersionArgs),
     /// Print a completion script for a shell
     Completions(completions::CompletionsArgs),

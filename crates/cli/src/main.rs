@@ -1,9 +1,10 @@
-//! The `floe` command: the one binary, and the only crate that prints.
+//! The `floe` command. It is the only binary, and the only crate that prints.
 //!
-//! Invariants: stdout carries data only (with `-o json` exactly one document, or one per line for
-//! `produce` and `consume`), everything else goes to stderr; every failure ends as one
-//! [`failure::CommandError`], which decides the exit code. A reader that leaves ends the commands that
-//! only print, as a success; it changes nothing for the others.
+//! Invariants:
+//! - Stdout carries only data. With `-o json` that is one document, or one per line for `produce` and
+//!   `consume`. All messages go to stderr.
+//! - Every failure becomes a [`CommandError`], which determines the exit code.
+//! - If stdout is closed, a command that only prints exits successfully. Any other command continues.
 
 mod arguments;
 mod commands;
@@ -29,8 +30,8 @@ use crate::server::config;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
-/// Openraft reserves large queues for every group and hardly touches them: the system's allocator
-/// keeps the holes that they leave, and huge pages would make them resident.
+/// Openraft allocates large queues for every Raft group and rarely uses them. With the system allocator, the
+/// resulting fragmentation and huge pages would keep that memory resident.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -67,12 +68,11 @@ fn run(cli: Cli) -> Result<(), CommandError> {
     if matches!(command, Command::Serve(_)) {
         runtime.worker_threads(serve::worker_threads());
     }
-    let runtime = runtime
-        .enable_all()
-        .build()
-        .map_err(|error| CommandError::failed(format!("the runtime does not start: {error}")))?;
+    let runtime = runtime.enable_all().build().map_err(|error| {
+        CommandError::failed(format!("cannot start the async runtime: {error}"))
+    })?;
     let outcome = runtime.block_on(run_async(command));
-    // A read of stdin that nobody waits for any more must not keep the process alive.
+    // Do not wait for a blocking read of stdin, which would keep the process alive.
     runtime.shutdown_background();
     outcome
 }

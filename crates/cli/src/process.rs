@@ -5,24 +5,30 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::ui::failure::CommandError;
 
-/// The machine.
+/// The production environment: the real clock, disk, network and random numbers.
 pub(crate) fn real_env() -> Result<Env, CommandError> {
-    Env::real().map_err(|error| CommandError::failed(format!("no random numbers: {error}")))
+    Env::real().map_err(|error| {
+        CommandError::failed(format!(
+            "cannot initialize the random number generator: {error}"
+        ))
+    })
 }
 
 /// SIGTERM, SIGINT and SIGHUP, one at a time.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// Unless it is ignored, as under `nohup`.
+    /// `None` if SIGHUP is ignored, as under `nohup`.
     hangup: Option<Signal>,
 }
 
 impl Signals {
-    /// From here on the signals no longer end the process by themselves.
+    /// Installs the handlers. From then on, these signals no longer terminate the process.
     pub(crate) fn install() -> Result<Self, CommandError> {
         let install = |kind| {
-            signal(kind).map_err(|error| CommandError::failed(format!("no signals: {error}")))
+            signal(kind).map_err(|error| {
+                CommandError::failed(format!("cannot install signal handlers: {error}"))
+            })
         };
         Ok(Self {
             terminate: install(SignalKind::terminate())?,
@@ -34,7 +40,7 @@ impl Signals {
         })
     }
 
-    /// The next signal that came or comes.
+    /// Waits for the next signal, including one that arrived before this call.
     pub(crate) async fn next(&mut self) {
         let hangup = async {
             match &mut self.hangup {

@@ -20,24 +20,28 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated: floe reference cli > docs/cli.md -->
 
-One binary, `floe`. stdout carries data only; with `-o json` it is exactly one JSON document, or one
-per line for `produce` and `consume`. Everything else goes to stderr. Errors say what, where, and the
-next command to type. A command that fails before it has a result leaves stdout empty, also with
-`-o json`: why is on stderr and in the exit code. A reader of stdout that has enough and leaves, as in
-`floe consume t | head -1`, ends a command that only prints, with 0. Any other one goes on, and its exit
-code says how that went: `floe produce t -o json | head -1` sends every line.
+This page lists the `--help` text of every `floe` command.
+
+Commands write only data to stdout. With `-o json`, that is exactly one JSON document, or one object
+per line for `produce` and `consume`. All messages go to stderr. An error message states the problem,
+its context, and usually a command to run next. If a command fails before it has a result, stdout stays
+empty, even with `-o json`.
+
+If the reader of stdout exits early, as in `floe consume t | head -1`, a command that only prints exits
+with code 0. Any other command continues, and its exit code reports the result. For example,
+`floe produce t -o json | head -1` still sends every line.
 
 | exit code | meaning |
 |---|---|
-| 0 | ok |
-| 1 | failed |
-| 2 | wrong usage or input |
+| 0 | success |
+| 1 | failure |
+| 2 | invalid usage or input |
 | 3 | not found |
 | 4 | unavailable or timed out |
-| 5 | partial, or the outcome is unknown |
+| 5 | partial success, or unknown outcome |
 ";
 
-/// Prints a page. `tree` is what this program understands.
+/// Prints a generated page. `tree` is the program's command tree.
 pub(crate) fn run(command: &ReferenceCommand, tree: Command) -> Result<(), CommandError> {
     let page = match command {
         ReferenceCommand::Cli => cli_page(tree),

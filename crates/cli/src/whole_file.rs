@@ -1,11 +1,11 @@
-//! Files that are there whole or not at all.
+//! Replaces files atomically, so that readers never see a partial file.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// Puts a whole file in the place of the one before.
+/// Writes and syncs a temporary file, then renames it to `path`.
 pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut new = path.as_os_str().to_owned();
     new.push(".new");

@@ -204,7 +204,7 @@ fn a_configuration_that_lost_its_end_is_refused_before_a_cluster_is_founded() {
         std::fs::write(&path, text).unwrap();
         let (code, _, stderr) = run(&["serve", "--check", "--config", config]);
         assert_eq!(code, 2, "{text:?}");
-        let is_explained = stderr.contains(place) && stderr.contains("cut off");
+        let is_explained = stderr.contains(place) && stderr.contains("truncated");
         assert!(is_explained, "{text:?}: {stderr}");
     }
 }

@@ -1,4 +1,4 @@
-// Dialogs that change something. Whatever loses records or positions is previewed first.
+// Dialogs that change something. A change that discards records or offsets is previewed first.
 
 import { ask, count, html } from "./ui.js";
 import { go, redraw, refresh, state } from "./state.js";
@@ -13,8 +13,8 @@ const Partition = ({ topic }) => html`
     <select name="partition"><option value="">all</option>${topic.partitions.map((row) => html`<option>${row.partition}</option>`)}</select>
   </label>`;
 
-/** A place in the log, as the command line writes it too. */
-const PLACES = [["start", "the first record"], ["@-10m", "10 minutes ago"], ["@-1h", "an hour ago"], ["@-1d", "a day ago"], ["end", "the end"], ["", "a time or offset …"]];
+/** Log positions, in the same syntax as on the command line. */
+const PLACES = [["start", "the earliest record"], ["@-10m", "10 minutes ago"], ["@-1h", "an hour ago"], ["@-1d", "a day ago"], ["end", "the latest offset"], ["", "a time or offset …"]];
 const Place = () => html`
   <label>To
     <select name="place" onChange=${(event) => { state.dialog.place = event.target.value; state.dialog.preview = null; redraw(); }}>
@@ -27,8 +27,8 @@ const Place = () => html`
 const placeOf = ({ place, time, offset }) => place || (time ? `@${new Date(time).toISOString()}` : offset || "");
 
 /**
- * Each has a title, what is shown, the word on its button, and `send(fields, context, isPreview)`. With
- * `preview` the first press only tells what the second one does.
+ * Each dialog has a title, a view, a button label and `send(fields, context, isPreview)`. If it has a
+ * `preview`, the first submit only shows the effect, and the second applies it.
  */
 const DIALOGS = {
   create: {
@@ -37,7 +37,7 @@ const DIALOGS = {
     view: () => html`
       <label>Name <input name="name" required pattern="[a-zA-Z0-9._\\-]+" title="letters, digits, '.', '_' and '-'" autocomplete="off" /></label>
       <label>Partitions <input name="partitions" type="number" min="1" value="3" required /></label>
-      <label>Copies of each <input name="replication" type="number" min="1" placeholder="3, or as many as there are nodes" /></label>`,
+      <label>Replication factor <input name="replication" type="number" min="1" placeholder="default: 3, or fewer in a smaller cluster" /></label>`,
     async send(fields) {
       const body = { name: fields.name, partitions: numberOf(fields.partitions), replication: numberOf(fields.replication) };
       const made = await ask("/api/v1/topics", { method: "POST", body });
@@ -45,33 +45,33 @@ const DIALOGS = {
     },
   },
   partitions: {
-    title: ({ topic }) => `More partitions for ${topic.name}`,
+    title: ({ topic }) => `Add partitions to ${topic.name}`,
     button: "Add",
     view: ({ topic }) => html`
-      <p>New records of a key may go to another partition than the old ones. Partitions cannot be taken away again.</p>
-      <label>Partitions in all <input name="partitions" type="number" min=${topic.partitions.length + 1} value=${topic.partitions.length + 1} required /></label>`,
+      <p>After this change, new records may go to a different partition than older records with the same key. The number of partitions cannot be reduced later.</p>
+      <label>Total number of partitions <input name="partitions" type="number" min=${topic.partitions.length + 1} value=${topic.partitions.length + 1} required /></label>`,
     send: (fields, { topic }) => ask(topicPath(topic.name), { method: "PATCH", body: { partitions: numberOf(fields.partitions) } }),
   },
   settings: {
-    title: ({ topic }) => `A setting of ${topic.name}`,
+    title: ({ topic }) => `Change a setting of ${topic.name}`,
     button: "Change",
     view: () => html`
       <label>Setting <input name="key" list="settings-known" required placeholder="retention.ms" autocomplete="off" /></label>
       <datalist id="settings-known">
         ${["retention.ms", "retention.bytes", "max.message.bytes", "cleanup.policy", "compression.type", "message.timestamp.type"].map((key) => html`<option value=${key} />`)}
       </datalist>
-      <label>Value <input name="value" placeholder="empty: the default" autocomplete="off" /></label>`,
+      <label>Value <input name="value" placeholder="leave empty for the default" autocomplete="off" /></label>`,
     send: (fields, { topic }) => ask(topicPath(topic.name), { method: "PATCH", body: { configs: { [fields.key]: fields.value || null } } }),
   },
   trim: {
     title: ({ topic }) => `Delete old records of ${topic.name}`,
-    button: "Delete them",
+    button: "Delete records",
     isDanger: true,
     preview: ({ partitions }) => {
       const deleted = sum(partitions, "deleted");
-      return deleted ? html`<b>${count(deleted)} records</b> are deleted for good, in ${count(partitions.length)} partitions.` : "Nothing is that old.";
+      return deleted ? html`<b>${count(deleted)} records</b> will be permanently deleted from ${count(partitions.length)} partitions.` : "There are no records before this position.";
     },
-    view: ({ topic }) => html`<p>What is older than this goes, for all readers.</p><${Place} /><${Partition} topic=${topic} />`,
+    view: ({ topic }) => html`<p>All records before this position are deleted for all consumers.</p><${Place} /><${Partition} topic=${topic} />`,
     send: (fields, { topic }, preview) => {
       const body = { to: placeOf(fields), partition: numberOf(fields.partition), preview };
       return ask(`${topicPath(topic.name)}/trim`, { method: "POST", body });
@@ -82,10 +82,10 @@ const DIALOGS = {
     button: "Delete the topic",
     isDanger: true,
     view: ({ topic, document }) => html`
-      <p>${document.records === 0 ? "It is empty" : html`Its ${known(document.records)} records are lost`}${document.groups.length > 0 ? `, and ${count(document.groups.length)} groups read it` : ""}.</p>
-      <label>Type its name <input name="name" required autocomplete="off" /></label>`,
+      <p>${document.records === 0 ? "The topic is empty" : html`The topic’s ${known(document.records)} records will be permanently deleted`}${document.groups.length > 0 ? `. Consumer groups that read it: ${count(document.groups.length)}` : ""}.</p>
+      <label>Type the name to confirm <input name="name" required autocomplete="off" /></label>`,
     async send(fields, { topic }) {
-      if (fields.name !== topic.name) throw new Error(`This is not its name: ${topic.name}`);
+      if (fields.name !== topic.name) throw new Error(`The name does not match: ${topic.name}`);
       await ask(topicPath(topic.name), { method: "DELETE" });
       go("/topics");
     },
@@ -97,19 +97,19 @@ const DIALOGS = {
       <label>Key <input name="key" placeholder="none" autocomplete="off" /></label>
       <label>Value <textarea name="value" rows="5" required></textarea></label>
       <label>Partition
-        <select name="partition"><option value="">where its key belongs</option>${topic.partitions.map((row) => html`<option>${row.partition}</option>`)}</select>
+        <select name="partition"><option value="">choose by key</option>${topic.partitions.map((row) => html`<option>${row.partition}</option>`)}</select>
       </label>`,
     async send(fields, { topic }) {
       const body = { key: fields.key || null, value: fields.value, partition: numberOf(fields.partition) };
       const sent = await ask(`${topicPath(topic.name)}/records`, { method: "POST", body });
-      return `It is in partition ${sent.partition}, at offset ${count(sent.offset)}.`;
+      return `The record was written to partition ${sent.partition}, at offset ${count(sent.offset)}.`;
     },
   },
   again: {
     title: () => "Send this record again",
     button: "Send again",
     view: ({ row }) => html`
-      <p>A copy with the same key, value and headers is added at the end of ${row.topic}. Whoever reads it gets it once more.</p>
+      <p>A copy with the same key, value and headers is appended to ${row.topic}. All consumers of the topic will receive it again.</p>
       <p class="quiet">partition ${row.partition}, offset ${count(row.offset)}${row.key ? `, key ${marks(row.key)}` : ""}</p>`,
     async send(_, { row }) {
       const body = { copy_of: { partition: row.partition, offset: row.offset } };
@@ -118,13 +118,13 @@ const DIALOGS = {
     },
   },
   seek: {
-    title: ({ group }) => `Move ${group.group || "the group"} in a topic`,
-    button: "Move",
+    title: ({ group }) => `Reset the offsets of ${group.group || "the group"}`,
+    button: "Reset",
     preview: ({ partitions, members }) => {
       const [again, skipped] = [sum(partitions, "again"), sum(partitions, "skipped")];
       return html`
-        <b>${known(again)} records</b> are read again, <b>${known(skipped)}</b> are skipped.
-        ${members > 0 && html`<br /><span class="warning">It has ${count(members)} members: stop them first.</span>`}`;
+        <b>${known(again)} records</b> will be read again, and <b>${known(skipped)}</b> will be skipped.
+        ${members > 0 && html`<br /><span class="warning">The group has ${count(members)} active members. Stop them first.</span>`}`;
     },
     view: ({ group }) => {
       const topics = [...new Set(group.partitions.map((row) => row.topic))];
@@ -143,21 +143,21 @@ const DIALOGS = {
     button: "Delete the group",
     isDanger: true,
     view: ({ group }) => html`
-      <p>Its positions are forgotten. A member that comes back begins anew.</p>
-      ${group.group !== "" && html`<label>Type its name <input name="name" required autocomplete="off" /></label>`}`,
+      <p>The group’s committed offsets are deleted. A consumer that joins later starts without an offset.</p>
+      ${group.group !== "" && html`<label>Type the name to confirm <input name="name" required autocomplete="off" /></label>`}`,
     async send(fields, { group }) {
-      if ((fields.name ?? "") !== group.group) throw new Error(`This is not its name: ${group.group}`);
+      if ((fields.name ?? "") !== group.group) throw new Error(`The name does not match: ${group.group}`);
       await ask(`/api/v1/group?name=${encodeURIComponent(group.group)}`, { method: "DELETE" });
       go("/groups");
     },
   },
   leaders: {
-    title: () => "Give leaders back",
-    button: "Give back",
-    view: () => html`<p>Each partition is led by the first node in its list again, if that is fit. Writing waits for some milliseconds.</p>`,
+    title: () => "Elect preferred leaders",
+    button: "Elect",
+    view: () => html`<p>Leadership of each partition moves to its preferred replica, if that replica is healthy. Writes pause for a few milliseconds.</p>`,
     async send() {
       const { moves } = await ask("/api/v1/leaders", { method: "POST" });
-      return moves === 0 ? "Every leader is where it should be." : `${count(moves)} partitions change their leader.`;
+      return moves === 0 ? "No leader needs to move." : `${count(moves)} partitions are changing their leader.`;
     },
   },
 };
@@ -213,7 +213,7 @@ export function Dialog() {
         ${mine.preview && html`<p class="preview" role="status">${dialog.preview(mine.preview)}</p>`}
         ${mine.error && html`<${Refusal} error=${mine.error} />`}
         <p class="buttons">
-          ${!mine.done && html`<button class=${dialog.isDanger && isPreviewed ? "danger strong" : "strong"} disabled=${mine.isBusy}>${isPreviewed ? dialog.button : "See what happens"}</button>`}
+          ${!mine.done && html`<button class=${dialog.isDanger && isPreviewed ? "danger strong" : "strong"} disabled=${mine.isBusy}>${isPreviewed ? dialog.button : "Preview"}</button>`}
           <button type="button" onClick=${close}>${mine.done ? "Close" : "Cancel"}</button>
         </p>
       </form>

@@ -1,4 +1,4 @@
-// The cluster, and one node of it.
+// The cluster overview and the page of one node.
 
 import { count, html } from "./ui.js";
 import { Command, Facts, Pace, Table, bytes, groupLink, known, marks, name, rate, span, topicLink } from "./parts.js";
@@ -13,7 +13,7 @@ function Meter({ part, label }) {
 }
 
 const state_of = (node) => {
-  if (!node.alive) return html`<span class="bad"><i aria-hidden="true">■</i> ${node.silent_ms ? `silent for ${span(node.silent_ms)}` : "does not answer"}</span>`;
+  if (!node.alive) return html`<span class="bad"><i aria-hidden="true">■</i> ${node.silent_ms ? `unreachable for ${span(node.silent_ms)}` : "unreachable"}</span>`;
   if (node.store === "full") return html`<span class="bad"><i aria-hidden="true">■</i> disk full</span>`;
   if (node.store === "failed") return html`<span class="bad"><i aria-hidden="true">■</i> disk failed</span>`;
   if (node.store === null) return html`<span class="warning"><i aria-hidden="true">▲</i> running, not checked</span>`;
@@ -22,15 +22,15 @@ const state_of = (node) => {
 
 const loss = (node) => {
   if (!node.alive) return null;
-  if (node.stopped_without === 0) return html`<span class="quiet">may die: nothing stops</span>`;
-  return html`<span class="warning">${count(node.stopped_without)} ${node.stopped_without === 1 ? "partition stops" : "partitions stop"} without it</span>`;
+  if (node.stopped_without === 0) return html`<span class="quiet">all partitions stay available if it fails</span>`;
+  return html`<span class="warning">${count(node.stopped_without)} ${node.stopped_without === 1 ? "partition becomes" : "partitions become"} unavailable if it fails</span>`;
 };
 
 const NodeCard = ({ node }) => html`
   <li class="card node">
     <h3><a href=${`/nodes/${node.id}`}>Node ${node.id}</a> ${state_of(node)}</h3>
     <p>leads ${count(node.leaders)} of ${count(node.replicas)} partitions${node.rack ? `, rack ${marks(node.rack)}` : ""}</p>
-    <p>${html`<${Meter} part=${diskUse(node)} label="of the disk" />`}</p>
+    <p>${html`<${Meter} part=${diskUse(node)} label="of disk used" />`}</p>
     <p>${loss(node)}</p>
   </li>`;
 
@@ -43,12 +43,12 @@ const Findings = ({ findings }) => findings.length > 0 && html`
       </li>`)}
   </ul>`;
 
-/** The columns of groups, here and on their own page. */
+/** The columns of a group list, shared with the groups page. */
 export const GROUP_COLUMNS = [
   { title: "Group", cell: (row) => html`<a href=${groupLink(row.group)}>${name(row.group)}</a>` },
   { title: "State", cell: (row) => html`<${Pace} behind=${row} />` },
-  { title: "Behind", number: true, cell: (row) => (row.lag === 0 ? "–" : row.lag_ms === null ? known(null) : span(row.lag_ms)) },
-  { title: "Records", number: true, wide: 1, cell: (row) => known(row.lag) },
+  { title: "Time lag", number: true, cell: (row) => (row.lag === 0 ? "–" : row.lag_ms === null ? known(null) : span(row.lag_ms)) },
+  { title: "Lag", number: true, wide: 1, cell: (row) => known(row.lag) },
 ];
 
 /** The columns of topics. */
@@ -57,7 +57,7 @@ export const TOPIC_COLUMNS = [
     title: "Topic",
     cell: (row) => html`<a href=${topicLink(row.name)}>${name(row.name)}</a>${row.without_leader > 0 && html` <span class="bad">${row.without_leader} without leader</span>`}`,
   },
-  { title: "New records", number: true, cell: (row) => rate(row.records_per_s) },
+  { title: "Produce rate", number: true, cell: (row) => rate(row.records_per_s) },
   { title: "Records", number: true, wide: 1, cell: (row) => known(row.records) },
 ];
 
@@ -69,20 +69,20 @@ export const cluster = {
     return html`
       <${Findings} findings=${cluster.diagnosis.findings} />
       <section>
-        <div class="title"><h1>Nodes</h1>${isUneven && html`<button class="plain" onClick=${() => open("leaders")}>Give leaders back …</button>`}</div>
+        <div class="title"><h1>Nodes</h1>${isUneven && html`<button class="plain" onClick=${() => open("leaders")}>Elect preferred leaders …</button>`}</div>
         <ul class="nodes">${cluster.nodes.map((node) => html`<${NodeCard} key=${node.id} node=${node} />`)}</ul>
       </section>
       <div class="halves">
         <section class="card">
-          <div class="title"><h2>Groups, furthest behind first</h2><a href="/groups">${cluster.groups_total > cluster.groups.length ? `all ${count(cluster.groups_total)}` : "all"}</a></div>
-          ${cluster.groups_missing && html`<p class="warning">Groups may be missing: ${cluster.groups_missing}</p>`}
+          <div class="title"><h2>Consumer groups by lag</h2><a href="/groups">${cluster.groups_total > cluster.groups.length ? `all ${count(cluster.groups_total)}` : "all"}</a></div>
+          ${cluster.groups_missing && html`<p class="warning">This list of groups may be incomplete: ${cluster.groups_missing}</p>`}
           <${Table} id="first-groups" columns=${GROUP_COLUMNS} rows=${cluster.groups} rowKey=${(row) => row.group}
-            empty="Nobody reads in a group yet." />
+            empty="There are no consumer groups yet." />
         </section>
         <section class="card">
-          <div class="title"><h2>Topics, busiest first</h2><a href="/topics">${cluster.status.topics > cluster.topics.length ? `all ${count(cluster.status.topics)}` : "all"}</a></div>
+          <div class="title"><h2>Topics by produce rate</h2><a href="/topics">${cluster.status.topics > cluster.topics.length ? `all ${count(cluster.status.topics)}` : "all"}</a></div>
           <${Table} id="first-topics" columns=${TOPIC_COLUMNS} rows=${cluster.topics} rowKey=${(row) => row.topic_id}
-            empty=${html`No topic yet. Try this: <${Command} text="echo hello | floe produce greetings" />`} />
+            empty=${html`There are no topics yet. Try this: <${Command} text="echo hello | floe produce greetings" />`} />
         </section>
       </div>`;
   },
@@ -97,22 +97,22 @@ export const node = {
     return html`
       <h1>Node ${node.id} <small>${state_of(node)}</small></h1>
       <${Facts} of=${[
-        ["Leads", `${count(node.leaders)} partitions`],
-        ["Has copies of", `${count(node.replicas)} partitions`],
+        ["Leader of", `${count(node.leaders)} partitions`],
+        ["Replica of", `${count(node.replicas)} partitions`],
         ["Disk", html`<${Meter} part=${diskUse(node)} label=${node.disk_size_bytes ? `of ${bytes(node.disk_size_bytes)}` : ""} />`],
         ["Memory", bytes(node.rss_bytes)],
-        ["Written since its start", bytes(node.bytes_written)],
-        ["Clients", node.client_addr],
-        node.kafka_addr && ["Kafka clients", node.kafka_addr],
+        ["Written since startup", bytes(node.bytes_written)],
+        ["Native listener", node.client_addr],
+        node.kafka_addr && ["Kafka listener", node.kafka_addr],
         node.rack && ["Rack", marks(node.rack)],
         node.build && ["Build", marks(node.build)],
       ]} />
       <section class="card">
-        <h2>If it dies now</h2>
-        ${!node.alive ? html`<p class="quiet">It does not answer as it is.</p>`
-          : node.stopped_without === 0 ? html`<p>Nothing stops. The other nodes lead its partitions within a second.</p>`
+        <h2>If this node fails now</h2>
+        ${!node.alive ? html`<p class="quiet">The node is already unreachable.</p>`
+          : node.stopped_without === 0 ? html`<p>All partitions stay available. The other nodes take over leadership within a second.</p>`
           : html`
-            <p>${count(node.stopped_without)} of its partitions can be neither written nor read until it is back: too few of their copies are on other nodes.</p>
+            <p>${count(node.stopped_without)} of its partitions lose their quorum, and cannot be written or read until the node returns.</p>
             <ul class="names">${stopped.map((one) => html`<li><a href=${topicLink(one.topic)}>${one.topic}</a> ${one.partition}</li>`)}</ul>
             ${node.stopped_without > stopped.length && html`<p class="quiet">and ${count(node.stopped_without - stopped.length)} more</p>`}`}
       </section>`;

@@ -1,4 +1,4 @@
-// All groups, and one of them.
+// The list of consumer groups and the page of one group.
 
 import { count, html } from "./ui.js";
 import { state } from "./state.js";
@@ -6,8 +6,6 @@ import { Chart, Facts, Pace, Table, known, marks, name, span, topicLink } from "
 import { GROUP_COLUMNS } from "./cluster.js";
 import { List } from "./topics.js";
 import { open } from "./changes.js";
-
-const PHASES = { empty: "no members", rebalancing: "being shared out anew", stable: "every member has its partitions" };
 
 export const groups = {
   title: () => "Groups",
@@ -19,10 +17,10 @@ export const groups = {
     if (!document) return null;
     const columns = [...GROUP_COLUMNS, { title: "Members", number: true, wide: 1, cell: (row) => count(row.members) }];
     return html`
-      <h1>Groups</h1>
-      ${document.groups_missing && html`<p class="warning">Groups may be missing: ${document.groups_missing}</p>`}
-      <${List} kind="groups" columns=${columns} rowKey=${(row) => row.group} empty="No group has this name."
-        sorts=${[["lag", "furthest behind"], ["name", "by name"]]} />`;
+      <h1>Consumer groups</h1>
+      ${document.groups_missing && html`<p class="warning">This list of groups may be incomplete: ${document.groups_missing}</p>`}
+      <${List} kind="groups" columns=${columns} rowKey=${(row) => row.group} empty="No matching groups."
+        sorts=${[["lag", "by lag"], ["name", "by name"]]} />`;
   },
 };
 
@@ -30,11 +28,11 @@ const late = (row) => (row.lag === 0 ? "–" : row.lag_ms === null ? known(null)
 
 const COLUMNS = [
   { title: "Partition", cell: (row) => html`<a href=${topicLink(row.topic)}>${row.topic}</a> ${row.partition}` },
-  { title: "Behind", number: true, cell: late },
-  { title: "Records", number: true, cell: (row) => known(row.lag) },
-  { title: "Next offset", number: true, wide: 1, cell: (row) => (row.committed_offset === null ? html`<span class="quiet">none yet</span>` : count(row.committed_offset)) },
-  { title: "End", number: true, wide: 1, cell: (row) => known(row.end_offset) },
-  { title: "Read by", wide: 2, cell: (row) => (row.member_id ? html`<span class="member">${marks(row.member_id)}</span>` : html`<span class="quiet">nobody</span>`) },
+  { title: "Time lag", number: true, cell: late },
+  { title: "Lag", number: true, cell: (row) => known(row.lag) },
+  { title: "Committed offset", number: true, wide: 1, cell: (row) => (row.committed_offset === null ? html`<span class="quiet">none yet</span>` : count(row.committed_offset)) },
+  { title: "End offset", number: true, wide: 1, cell: (row) => known(row.end_offset) },
+  { title: "Assigned to", wide: 2, cell: (row) => (row.member_id ? html`<span class="member">${marks(row.member_id)}</span>` : html`<span class="quiet">unassigned</span>`) },
 ];
 
 export const group = {
@@ -51,22 +49,22 @@ export const group = {
         <h1>${title} <small>${pace}</small></h1>
         ${allows.changes && html`
           <span class="buttons">
-            <button onClick=${() => open("seek", { group })}>Move positions …</button>
+            <button onClick=${() => open("seek", { group })}>Reset offsets …</button>
             <button class="danger" onClick=${() => open("deleteGroup", { group })}>Delete …</button>
           </span>`}
       </div>
       <div class="overview">
         <${Facts} of=${[
-          ["Behind", late(group)],
-          ["Members", `${count(group.members.length)}: ${PHASES[group.phase]}`],
-          ["Coordinated by", html`<a href=${`/nodes/${group.coordinator}`}>node ${group.coordinator}</a>`],
+          ["Time lag", late(group)],
+          ["Members", `${count(group.members.length)} (${group.phase})`],
+          ["Coordinator", html`<a href=${`/nodes/${group.coordinator}`}>node ${group.coordinator}</a>`],
         ]} />
-        <${Chart} points=${document.history} value=${known(group.lag)} label="Records waiting" />
+        <${Chart} points=${document.history} value=${known(group.lag)} label="Lag in records" />
       </div>
       <section class="card">
         <h2>Partitions</h2>
         <${Table} id="lags" columns=${COLUMNS} rows=${group.partitions} rowKey=${(row) => `${row.topic}/${row.partition}`}
-          empty="It has committed nothing, and owns no partition." />
+          empty="The group has no committed offsets and no assigned partitions." />
       </section>
       ${group.members.length > 0 && html`
         <section class="card">

@@ -1,4 +1,4 @@
-// The frame around every page: navigation, the search field, and the sentence about the cluster.
+// The frame around every page: navigation, the search field, and the cluster's health summary.
 
 import { ask, html, render } from "./ui.js";
 import { go, redraw, start, state } from "./state.js";
@@ -10,7 +10,7 @@ import { group, groups } from "./groups.js";
 
 const missing = {
   title: () => "Not found",
-  view: () => html`<h1>There is no such page</h1><p><a href="/">The cluster</a></p>`,
+  view: () => html`<h1>Page not found</h1><p><a href="/">Go to the cluster overview</a></p>`,
 };
 
 const PAGES = [
@@ -84,22 +84,22 @@ function SearchField() {
       <input id="search" type="search" placeholder="Find a topic or group" aria-label="Find a topic or group" autocomplete="off" onInput=${search} />
       ${state.found && html`
         <ul class="card">
-          ${state.found.length === 0 && html`<li class="quiet">Nothing has this name</li>`}
+          ${state.found.length === 0 && html`<li class="quiet">No matches</li>`}
           ${state.found.map((one) => html`<li><a href=${one.href}>${name(one.label)} <span class="quiet">${one.kind}</span></a></li>`)}
         </ul>`}
     </form>`;
 }
 
-/** The node is gone: what was seen last stays, with its age and the way to the other nodes. */
+/** Shown while this node is unreachable: the age of the displayed data, and links to the other nodes. */
 function Lost() {
   if (!state.lostSince) return null;
   const others = (state.cluster?.nodes ?? []).filter((one) => one.http_addr && one.id !== state.cluster.answered_by);
-  const age = state.answeredAt ? `What you see is ${span(Date.now() - state.answeredAt)} old.` : "";
+  const age = state.answeredAt ? `The data shown is ${span(Date.now() - state.answeredAt)} old.` : "";
   const here = state.path + location.search;
   return html`
     <div class="lost card" role="alert">
-      <p>This node does not answer. ${age}</p>
-      ${others.length > 0 && html`<p>The same page on ${others.map((one) => html` <a href=${`${location.protocol}//${one.http_addr}${here}`}>node ${one.id}</a>`)}</p>`}
+      <p>This node is unreachable. ${age}</p>
+      ${others.length > 0 && html`<p>Open this page on ${others.map((one) => html` <a href=${`${location.protocol}//${one.http_addr}${here}`}>node ${one.id}</a>`)}</p>`}
     </div>`;
 }
 
@@ -113,7 +113,7 @@ function App() {
       ${state.error && html`<${Refusal} error=${state.error} />`}
       ${isWaiting ? html`<p class="quiet">…</p>` : state.page.view(state)}
     </main>
-    <footer class="quiet">${state.cluster && html`${marks(state.cluster.status.name)} · answered by node ${state.cluster.answered_by} · <a href="/api/v1/cluster" target="_blank">JSON</a>`}</footer>
+    <footer class="quiet">${state.cluster && html`${marks(state.cluster.status.name)} · served by node ${state.cluster.answered_by} · <a href="/api/v1/cluster" target="_blank">JSON</a>`}</footer>
     <${Dialog} />`;
 }
 

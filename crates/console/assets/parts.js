@@ -24,7 +24,7 @@ export function bytes(number) {
   return `${number < 10 && place > 0 ? number.toFixed(1) : Math.round(number)} ${units[place]}`;
 }
 
-/** A figure that nobody could tell is never 0. */
+/** Shows a missing value as "unknown", never as 0. */
 export const known = (figure) => (figure === null || figure === undefined ? html`<span class="quiet">unknown</span>` : count(figure));
 
 export function rate(perSecond) {
@@ -47,7 +47,7 @@ export function time(ms, withMillis = false) {
   return day.format(date) === day.format(new Date(now())) ? text : `${day.format(date)}, ${text}`;
 }
 
-/** Characters that would be invisible, or turn the text around them, become marks. */
+/** Replaces invisible and bidirectional control characters with visible symbols. */
 export function marks(text) {
   return String(text).replace(/[\u0000-\u0008\u000b-\u001f\u007f-\u009f\u200b-\u200f\u202a-\u202e\u2060-\u2069\ufeff]/g, (sign) => {
     const code = sign.codePointAt(0);
@@ -56,21 +56,21 @@ export function marks(text) {
   });
 }
 
-/** A name as people write it; the group of old Kafka clients has none. */
+/** Displays a name. Old Kafka clients can use a group whose name is empty. */
 export const name = (text) => (text === "" ? html`<i>no name</i>` : marks(text));
 export const topicLink = (topic) => `/topics/${encodeURIComponent(topic)}`;
 export const groupLink = (group) => `/group?name=${encodeURIComponent(group)}`;
 
 const PACES = {
-  keeps_up: ["●", "good", "keeps up"],
-  catches_up: ["▼", "warning", "catches up"],
-  falls_behind: ["▲", "bad", "falls behind"],
-  stands_still: ["■", "bad", "stands still"],
-  behind: ["◆", "warning", "is behind"],
+  keeps_up: ["●", "good", "keeping up"],
+  catches_up: ["▼", "warning", "catching up"],
+  falls_behind: ["▲", "bad", "falling behind"],
+  stands_still: ["■", "bad", "stalled"],
+  behind: ["◆", "warning", "lagging"],
   unknown: ["?", "quiet", "unknown"],
 };
 
-/** How a group keeps up: a shape, a word, then a colour. */
+/** A group's lag trend, shown by shape and text as well as colour. */
 export function Pace({ behind }) {
   const [shape, colour, word] = PACES[behind.pace] ?? PACES.unknown;
   const left = behind.caught_up_in_ms ? `, ~${span(behind.caught_up_in_ms)}` : "";
@@ -79,16 +79,16 @@ export function Pace({ behind }) {
 
 const SUMMARIES = { good: ["●", "good"], warning: ["▲", "warning"], bad: ["■", "bad"] };
 
-/** The sentence about the cluster. Only it is read out when it changes. */
+/** The cluster's health summary. Screen readers announce its changes. */
 export function Sentence() {
   const summary = state.cluster?.summary;
   const [shape, colour] = SUMMARIES[summary?.state] ?? ["○", "quiet"];
-  return html`<p class="sentence" aria-live="polite"><i aria-hidden="true" class=${colour}>${shape}</i> <span>${summary ? marks(summary.text) : "Asking the cluster …"}</span></p>`;
+  return html`<p class="sentence" aria-live="polite"><i aria-hidden="true" class=${colour}>${shape}</i> <span>${summary ? marks(summary.text) : "Loading the cluster status …"}</span></p>`;
 }
 
-/** One line, the value of now beside it. Points are pairs of a time and a figure. */
+/** A line chart with the current value. `points` are pairs of a time and a value. */
 export function Chart({ points, label, value, figure = count }) {
-  if (!points || points.length < 2) return html`<p class="chart-empty quiet">${label}: a line appears here within half a minute.</p>`;
+  if (!points || points.length < 2) return html`<p class="chart-empty quiet">${label}: the chart appears within 30 seconds.</p>`;
   const [width, height] = [600, 96];
   const [begin, end] = [points[0][0], points.at(-1)[0]];
   const highest = Math.max(1, ...points.map(([, value]) => value));
@@ -102,14 +102,14 @@ export function Chart({ points, label, value, figure = count }) {
         <polygon points="0,${height} ${line} ${width},${height}" />
         <polyline points=${line} vector-effect="non-scaling-stroke" />
       </svg>
-      <p class="quiet scale"><span>${time(begin)}</span><span>at most ${figure(highest)}</span><span>${time(end)}</span></p>
+      <p class="quiet scale"><span>${time(begin)}</span><span>scale: 0 to ${figure(highest)}</span><span>${time(end)}</span></p>
     </figure>`;
 }
 
 const order = new Map();
 let held = null;
 
-/** Rows keep their places while the pointer or the focus is among them. */
+/** Keeps the row order fixed while the pointer or the focus is in the table. */
 function steady(id, rows, key) {
   const keys = order.get(id);
   if (held === id && keys) {
@@ -121,8 +121,8 @@ function steady(id, rows, key) {
 }
 
 /**
- * A table. Columns are `{ title, cell(row), number, wide }`: numbers stand at the right, and what is `wide: 1`
- * falls away on a phone, `wide: 2` on a small screen already.
+ * A table. Columns are `{ title, cell(row), number, wide }`: numbers are right-aligned. A column with `wide: 1`
+ * is hidden on phones, and one with `wide: 2` also on small screens.
  */
 export function Table({ id, columns, rows, rowKey, empty }) {
   if (rows.length === 0) return html`<p class="quiet empty">${empty}</p>`;
@@ -139,7 +139,7 @@ export function Table({ id, columns, rows, rowKey, empty }) {
     </table>`;
 }
 
-/** What stands in the way of a page: the reason, and what to type next. */
+/** An error message, with a suggested command if there is one. */
 export function Refusal({ error }) {
   return html`<div class="card refusal"><p>${marks(error.message)}</p>${error.next && html`<p><${Command} text=${error.next} /></p>`}</div>`;
 }

@@ -5,7 +5,7 @@ import { go, redraw, state } from "./state.js";
 import { Facts, Refusal, bytes, marks, time } from "./parts.js";
 import { open } from "./changes.js";
 
-/** What a search goes on for by itself. */
+/** A search continues automatically until it has found this many records. */
 const ENOUGH = 50;
 /** Live records that are kept. */
 const LIVE_MAX = 200;
@@ -40,7 +40,7 @@ export function closeRecords() {
   mine.stream = null;
 }
 
-/** A hidden page gives its connection back: a browser has six for each server. */
+/** Closes the stream while the page is hidden, because browsers allow only six connections per server. */
 export function showRecords(isVisible) {
   const mine = state.own.records;
   if (!mine?.isLive) return;
@@ -129,7 +129,7 @@ function toggleLive() {
   redraw();
 }
 
-/** `2026-12-24T12:03` of this place as the API reads it. */
+/** Converts a local time such as `2026-12-24T12:03` to the API's position syntax. */
 const atTime = (local) => `@${new Date(local).toISOString()}`;
 function localTime(from) {
   const date = new Date(from.slice(1));
@@ -154,10 +154,10 @@ function Form({ topic }) {
   const mine = state.own.records;
   return html`
     <form class="filters card" onSubmit=${submit} key=${mine.chosen}>
-      <label>Key <input name="key" value=${query.get("key") ?? ""} placeholder="the whole key" autocomplete="off" /></label>
-      <label>Text <input name="text" value=${query.get("contains") ?? ""} placeholder="anywhere in it" autocomplete="off" /></label>
-      <label>From a time on <input name="time" type="datetime-local" step="1" value=${localTime(from)} /></label>
-      <label class="short">or an offset <input name="offset" inputmode="numeric" pattern="[0-9]*" value=${/^\d+$/.test(from) ? from : ""} /></label>
+      <label>Key <input name="key" value=${query.get("key") ?? ""} placeholder="exact key" autocomplete="off" /></label>
+      <label>Text <input name="text" value=${query.get("contains") ?? ""} placeholder="in key, value or headers" autocomplete="off" /></label>
+      <label>From time <input name="time" type="datetime-local" step="1" value=${localTime(from)} /></label>
+      <label class="short">or offset <input name="offset" inputmode="numeric" pattern="[0-9]*" value=${/^\d+$/.test(from) ? from : ""} /></label>
       ${topic.partitions.length > 1 && html`
         <label class="short">Partition
           <select name="partition">
@@ -169,7 +169,7 @@ function Form({ topic }) {
     </form>`;
 }
 
-/** Indents JSON as text: no number is read, so none is rounded. */
+/** Indents JSON without parsing it, so that large numbers are not rounded. */
 export function indented(text) {
   if (!/^\s*[[{]/.test(text)) return text;
   let [out, depth, isQuoted] = ["", 0, false];
@@ -202,7 +202,7 @@ export function indented(text) {
   return out;
 }
 
-/** A key or value, as text or as the bytes that it is. */
+/** A key or value as text, or in hexadecimal if it is not UTF-8. */
 const shown = (text, hex) => {
   if (text !== null && text !== undefined) return marks(text);
   return hex === undefined ? null : `0x${hex}`;
@@ -221,16 +221,17 @@ function Record({ row, allows }) {
         <summary>
           <time>${time(row.timestamp_ms)}</time>
           <span class="key">${key === null ? html`<span class="quiet">no key</span>` : excerpt(key)}</span>
-          <code>${value === null ? html`<i class="quiet">deleted</i>` : excerpt(value)}</code>
+          <code>${value === null ? html`<i class="quiet">tombstone</i>` : excerpt(value)}</code>
         </summary>
         <${Facts} of=${[
           ["Partition and offset", place(row)],
-          ["Time", time(row.timestamp_ms, true)],
+          ["Timestamp (local time)", time(row.timestamp_ms, true)],
+          value === null && ["Value", "null (tombstone)"],
           key !== null && ["Key", key],
           ...row.headers.map((header) => [`Header ${marks(header.key)}`, shown(header.value, header.value_hex) ?? html`<i>null</i>`]),
         ]} />
         ${value !== null && html`<pre tabindex="0">${row.value_hex === undefined ? indented(value) : value}</pre>`}
-        ${row.value_bytes && html`<p class="quiet">These are the first 16 KB of ${bytes(row.value_bytes)}.</p>`}
+        ${row.value_bytes && html`<p class="quiet">Showing the first 16 KB of ${bytes(row.value_bytes)}.</p>`}
         <p class="buttons">
           ${value !== null && html`<a href=${`${one}?value`} download>Download the value</a>`}
           ${allows.changes && html`<button onClick=${() => open("again", { row })}>Send again …</button>`}
@@ -248,21 +249,21 @@ function Progress({ mine }) {
   const isOnePartition = state.query.get("key") && !state.query.get("partition") && !state.query.get("everywhere") && where;
   return html`
     <p class="quiet" aria-live="polite">
-      ${count(mine.looked)} records looked at${where}${reached}.
+      Scanned ${count(mine.looked)} records${where}${reached}.
       ${mine.isBusy && html` <button class="plain" onClick=${() => { mine.isStopped = true; }}>Stop</button>`}
-      ${!mine.isBusy && isOnePartition && html` Some producers put keys elsewhere: <a href=${`${state.path}?${everywhere}`}>look in all partitions</a>.`}
+      ${!mine.isBusy && isOnePartition && html` Producers based on librdkafka may have written this key to another partition: <a href=${`${state.path}?${everywhere}`}>search all partitions</a>.`}
     </p>`;
 }
 
 export function Records({ topic, allows }) {
   const mine = state.own.records;
   if (!mine) return null;
-  const skipped = mine.isLive && mine.skipped && Date.now() - mine.skippedAt < 1500 ? `${count(mine.skipped)} more this second` : "";
-  const none = isSearch() ? "No such record." : state.query.get("from") ? "Nothing is there yet." : "This topic is empty.";
+  const skipped = mine.isLive && mine.skipped && Date.now() - mine.skippedAt < 1500 ? `${count(mine.skipped)} more in the last second not shown` : "";
+  const none = isSearch() ? "No matching records." : state.query.get("from") ? "There are no records after this position yet." : "This topic is empty.";
   return html`
     <${Form} topic=${topic} />
     <div class="title">
-      <h2>${mine.isLive ? "Live" : state.query.get("from") ? "From there on" : "Newest first"} <small class="quiet">${skipped}</small></h2>
+      <h2>${mine.isLive ? "Live" : state.query.get("from") ? "Oldest first" : "Newest first"} <small class="quiet">${skipped}</small></h2>
       <button aria-pressed=${mine.isLive ? "true" : "false"} onClick=${toggleLive}>${mine.isLive ? "Stop" : "Watch live"}</button>
     </div>
     <${Progress} mine=${mine} />

@@ -1,10 +1,10 @@
-// What the page knows, and how it learns it: one state, asked for again every two seconds while somebody
-// looks. After each answer everything is drawn anew from the state.
+// The page's single state object. It is refreshed every two seconds while the page is visible, and the
+// whole page is rendered from it after each response.
 
 import { ask } from "./ui.js";
 
 const EVERY_MS = 2000;
-/** An answer that takes longer counts as none: the node may be gone. */
+/** The request timeout, after which the node counts as unreachable. */
 const ANSWER_MS = 8000;
 
 export const state = {
@@ -32,7 +32,7 @@ let turn = 0;
 /** Draws the state; pages call it after changing their own part of it. */
 export const redraw = () => draw();
 
-/** Begins: `render` draws the state, `find` tells the page of a path. */
+/** Starts the application. `render` draws the state, and `find` returns the page for a path. */
 export function start(render, find) {
   draw = render;
   state.find = find;
@@ -86,7 +86,7 @@ export async function refresh() {
   const source = state.page.source?.(state.params, state.query);
   const asked = [ask("/api/v1/cluster", { signal }), source ? ask(source, { signal }) : null];
   const [cluster, own] = await Promise.allSettled(asked);
-  // Another page was opened, or something was asked for meanwhile.
+  // A newer refresh has started in the meantime, so this response is stale.
   if (mine !== turn) return;
   if (cluster.status === "fulfilled") {
     state.cluster = cluster.value;
@@ -107,5 +107,5 @@ export async function refresh() {
   timer = setTimeout(refresh, EVERY_MS);
 }
 
-/** The time of the node: a browser's clock may be wrong. */
+/** The node's current time, because the browser's clock may be wrong. */
 export const now = () => Date.now() + (state.ahead_ms ?? 0);

@@ -1,4 +1,4 @@
-// All topics, and one of them: its records, partitions, groups and settings.
+// The list of topics, and the page of one topic with its records, partitions, groups and settings.
 
 import { ask, count, html } from "./ui.js";
 import { go, redraw, state } from "./state.js";
@@ -64,12 +64,12 @@ export const topics = {
     const columns = [
       ...TOPIC_COLUMNS,
       { title: "Partitions", number: true, wide: 1, cell: (row) => count(row.partitions) },
-      { title: "Copies", number: true, wide: 2, cell: (row) => row.replication },
+      { title: "Replicas", number: true, wide: 2, cell: (row) => row.replication },
     ];
     return html`
       <h1>Topics</h1>
-      <${List} kind="topics" columns=${columns} rowKey=${(row) => row.topic_id} empty="No topic has this name."
-        sorts=${[["name", "by name"], ["rate", "busiest"], ["partitions", "largest"]]}>
+      <${List} kind="topics" columns=${columns} rowKey=${(row) => row.topic_id} empty="No matching topics."
+        sorts=${[["name", "by name"], ["rate", "by rate"], ["partitions", "by partitions"]]}>
         ${document.allows.changes && html`<button onClick=${() => open("create")}>New topic …</button>`}
       <//>`;
   },
@@ -81,29 +81,29 @@ const PARTITION_COLUMNS = [
   { title: "Partition", cell: (row) => row.partition },
   { title: "Leader", cell: (row) => (row.leader === null ? html`<span class="bad"><i aria-hidden="true">■</i> none</span>` : html`<a href=${`/nodes/${row.leader}`}>node ${row.leader}</a>`) },
   {
-    title: "Copies on", wide: 1,
+    title: "Replicas", wide: 1,
     cell: (row) => row.replicas.map((id, place) => {
       const isAlive = row.alive_replicas.includes(id);
       return html`${place > 0 && ", "}<span class=${isAlive ? "" : "bad"}>${id}${isAlive ? "" : " (out of sync)"}</span>`;
     }),
   },
-  { title: "First offset", number: true, wide: 1, cell: (row) => known(row.log_start_offset) },
-  { title: "End", number: true, cell: (row) => known(row.high_watermark) },
+  { title: "Start offset", number: true, wide: 1, cell: (row) => known(row.log_start_offset) },
+  { title: "End offset", number: true, cell: (row) => known(row.high_watermark) },
 ];
 
 const Partitions = ({ topic }) => html`
   <section class="card"><${Table} id="partitions" columns=${PARTITION_COLUMNS} rows=${topic.partitions} rowKey=${(row) => row.partition} /></section>`;
 
 const Groups = ({ groups }) => html`
-  <section class="card"><${Table} id="readers" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} empty="No group reads this topic." /></section>`;
+  <section class="card"><${Table} id="readers" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} empty="No consumer group reads this topic." /></section>`;
 
 function Settings({ topic, allows }) {
   const settings = Object.entries(topic.configs);
   return html`
     <section class="card">
-      ${settings.length === 0 ? html`<p class="quiet">Every setting has its default.</p>`
+      ${settings.length === 0 ? html`<p class="quiet">All settings have their default values. To list the defaults, run <code>floe topic create --help</code>.</p>`
         : html`<${Table} id="settings" rows=${settings} rowKey=${([key]) => key} columns=${[
-          { title: "Setting that differs", cell: ([key]) => key },
+          { title: "Overridden setting", cell: ([key]) => key },
           { title: "Value", cell: ([, value]) => marks(value) },
         ]} />`}
       ${allows.changes && html`
@@ -142,10 +142,10 @@ export const topic = {
         <${Facts} of=${[
           ["Records", known(document.records)],
           ["Partitions", count(topic.partitions.length)],
-          ["Copies of each", topic.replication],
+          ["Replication factor", topic.replication],
           ["Groups", count(groups.length)],
         ]} />
-        <${Chart} points=${document.history} value=${rate(document.records_per_s)} label="New records" />
+        <${Chart} points=${document.history} value=${rate(document.records_per_s)} label="Produce rate" />
       </div>
       <nav class="tabs" aria-label="About this topic">
         ${tabs.map(([key, title]) => html`<a href=${topicLink(params[0]) + (key ? `?tab=${key}` : "")} aria-current=${key === tab ? "page" : null}>${title}</a>`)}
@@ -154,6 +154,6 @@ export const topic = {
       ${tab === "partitions" && html`<${Partitions} topic=${topic} />`}
       ${tab === "groups" && html`<${Groups} groups=${groups} />`}
       ${tab === "settings" && html`<${Settings} topic=${topic} allows=${allows} />`}
-      ${!allows.records && html`<p class="quiet">This node shows no records: http.records is off.</p>`}`;
+      ${!allows.records && html`<p class="quiet">Viewing records is disabled on this node. Set http.records to true to enable it.</p>`}`;
   },
 };

@@ -1,4 +1,4 @@
-//! The JSON API: which path is answered by what, and what all its documents share.
+//! Routes the requests of the JSON API, and adds the fields that all its documents share.
 
 mod cluster;
 mod groups;
@@ -22,7 +22,7 @@ use crate::query::parameter;
 use crate::refusal::Refusal;
 use crate::{ConsoleOptions, search};
 
-/// Record streams at a time.
+/// The maximum number of concurrent record streams.
 const STREAMS_MAX: usize = 64;
 
 /// Every path, as `GET /api/v1` lists them.
@@ -54,7 +54,7 @@ pub(crate) struct Api {
     pub(crate) options: ConsoleOptions,
     pub(crate) looker: Arc<Looker>,
     pub(crate) pieces: OnceCell<PieceReader>,
-    /// Searches at a time: they read much.
+    /// Limits concurrent searches, because they read a lot of data.
     pub(crate) searches: Semaphore,
     pub(crate) streams: Arc<Semaphore>,
     pub(crate) stop: CancellationToken,
@@ -65,7 +65,7 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    /// Starts the task that looks at the cluster when a viewer asks. It logs in as that viewer.
+    /// Starts the task that polls the cluster for a viewer, with that viewer's credentials.
     pub(crate) fn start(
         broker: &Broker,
         options: ConsoleOptions,
@@ -99,18 +99,18 @@ impl Api {
         api
     }
 
-    /// Starts a task that ends with the console.
+    /// Starts a task that stops when the console shuts down.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         let task = async move {
-            // Stopping in the middle is what the caller agreed to.
+            // Callers accept that the task can be cancelled at any point.
             let _finished = stop.run_until_cancelled(task).await;
         };
         // The tracker joins it.
         drop(self.looker.env.spawn.task(self.tasks.track_future(task)));
     }
 
-    /// The answer to `path`, which stands behind `/api/v1`.
+    /// Handles a request. `path` is the part after `/api/v1`.
     pub(crate) async fn answer(&self, request: &Request, path: &[&str]) -> Result<Answer, Refusal> {
         if !request.is_question() {
             self.check_changes()?;
@@ -147,7 +147,7 @@ impl Api {
         match self.options.records {
             true => Ok(()),
             false => {
-                let error = "this node shows no records";
+                let error = "viewing records is disabled on this node";
                 let refusal = Refusal::new(StatusCode::FORBIDDEN, "records_off", error);
                 Err(refusal.next("floe serve --set http.records=true"))
             }
@@ -158,7 +158,7 @@ impl Api {
         match self.options.changes {
             true => Ok(()),
             false => {
-                let error = "this node takes no changes over HTTP";
+                let error = "changes over HTTP are disabled on this node";
                 let refusal = Refusal::new(StatusCode::FORBIDDEN, "changes_off", error);
                 Err(refusal.next("floe serve --set http.changes=true"))
             }
@@ -169,7 +169,7 @@ impl Api {
         self.looker.look().await.map_err(|error| match error {
             Some(error) => Refusal::from(error),
             None => {
-                let error = "the cluster has not answered yet: ask again in a moment";
+                let error = "the cluster has not answered yet; try again in a moment";
                 Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error)
             }
         })
@@ -179,7 +179,7 @@ impl Api {
         self.looker.admin().await.map_err(Refusal::from)
     }
 
-    /// Pairs of a time, ms since the epoch, and a figure.
+    /// Converts chart points to pairs of epoch milliseconds and a rounded value.
     fn chart(&self, points: impl Iterator<Item = (Duration, f64)>) -> Vec<(i64, f64)> {
         let (now, now_ms) = (self.looker.env.clock.now(), self.looker.env.clock.wall_ms());
         let ago_ms = |at: Duration| i64::try_from(now.saturating_sub(at).as_millis()).unwrap_or(0);
@@ -188,7 +188,7 @@ impl Api {
         points.collect()
     }
 
-    /// `value` with what every document has: the time of this node, and how old the figures are.
+    /// Adds the common fields to `value`: this node's time, the snapshot's time, and what the console allows.
     fn document(&self, look: &Look, mut value: Value) -> Document {
         if let Value::Object(fields) = &mut value {
             let now_ms = self.looker.env.clock.wall_ms();

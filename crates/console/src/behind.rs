@@ -1,62 +1,62 @@
-//! How far a group is behind, and whether that grows: pure, from what one look after the other saw.
+//! Classifies a consumer group's lag and its trend from successive snapshots. It does no I/O.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use serde::Serialize;
 
-/// A group whose oldest unread record is younger keeps up: members commit about once a second.
+/// A group keeps up if its oldest unread record is at most this old. Members commit about once per second.
 const SOON_MS: i64 = 10_000;
-/// A position that has not moved for so long, while records wait, stands still.
+/// A group is stalled if it has unread records and its committed offset has not changed for this long.
 pub(crate) const STILL_AFTER: Duration = Duration::from_secs(60);
-/// Time over which growth is judged, and the least that tells anything.
+/// The longest and shortest period over which the trend is computed.
 const TREND: Duration = Duration::from_secs(30);
 const TREND_MIN: Duration = Duration::from_secs(4);
 
-/// How a group keeps up, in a word.
+/// The trend of a group's lag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Pace {
-    /// It reads records soon after they come.
+    /// The group reads records soon after they are produced.
     KeepsUp,
-    /// It is behind by less and less.
+    /// The lag is shrinking.
     CatchesUp,
-    /// It is behind by more and more.
+    /// The lag is growing.
     FallsBehind,
-    /// Records wait somewhere, and the position has not moved for a minute.
+    /// A partition has unread records, and its committed offset has not changed for a minute.
     StandsStill,
-    /// It is behind, by about as much as before or for all that is known yet.
+    /// The group lags, and the lag is steady or its trend is not known yet.
     Behind,
-    /// Somebody who must be asked does not answer.
+    /// A node that is needed to compute the lag is unreachable.
     Unknown,
 }
 
-/// How far behind a group is.
+/// The lag of a consumer group.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct GroupLag {
     /// In records.
     pub(crate) lag: Option<i64>,
     /// Age of the oldest unread record.
     pub(crate) lag_ms: Option<i64>,
-    /// The word for it.
+    /// The trend.
     pub(crate) pace: Pace,
-    /// When it will have caught up, if it goes on like this.
+    /// The estimated time until the group catches up at its current rate.
     pub(crate) caught_up_in_ms: Option<i64>,
     /// Why a figure is not known.
     pub(crate) unknown: Option<String>,
 }
 
-/// What one look saw.
+/// A group's lag in one snapshot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Point {
     /// Records behind.
     pub(crate) lag: i64,
-    /// Age of the oldest unread record, if it was told.
+    /// The age of the oldest unread record, if known.
     pub(crate) lag_ms: Option<i64>,
 }
 
 impl GroupLag {
-    /// Nobody can tell, because of `why`.
+    /// A lag that is unknown for the reason `why`.
     pub(crate) fn unknown(why: String) -> Self {
         Self {
             lag: None,
@@ -67,10 +67,10 @@ impl GroupLag {
         }
     }
 
-    /// From the looks so far, the newest last.
+    /// Computes the lag and its trend from `points`, which are ordered oldest first.
     pub(crate) fn of(points: &VecDeque<(Duration, Point)>, stands_still: bool) -> Self {
         let Some(&(at, now)) = points.back() else {
-            return Self::unknown("nobody has looked yet".to_owned());
+            return Self::unknown("no measurement is available yet".to_owned());
         };
         let (pace, caught_up_in_ms) = match now.lag_ms {
             _ if now.lag == 0 => (Pace::KeepsUp, None),

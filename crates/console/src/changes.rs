@@ -1,4 +1,4 @@
-//! Changes over HTTP: topics, records and positions of groups. A preview only says what would happen.
+//! Handles the API requests that change topics, records and group offsets. A preview only reports the effect.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::query::parameter;
 use crate::refusal::Refusal;
 use crate::{Place, find_offsets};
 
-/// For work that the cluster has to do.
+/// The timeout for requests that change the cluster.
 const WORK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A topic to make.
@@ -38,12 +38,12 @@ struct NewTopic {
 struct TopicChange {
     partitions: Option<u32>,
     replication: Option<u32>,
-    /// `null` puts a setting back to its default.
+    /// A `null` value resets a setting to its default.
     #[serde(default)]
     configs: BTreeMap<String, Option<String>>,
 }
 
-/// A record to send: a new one, or an old one again.
+/// A record to produce: either a new one, or a copy of an existing one.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NewRecord {
@@ -69,7 +69,7 @@ struct RecordPlace {
     offset: i64,
 }
 
-/// Records to delete from the beginning of a partition, or of all.
+/// A request to delete the oldest records of one partition or of all partitions.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TrimTo {
@@ -79,7 +79,7 @@ struct TrimTo {
     preview: bool,
 }
 
-/// Positions to move.
+/// A request to reset a group's offsets.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Seek {
@@ -92,7 +92,7 @@ struct Seek {
 }
 
 impl Api {
-    /// Makes the change that `path` and the body describe.
+    /// Applies the change that `path` and the request body describe.
     pub(crate) async fn change(
         &self,
         request: &Request,
@@ -127,7 +127,7 @@ impl Api {
                 json!({ "moves": admin.elect_leaders(everywhere).await? })
             }
             (method, _) => {
-                let error = format!("nothing to {method} at /api/v1/{}", path.join("/"));
+                let error = format!("{method} is not allowed for /api/v1/{}", path.join("/"));
                 let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "not_allowed", error);
                 return Err(match path {
                     [] => no_such_path(path),
@@ -180,7 +180,7 @@ impl Api {
     async fn seek(&self, admin: &Admin, seek: &Seek) -> Result<Value, Refusal> {
         let group = match admin.describe_group(seek.group.as_str()).await {
             Ok(group) => Some(group),
-            // A group that does not exist is made, so that its first member begins there.
+            // A missing group is created, so that its first member starts at these offsets.
             Err(error) if error.kind() == floe_client::ErrorKind::NotFound => None,
             Err(error) => return Err(error.into()),
         };
@@ -222,7 +222,7 @@ impl Api {
         }))
     }
 
-    /// The offset of `to` in the partitions that are meant: the nearest one that each of them has.
+    /// Resolves `to` to an offset in each selected partition, clamped to the partition's log.
     async fn targets(
         &self,
         admin: &Admin,
@@ -276,7 +276,7 @@ fn header(header: NewHeader) -> Header {
     }
 }
 
-/// The same record, to be sent now. It goes where its key belongs, or where it was without one.
+/// Copies a record for resending. It is partitioned by its key, or keeps its partition if it has no key.
 fn again(message: Message) -> Record {
     let partition = message.key.is_none().then_some(message.partition);
     Record {

@@ -1,4 +1,4 @@
-//! Where a list of records goes on: an offset for each partition that has more.
+//! The paging cursor of a record list: the next offset of each partition that has more records.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,7 +32,7 @@ impl FromStr for Cursor {
         let places: Option<_> = text.split('-').map(place).collect();
         places
             .map(Self)
-            .ok_or("pass 'next' of the answer before as it is")
+            .ok_or("invalid cursor; pass the 'next' value of the previous response unchanged")
     }
 }
 

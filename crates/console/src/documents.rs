@@ -1,7 +1,8 @@
-//! What programs are told of the cluster: the JSON of `floe ... -o json` and of the HTTP API.
+//! The JSON documents of `floe ... -o json` and of the HTTP API.
 //!
-//! Invariant: fields are only ever added, and none changes its meaning. An unknown figure is `null`,
-//! never 0.
+//! Invariants:
+//! - Fields are only added. No field is removed or changes its meaning.
+//! - An unknown value is `null`, never 0.
 
 mod cluster;
 mod diagnosis;

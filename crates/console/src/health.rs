@@ -1,4 +1,4 @@
-//! The health of this node: for probes, service managers and Prometheus.
+//! This node's health endpoints for probes, service managers and Prometheus.
 
 use floe_access::Asker;
 use floe_broker::{AuditedChange, Broker};
@@ -8,7 +8,7 @@ use serde_json::json;
 /// Content type of the text that Prometheus scrapes.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// The answer to one request; without the reasons where somebody asks who may not know them.
+/// Handles a health request. `tells_reasons` is false if the client may not see why the node is not ready.
 pub(crate) async fn answer(
     method: &Method,
     path: &str,
@@ -33,7 +33,7 @@ pub(crate) async fn answer(
     }
 }
 
-/// 200 while the event loop turns and the store works.
+/// Returns 200 while the event loop is responsive and the store has not failed.
 fn livez(broker: &Broker) -> Document {
     let alive = broker.is_alive();
     let status = if alive {
@@ -44,7 +44,7 @@ fn livez(broker: &Broker) -> Document {
     Document::json(status, &json!({ "alive": alive }))
 }
 
-/// 200 when the node should get traffic, else 503 and why not.
+/// Returns 200 if the node should receive traffic, and otherwise 503 with the reasons.
 fn readyz(broker: &Broker, tells_reasons: bool) -> Document {
     let reasons = broker.readiness();
     let ready = reasons.is_empty();
@@ -62,7 +62,8 @@ fn readyz(broker: &Broker, tells_reasons: bool) -> Document {
     )
 }
 
-/// 200 when the node may stop now, else 503 and why not. If a principal claims the turn, no other node may meanwhile.
+/// Returns 200 if the node can stop safely now, and otherwise 503 with the reasons. With `claimed_by`, the
+/// node also reserves its turn, so that no other node gets a 200 in the meantime.
 async fn stopz(broker: &Broker, claimed_by: Option<&Asker>) -> Document {
     let node = format!("node {}", broker.node_id());
     let claim = claimed_by.map(|asker| AuditedChange::begin(asker, "stop_node", node));

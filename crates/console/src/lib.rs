@@ -1,10 +1,13 @@
-//! What a node shows over HTTP: its own health, and the whole cluster to people and to programs.
+//! A node's HTTP interface: health endpoints, metrics, the web console and its JSON API.
 //!
-//! Health and metrics are the broker's own words. Everything else is asked as any client asks, in one
-//! [`look`] that all viewers share, and shown as the [`documents`] that `floe ... -o json` prints.
-//! Invariants: a figure that nobody can tell is `null`, never 0; nothing changes where
-//! [`ConsoleOptions`] does not allow it; when nobody looks, nothing is asked. `docs/http.md` describes
-//! the paths.
+//! Health and metrics come directly from the broker. All other data is fetched with the native client, cached
+//! as a snapshot of the cluster, and returned as the same [`documents`] that `floe ... -o json` prints.
+//! `docs/http.md` describes the routes.
+//!
+//! Invariants:
+//! - An unknown value is `null`, never 0.
+//! - No change is made unless [`ConsoleOptions`] allows it.
+//! - The cluster is polled only while the console is in use.
 
 mod api;
 mod audit;

@@ -1,6 +1,7 @@
-//! Records as they come, for a browser's `EventSource`.
+//! Streams new records to a browser as server-sent events.
 //!
-//! A busy topic would freeze a page, so a stream shows some records a second and counts the others.
+//! A busy topic would freeze the page, so a stream sends a limited number of records per second and counts
+//! the rest.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,26 +16,27 @@ use crate::api::Api;
 use crate::cursor::Cursor;
 use crate::records::{Question, shown};
 
-/// Records that a stream shows in a second.
+/// The maximum number of records that a stream sends per second.
 const RECORDS_PER_S: usize = 50;
 const SECOND: Duration = Duration::from_secs(1);
-/// Events that wait for a slow browser.
+/// The number of events buffered for a slow browser.
 const QUEUE: usize = 64;
-/// Memory of one stream for records read ahead.
+/// The prefetch buffer of one stream.
 const PREFETCH_BYTES: usize = 4 << 20;
 
 impl Api {
-    /// `GET topics/T/records` of an `EventSource`. It always begins; a refusal is an event `end`.
+    /// Handles `GET topics/T/records` from an `EventSource`. The stream always starts, and reports errors as
+    /// an `end` event.
     pub(crate) async fn live(&self, request: &Request, topic: &str) -> Answer {
         let (events, answer) = mpsc::channel(QUEUE);
         let begun = match Arc::clone(&self.streams).try_acquire_owned() {
             Ok(place) => self.begin(request, topic).await.map(|begun| (place, begun)),
-            Err(_) => Err("too many streams are open: close another tab".to_owned()),
+            Err(_) => Err("too many streams are open; close another tab".to_owned()),
         };
         let session_ended = self.session_ended.clone();
         match begun {
             Err(reason) => {
-                // There is room for one event.
+                // The channel is empty, so this send cannot fail.
                 drop(events.try_send(end(&reason)));
             }
             Ok((place, (question, consumer))) => self.spawn(async move {
@@ -77,7 +79,7 @@ async fn consumer(client: &Client, question: &Question, after: &Cursor) -> Resul
     reader.build().await
 }
 
-/// Sends records until the reading ends; answers why.
+/// Streams records until the consumer ends or fails, and returns the reason.
 async fn show(question: &Question, mut consumer: Consumer, events: &mpsc::Sender<Event>) -> String {
     let mut tick = tokio::time::interval(SECOND);
     let (mut sent, mut skipped) = (0, 0_u64);
@@ -107,7 +109,7 @@ async fn show(question: &Question, mut consumer: Consumer, events: &mpsc::Sender
     }
 }
 
-/// Its id is where a browser that lost its connection goes on.
+/// Builds a record event. Its id is a cursor from which the browser resumes after a reconnect.
 fn record(message: &Message, consumer: &Consumer) -> Event {
     let places = consumer.assignment().into_iter();
     let places = places.filter_map(|place| Some((place.partition, consumer.position(&place)?)));

@@ -1,7 +1,8 @@
-//! One look at the whole cluster, which all viewers share.
+//! Polls the cluster and keeps the latest snapshot, which all requests of one principal share.
 //!
-//! A task asks again and again while somebody looks, and nothing when nobody does. So ten viewers cost what
-//! one does, and a large cluster is looked at less often. What cannot be told is unknown, with the reason.
+//! The poller runs only while the console is in use, so ten viewers cost the same as one and an unused
+//! console costs nothing. Large clusters are polled less often. A value that cannot be fetched is reported as
+//! unknown, with the reason.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -21,54 +22,55 @@ use crate::behind::{GroupLag, Point};
 use crate::documents::{Diagnosis, NodeRow, Summary};
 use crate::memory::Memory;
 
-/// Between two looks: a millisecond for each partition and position, within these.
+/// The bounds of the poll interval, which is one millisecond per partition and group position.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// After this long without a request nobody looks any more.
+/// Polling stops after this time without a request.
 const LEFT_AFTER: Duration = Duration::from_secs(30);
-/// An older look is not shown when a newer one can be had.
+/// A request waits for a new snapshot if the latest one is older than this.
 const STALE_AFTER: Duration = Duration::from_secs(15);
-/// How long a request waits for a look.
+/// How long a request waits for a new snapshot.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
-/// For each question to one node.
+/// The timeout for each request to a node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Times of records that one look asks of one node; the largest lags come first.
+/// The maximum number of record timestamps requested from one node per poll. The largest lags come first.
 const TIMES_MAX: usize = 1000;
-/// How long a group is missed before it counts as deleted: its coordinator may have moved.
+/// How long a missing group is still shown before it counts as deleted, because its coordinator may be
+/// moving.
 const MISSED_FOR: Duration = Duration::from_secs(6);
-/// Without members and without a commit for so long, nobody uses a group.
+/// A group counts as unused after this time without members or commits.
 const UNUSED_AFTER_MS: i64 = 24 * 3600 * 1000;
 
-/// The cluster as it was seen at one time.
+/// The state of the cluster at one poll.
 pub(crate) struct Look {
     /// When, ms since the epoch.
     pub(crate) at_ms: i64,
     pub(crate) cluster: ClusterInfo,
     pub(crate) nodes: Vec<NodeRow>,
-    /// Empty where the controller did not answer.
+    /// Empty if the controller did not answer.
     pub(crate) states: Vec<NodeState>,
     pub(crate) diagnosis: Diagnosis,
     pub(crate) summary: Summary,
     /// By name.
     pub(crate) topics: Vec<TopicInfo>,
-    /// Where partitions end, as far as somebody told.
+    /// The end offsets of the partitions for which they are known.
     pub(crate) ends: HashMap<PartitionKey, i64>,
-    /// Records a second, as far as they are known.
+    /// Records per second, for the topics whose rate is known.
     pub(crate) rates: HashMap<TopicId, f64>,
     /// By name.
     pub(crate) groups: Vec<GroupLook>,
-    /// Why groups may be missing, if any are.
+    /// The reason why the list of groups may be incomplete.
     pub(crate) groups_missing: Option<String>,
 }
 
-/// A group as it was seen.
+/// The state of a consumer group at one poll.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupLook {
     pub(crate) group: GroupName,
     pub(crate) phase: GroupPhase,
     pub(crate) members: u32,
     pub(crate) behind: GroupLag,
-    /// How far it is behind in each topic: records, and the age of the oldest unread one.
+    /// The group's lag in each topic, in records and as the age of the oldest unread record.
     pub(crate) topics: BTreeMap<TopicId, (Option<i64>, Option<i64>)>,
     /// Whether nobody uses it any more.
     pub(crate) is_unused: bool,
@@ -84,7 +86,7 @@ impl Look {
     }
 }
 
-/// What came of the newest look.
+/// The result of the latest poll.
 #[derive(Clone, Default)]
 struct LatestLook {
     look: Option<Arc<Look>>,
@@ -92,7 +94,7 @@ struct LatestLook {
     failure: Option<Error>,
 }
 
-/// Looks at the cluster while somebody asks for it.
+/// Polls the cluster while the console is in use.
 pub(crate) struct Looker {
     pub(crate) env: Env,
     broker: Broker,
@@ -101,7 +103,7 @@ pub(crate) struct Looker {
     builder: ClientBuilder,
     client: OnceCell<Client>,
     latest: watch::Sender<LatestLook>,
-    /// When somebody asked last, and since when a look must be newer. Held for one look at them.
+    /// The time of the last request, and the earliest time at which a usable snapshot may have been started.
     wanted: Mutex<(Duration, Duration)>,
     wake: Notify,
     /// Whether the viewer may describe the cluster, and the version of the ACLs for which that is known.
@@ -130,19 +132,20 @@ impl Looker {
         }
     }
 
-    /// The client, connected when somebody first asks.
+    /// The native client, which connects on first use.
     pub(crate) async fn client(&self) -> Result<&Client, Error> {
         let builder = self.builder.clone().from_env(self.env.clone());
         let connect = || builder.connect(&self.client_addr);
         self.client.get_or_try_init(connect).await
     }
 
-    /// Administration, for questions.
+    /// An admin client with the timeout for read-only requests.
     pub(crate) async fn admin(&self) -> Result<Admin, Error> {
         Ok(self.client().await?.admin().timeout(LOOK_TIMEOUT))
     }
 
-    /// The newest look. Waits for one if nobody has looked for a while; shows an old one if none comes.
+    /// The latest snapshot. If it is stale, waits for a new one, and falls back to the stale one after a
+    /// timeout.
     pub(crate) async fn look(&self) -> Result<Arc<Look>, Option<Error>> {
         let now = self.env.clock.now();
         let since = {
@@ -160,13 +163,13 @@ impl Looker {
         look.ok_or(failure)
     }
 
-    /// Something was changed: what is shown from now on must have seen it.
+    /// Marks the current snapshot as stale, so that later requests see the effect of a change.
     pub(crate) fn expire(&self) {
         self.wanted.lock().1 = self.env.clock.now();
         self.wake.notify_one();
     }
 
-    /// Looks again and again while somebody asks. Runs until it is dropped.
+    /// Polls repeatedly while requests arrive. Runs until it is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             let begun = self.env.clock.now();
@@ -186,7 +189,7 @@ impl Looker {
                         latest.failure = None;
                     }
                     Err(error) => {
-                        tracing::debug!(%error, "the console cannot look at the cluster");
+                        tracing::debug!(%error, "the console cannot poll the cluster");
                         latest.failure = Some(error);
                     }
                 }
@@ -207,7 +210,7 @@ impl Looker {
             .filter(|node| node.alive)
             .cloned()
             .collect();
-        // Read positions before ends: ends only grow, so no lag comes out negative.
+        // Read committed offsets before end offsets. End offsets only grow, so the lag cannot be negative.
         let reading = async {
             let positions = ask_positions(&admin, &cluster, &alive).await;
             let topics = admin.topics().await?;
@@ -291,7 +294,7 @@ impl Looker {
         is_allowed
     }
 
-    /// What a command needs at its end to mean this cluster.
+    /// The `--server` flag to append to suggested commands, unless the default applies.
     fn here(&self, cluster: &ClusterInfo) -> String {
         let own = cluster
             .nodes
@@ -303,7 +306,7 @@ impl Looker {
         }
     }
 
-    /// Learns when the oldest unread records were made, unless it is known already.
+    /// Fetches the timestamp of each group's oldest unread record, unless it is already cached.
     async fn ask_times(
         &self,
         admin: &Admin,
@@ -337,7 +340,7 @@ impl Looker {
             let places = places.into_iter().take(TIMES_MAX);
             let places: Vec<_> = places.map(|(_, key, offset)| (key, offset)).collect();
             let times = admin.record_times(addr, &places).await.unwrap_or_default();
-            // Two groups may stand at two places of one partition: the answers keep the order.
+            // Match by position, because two groups can have different offsets in the same partition.
             places.into_iter().zip(times)
         });
         let told = futures::future::join_all(asked).await;
@@ -350,12 +353,12 @@ impl Looker {
     }
 }
 
-/// Where groups are, as far as their coordinators told.
+/// The committed offsets of the groups whose coordinators answered.
 struct Positions {
     told: Vec<GroupPositions>,
-    /// Groups of nodes of older builds, which tell no positions.
+    /// Groups whose coordinators run an older build that cannot report offsets.
     listed: Vec<GroupListing>,
-    /// Nodes that should have answered, and why they did not.
+    /// The coordinators that did not answer, with the reason.
     silent: BTreeMap<Option<NodeId>, &'static str>,
 }
 
@@ -364,7 +367,7 @@ impl Positions {
         let (node, why) = self.silent.iter().next()?;
         Some(match node {
             Some(node) => format!("node {node}, which coordinates some of them, {why}"),
-            None => "some of them have no coordinator at the moment".to_owned(),
+            None => "some of them currently have no coordinator".to_owned(),
         })
     }
 }
@@ -390,11 +393,11 @@ async fn ask_positions(admin: &Admin, cluster: &ClusterInfo, alive: &[NodeInfo])
             Some(Ok(told)) => positions.told.extend(told),
             Some(Err(error)) if error.kind() == ErrorKind::Incompatible => {
                 has_older = true;
-                let why = "runs an older build, which cannot tell";
+                let why = "runs an older build that cannot report offsets";
                 positions.silent.insert(coordinator, why);
             }
             Some(Err(_)) | None => {
-                positions.silent.insert(coordinator, "does not answer");
+                positions.silent.insert(coordinator, "is unreachable");
             }
         }
     }
@@ -420,7 +423,7 @@ async fn all_positions(admin: &Admin, addr: &str) -> Result<Vec<GroupPositions>,
     }
 }
 
-/// The address of the node that leads each partition, where it is alive.
+/// The address of each partition's leader, if the leader is reachable.
 fn leaders<'a>(alive: &'a [NodeInfo], topics: &[TopicInfo]) -> HashMap<PartitionKey, &'a str> {
     let addrs: HashMap<_, _> = alive
         .iter()
@@ -440,7 +443,8 @@ fn leaders<'a>(alive: &'a [NodeInfo], topics: &[TopicInfo]) -> HashMap<Partition
     led.collect()
 }
 
-/// Where partitions end. Leaders are asked about those of which the node that answered has no replica.
+/// The end offset of each partition. The leader is queried if the node that described the topic has no
+/// replica.
 pub(crate) async fn ask_ends(
     admin: &Admin,
     alive: &[NodeInfo],
@@ -475,7 +479,7 @@ pub(crate) async fn ask_ends(
     ends
 }
 
-/// All records that topics ever had, without the topics that have a partition whose end is unknown.
+/// The sum of each topic's end offsets. A topic is omitted if any of its end offsets is unknown.
 fn sums(topics: &[TopicInfo], ends: &HashMap<PartitionKey, i64>) -> HashMap<TopicId, i64> {
     let sum = |topic: &TopicInfo| {
         let ends = topic.partitions.iter().map(|info| {
@@ -490,7 +494,7 @@ fn sums(topics: &[TopicInfo], ends: &HashMap<PartitionKey, i64>) -> HashMap<Topi
     topics.iter().filter_map(sum).collect()
 }
 
-/// What a look needs to judge groups.
+/// The data of one poll that is needed to compute the lag of groups.
 struct Scene<'a> {
     begun: Duration,
     at_ms: i64,
@@ -510,7 +514,7 @@ impl Scene<'_> {
                 phase,
                 members,
             } = listed;
-            let why = "its coordinator runs an older build, which cannot tell positions";
+            let why = "its coordinator runs an older build that cannot report offsets";
             let unknown = GroupLook {
                 group: group.clone(),
                 phase,
@@ -532,7 +536,7 @@ impl Scene<'_> {
                 && (someone_is_silent || missed_for < MISSED_FOR)
             {
                 let mut missed = last.clone();
-                let why = "its coordinator does not answer";
+                let why = "its coordinator is unreachable";
                 missed.behind = GroupLag::unknown(why.to_owned());
                 for (lag, lag_ms) in missed.topics.values_mut() {
                     (*lag, *lag_ms) = (None, None);
@@ -557,14 +561,14 @@ impl Scene<'_> {
         let (mut stands_still, mut unknown) = (false, None);
         for stored in &told.offsets {
             let key = stored.key;
-            // A topic that was deleted: its offsets go soon.
+            // The topic was deleted, and its committed offsets will be removed soon.
             let Some(topic) = self.topics.get(&key.topic_id) else {
                 continue;
             };
             let sum = topics.entry(key.topic_id).or_insert((Some(0), Some(0)));
             let Some(&end) = self.ends.get(&key) else {
                 unknown = Some(format!(
-                    "nobody tells where partition {} of {} ends",
+                    "the end offset of partition {} of {} is not available",
                     key.partition, topic.name
                 ));
                 *sum = (None, None);
@@ -592,7 +596,7 @@ impl Scene<'_> {
         let lag_ms = lag_ms.map(|ages| ages.into_iter().max().unwrap_or(0));
         let behind = match lag {
             _ if topics.is_empty() && told.members > 0 => {
-                GroupLag::unknown("it has committed nothing yet".to_owned())
+                GroupLag::unknown("it has not committed an offset yet".to_owned())
             }
             Some(lag) => {
                 past.points.push(self.begun, Point { lag, lag_ms });

@@ -1,5 +1,4 @@
-//! What former looks saw, as far as it tells something today: rates, growth, and positions that stand
-//! still. Fifteen minutes of it.
+//! Keeps fifteen minutes of history from past snapshots, to compute rates, lag trends and stalled groups.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
@@ -9,26 +8,26 @@ use floe_client::{GroupName, Offset, PartitionKey, TopicId};
 use crate::behind::{Point, STILL_AFTER};
 use crate::look::GroupLook;
 
-/// What stands in charts.
+/// The period that charts cover.
 const HISTORY: Duration = Duration::from_secs(15 * 60);
 /// Between two points of a chart.
 const STEP: Duration = Duration::from_secs(10);
-/// Every look of this time is kept: rates and trends are made of them.
+/// Every snapshot of this period is kept, to compute rates and trends.
 const RECENT: Duration = Duration::from_secs(35);
-/// The least time over which a rate is made.
+/// The shortest period over which a rate is computed.
 const RATE_MIN: Duration = Duration::from_secs(4);
 
 /// All of it.
 #[derive(Default)]
 pub(crate) struct Memory {
-    /// Records that each topic ever had.
+    /// The sum of each topic's end offsets.
     topics: Timeline<HashMap<TopicId, i64>>,
     pub(crate) groups: HashMap<GroupName, GroupPast>,
-    /// When the oldest unread records were made. A record's time never changes.
+    /// The timestamps of the groups' oldest unread records. They can be cached because they never change.
     pub(crate) times: HashMap<(PartitionKey, Offset), i64>,
 }
 
-/// A group in former looks.
+/// The history of one consumer group.
 #[derive(Default)]
 pub(crate) struct GroupPast {
     pub(crate) points: Timeline<Point>,
@@ -37,19 +36,20 @@ pub(crate) struct GroupPast {
     marks: BTreeMap<PartitionKey, Mark>,
 }
 
-/// Where a group was in a partition.
+/// A group's last seen committed offset in one partition.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     offset: Offset,
-    /// Since when it is there.
+    /// When the group reached this offset.
     since: Duration,
-    /// Since when records wait there.
+    /// Since when the partition has had unread records at this offset.
     waits_since: Option<Duration>,
 }
 
 impl GroupPast {
-    /// Notes a position, and tells whether it stands still while records wait. `committed_at` is when the
-    /// group committed last, whatever it was; `oldest_unread` the age of the next record, if it is known.
+    /// Records a committed offset, and returns whether the group is stalled in this partition. `committed_at`
+    /// is the time of the group's last commit to any partition. `oldest_unread` is the age of the next
+    /// record, if known.
     pub(crate) fn stands_still(
         &mut self,
         key: PartitionKey,
@@ -86,7 +86,8 @@ impl GroupPast {
 }
 
 impl Memory {
-    /// Notes where topics end: the sum of all partitions, without the topics that have an unknown one.
+    /// Records the sum of each topic's end offsets, and forgets groups that have not been seen for a long
+    /// time.
     pub(crate) fn note_ends(&mut self, now: Duration, ends: HashMap<TopicId, i64>) {
         self.topics.push(now, ends);
         self.groups
@@ -101,7 +102,7 @@ impl Memory {
         rate_between((*then, *before.get(topic)?), (*now, *ends.get(topic)?))
     }
 
-    /// Records a second in steps of time, oldest first.
+    /// A topic's records per second for each chart interval, oldest first.
     pub(crate) fn rates(&self, topic: &TopicId) -> Vec<(Duration, f64)> {
         let ends = self.topics.history.iter();
         let ends: Vec<_> = ends
@@ -116,14 +117,14 @@ impl Memory {
 
 fn rate_between(then: (Duration, i64), now: (Duration, i64)) -> Option<f64> {
     let seconds = now.0.saturating_sub(then.0).as_secs_f64();
-    // A leader that was replaced may know less for a moment.
+    // After a leader change, the reported end offset can briefly be lower than before.
     let records = (now.1 - then.1).max(0);
     #[expect(clippy::cast_precision_loss, reason = "a rate for people")]
     let rate = records as f64 / seconds;
     rate.is_finite().then_some(rate)
 }
 
-/// What looks saw: the recent ones, and one in each step of the history.
+/// A time series that keeps all recent samples, and one sample per chart interval for the longer history.
 pub(crate) struct Timeline<T> {
     pub(crate) recent: VecDeque<(Duration, T)>,
     pub(crate) history: VecDeque<(Duration, T)>,

@@ -1,4 +1,4 @@
-//! Finds places in topics.
+//! Resolves a start position to an offset in each partition of a topic.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use floe_client::{Admin, Error, Offset, PartitionIndex, Start};
 
 use crate::Place;
 
-/// The offset of `place` in every partition; a time after the last record is the end. `Place::Ago` must
-/// have become a time.
+/// The offset of `place` in every partition. A time after the last record maps to the end offset. The caller
+/// must first convert `Place::Ago` to an absolute time.
 ///
 /// # Errors
 /// `NotFound`, `Unavailable`.

@@ -1,22 +1,22 @@
-//! Places in a log as people write them: `start`, `end`, `1234`, `@2026-11-24T05:00:00Z`,
+//! Parses log positions as users write them: `start`, `end`, `1234`, `@2026-11-24T05:00:00Z`,
 //! `@1764000000000` or `@-10m`.
 
 use std::str::FromStr;
 
 use jiff::{Span, SpanRelativeTo, Timestamp};
 
-/// A place in every partition that is read.
+/// A position in a log, which applies to every selected partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The first record that is still there.
+    /// The oldest retained record.
     Start,
     /// Behind the last record.
     End,
     /// This offset.
     Offset(i64),
-    /// The first record with this timestamp, ms since the epoch, or a later one.
+    /// The first record whose timestamp is at or after this time, in milliseconds since the epoch.
     Time(i64),
-    /// The first record not older than this many milliseconds.
+    /// The first record that is at most this many milliseconds old.
     Ago(i64),
 }
 

@@ -1,4 +1,4 @@
-//! Records of a topic: a list from some place on, and one record in full.
+//! The API routes that list a topic's records and return a single record.
 
 use std::collections::BTreeMap;
 
@@ -21,36 +21,36 @@ use crate::refusal::Refusal;
 use crate::search::{Direction, Filter, Search};
 use crate::{Place, find_offsets};
 
-/// Records of an answer, unless told otherwise, and at most.
+/// The default and maximum number of records per response.
 const RECORDS: usize = 50;
 const RECORDS_MAX: usize = 1000;
-/// Bytes of a key or a value that a list shows.
+/// A list truncates keys and values to this many bytes.
 const SHOWN_BYTES: usize = 16 << 10;
 /// Headers that a list shows.
 const SHOWN_HEADERS: usize = 32;
-/// Partitions whose places fit into a request.
+/// The maximum number of partitions, so that the cursor fits into a URL.
 const PARTITIONS_MAX: usize = 500;
-/// For the one batch with a record.
+/// A byte limit so small that a read returns only the batch that contains the record.
 const ONE_BATCH: usize = 1;
 const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// A record in a list: what is too long is cut, and its length told.
+/// A record in a list. Long fields are truncated, and their full length is added.
 #[derive(Serialize)]
 struct ShownRecord<'a> {
     #[serde(flatten)]
     row: RecordRow<'a>,
-    /// Length of a key that is cut.
+    /// The full length of a truncated key.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_bytes: Option<usize>,
-    /// Length of a value that is cut.
+    /// The full length of a truncated value.
     #[serde(skip_serializing_if = "Option::is_none")]
     value_bytes: Option<usize>,
-    /// Number of headers where some are not shown.
+    /// The total number of headers, if some were omitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     headers_total: Option<usize>,
 }
 
-/// A record as a list shows it, in JSON.
+/// Converts a record to its truncated JSON form.
 pub(crate) fn shown(message: &Message) -> serde_json::Value {
     let mut cut = message.clone();
     let key_bytes = shorten(&mut cut.key);
@@ -72,13 +72,14 @@ pub(crate) fn shown(message: &Message) -> serde_json::Value {
     serde_json::to_value(&shown).unwrap_or_default()
 }
 
-/// Cuts bytes that are too long, between two characters if they are text; tells their length then.
+/// Truncates long data, at a character boundary if it is UTF-8. Returns the original length if it was
+/// truncated.
 fn shorten(bytes: &mut Option<Bytes>) -> Option<usize> {
     let whole = bytes.as_mut().filter(|bytes| bytes.len() > SHOWN_BYTES)?;
     let length = whole.len();
     let mut end = SHOWN_BYTES;
     if std::str::from_utf8(whole).is_ok() {
-        // The first byte of a character is none of these.
+        // Step back over UTF-8 continuation bytes.
         while end > 0 && whole[end] & 0xc0 == 0x80 {
             end -= 1;
         }
@@ -87,7 +88,7 @@ fn shorten(bytes: &mut Option<Bytes>) -> Option<usize> {
     Some(length)
 }
 
-/// Which records of a topic are asked for.
+/// The selection of records that a request specifies.
 pub(crate) struct Question {
     pub(crate) topic: TopicName,
     pub(crate) partition_count: u32,
@@ -97,7 +98,7 @@ pub(crate) struct Question {
 }
 
 impl Api {
-    /// Reads what `partition`, `key`, `contains` and `everywhere` say.
+    /// Parses the query parameters `partition`, `key`, `contains` and `everywhere`.
     pub(crate) async fn question(
         &self,
         request: &Request,
@@ -121,7 +122,8 @@ impl Api {
                 };
                 Some(index.ok_or_else(missing)?)
             }
-            // Where the producers of Floe and of Java put it. Others may have put it elsewhere.
+            // Search the partition that Floe's and Java's partitioners choose for this key. Other clients may
+            // differ.
             (None, Some(key)) if request.parameter("everywhere").is_none() => {
                 Some(partition_for_key(key, partition_count))
             }
@@ -132,7 +134,9 @@ impl Api {
             None => (0..partition_count).map(PartitionIndex).collect(),
         };
         if partitions.len() > PARTITIONS_MAX {
-            let error = format!("'{topic}' has {partition_count} partitions: choose one of them");
+            let error = format!(
+                "'{topic}' has {partition_count} partitions, which is too many to list at once; select one"
+            );
             return Err(Refusal::invalid(error));
         }
         Ok(Question {
@@ -149,7 +153,7 @@ impl Api {
         pieces.map_err(|error: floe_client::Error| Refusal::from(error))
     }
 
-    /// `GET topics/T/records`: newest first, or from a place on.
+    /// Handles `GET topics/T/records`: lists the newest records first, or reads forwards from a position.
     pub(crate) async fn records(
         &self,
         request: &Request,
@@ -222,7 +226,8 @@ impl Api {
         ))
     }
 
-    /// `GET topics/T/records/P/OFFSET`: one record in full, or with `?value` its bytes alone.
+    /// Handles `GET topics/T/records/P/OFFSET`: returns one complete record, or only its raw value with
+    /// `?value`.
     pub(crate) async fn record(
         &self,
         request: &Request,
@@ -232,7 +237,7 @@ impl Api {
     ) -> Result<Document, Refusal> {
         let (Ok(partition), Ok(offset)) = (partition.parse(), offset.parse()) else {
             return Err(Refusal::invalid(
-                "a record stands at records/PARTITION/OFFSET",
+                "expected a path of the form records/PARTITION/OFFSET",
             ));
         };
         let message = self.read_one(topic, partition, offset).await?;
@@ -240,7 +245,7 @@ impl Api {
             return Ok(Document::json(StatusCode::OK, &RecordRow::new(&message)));
         }
         let value = message.value.unwrap_or_default();
-        // Never shown in the browser's own page, whatever it holds.
+        // Serve the value as a download, so that the browser never renders it in the console's origin.
         let document = Document::new(StatusCode::OK, "application/octet-stream", value);
         let name = format!("attachment; filename=\"{topic}-{partition}-{offset}\"");
         let name = HeaderValue::try_from(name).map_err(Refusal::invalid)?;
@@ -267,7 +272,8 @@ impl Api {
         found
             .filter(|message| message.offset.0 == offset)
             .ok_or_else(|| {
-                let error = format!("partition {partition} of '{topic}' has no record {offset}");
+                let error =
+                    format!("partition {partition} of '{topic}' has no record at offset {offset}");
                 let next = format!("floe topic describe {topic}");
                 Refusal::new(StatusCode::NOT_FOUND, "not_found", error).next(next)
             })

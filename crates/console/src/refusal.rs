@@ -1,4 +1,4 @@
-//! How a request fails: a status, a word for programs, a sentence, and what to type next.
+//! The API's error response: an HTTP status, a stable code, a message and an optional suggested command.
 
 use std::fmt::{self, Display};
 
@@ -6,7 +6,7 @@ use floe_client::{AccessFault, Error, ErrorKind};
 use floe_web::{Answer, Document, StatusCode};
 use serde_json::json;
 
-/// Why a request is not answered as it wished.
+/// The reason why a request failed.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     status: StatusCode,
@@ -34,7 +34,7 @@ impl Refusal {
         self.status
     }
 
-    /// With the command that helps or shows more.
+    /// Adds a command that fixes the problem or shows details.
     pub(crate) fn next(mut self, command: impl Into<String>) -> Self {
         self.next = Some(command.into());
         self
@@ -60,7 +60,7 @@ impl From<Refusal> for Answer {
     }
 }
 
-/// What the cluster refused or did not answer.
+/// Maps a client error to an HTTP status and code.
 impl From<Error> for Refusal {
     fn from(error: Error) -> Self {
         let (status, code) = match error.kind() {

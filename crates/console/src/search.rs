@@ -1,7 +1,8 @@
-//! Looks for records of a topic in steps: backwards from the newest, or forwards from a place.
+//! Searches a topic's records in bounded steps, backwards from the end or forwards from a position.
 //!
-//! Each partition is read in small strips. Those strips come next that may hold a record
-//! closer than what was found, so that a step's records are in the order of their times across partitions.
+//! Each partition is read in small ranges. The search always continues in those partitions that could still
+//! hold a closer record than the ones found, so that a step returns records in timestamp order across
+//! partitions.
 
 use std::time::Duration;
 
@@ -14,23 +15,23 @@ use memchr::memmem::Finder;
 
 use crate::cursor::Cursor;
 
-/// Searches at a time.
+/// The maximum number of concurrent searches.
 pub(crate) const AT_ONCE: usize = 2;
-/// What one step may read, and how long.
+/// The byte and time limits of one step.
 const STEP_BYTES: usize = 32 << 20;
 const STEP_TIME: Duration = Duration::from_secs(1);
-/// What one strip should have. Producers that share a thread with the search wait for a whole strip.
+/// The target size of one range. It is small because scanning a range blocks producers on the same thread.
 const STRIP_BYTES: usize = 128 << 10;
-/// Records of the first strip backwards when everything counts, and when most records may not.
+/// The number of records in the first backward range, without and with a filter.
 const FIRST_STRIP: i64 = 16;
 const FIRST_STRIP_OF_SEARCH: i64 = 100;
 const STRIP_MAX: i64 = 100_000;
-/// Partitions read side by side, for a page of the newest records and for a search.
+/// The number of partitions that are read concurrently, without and with a filter.
 const PARTITIONS_AT_ONCE: usize = 16;
 const PARTITIONS_AT_ONCE_OF_SEARCH: usize = 1;
-/// A search rests so many times as long as it reads, since producers and readers share its processors.
+/// A search sleeps this many times as long as it reads, to leave CPU time for producers and consumers.
 const REST: u32 = 9;
-/// For one piece of one partition.
+/// The timeout for one read from a partition.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Which records count.
@@ -38,7 +39,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Filter {
     /// Those with this key.
     pub(crate) key: Option<Vec<u8>>,
-    /// Those with this text in key, value or a header.
+    /// Matches records that contain this text in the key, the value or a header.
     pub(crate) contains: Option<Finder<'static>>,
 }
 
@@ -72,17 +73,18 @@ pub(crate) enum Direction {
     Forwards,
 }
 
-/// What is left to read of a partition.
+/// The range of a partition that has not been scanned yet.
 #[derive(Clone, Copy, Debug)]
 struct Strip {
     partition: PartitionIndex,
-    /// Where to go on: the first offset not read, or backwards the first that is.
+    /// The boundary of the scanned part: the first unread offset going forwards, or the lowest read offset
+    /// going backwards.
     next: Offset,
     /// Where it is over.
     stop: Offset,
-    /// The time of the record read last.
+    /// The timestamp of the last scanned record.
     reached_ms: Option<i64>,
-    /// Records of the next strip backwards.
+    /// The number of records to read in the next backward range.
     length: i64,
 }
 
@@ -105,13 +107,13 @@ struct Gain {
 
 /// What one step found.
 pub(crate) struct SearchPage {
-    /// In the order of their times, the closest first.
+    /// The matching records in timestamp order, closest to the start position first.
     pub(crate) messages: Vec<Message>,
-    /// Where the next step begins; none when everything was read.
+    /// Where the next step starts, or `None` if the search is complete.
     pub(crate) next: Option<Cursor>,
     /// Records looked at.
     pub(crate) records: u64,
-    /// How far all partitions were read, by time.
+    /// The timestamp up to which all partitions have been scanned.
     pub(crate) reached_ms: Option<i64>,
 }
 
@@ -126,8 +128,8 @@ pub(crate) struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Reads until `limit` records are found, everything is read, or the step is over. `places` has where to
-    /// go on and where to stop in each partition.
+    /// Reads until `limit` records are found, all records are scanned, or the step's limits are reached.
+    /// `places` holds the start and stop offset of each partition.
     pub(crate) async fn step(
         &self,
         places: impl IntoIterator<Item = (PartitionIndex, Offset, Offset)>,
@@ -165,7 +167,8 @@ impl Search<'_> {
             };
             let (due, rest): (Vec<_>, Vec<_>) = strips.into_iter().partition(is_due);
             let is_spent = bytes >= STEP_BYTES || self.env.clock.now() >= deadline;
-            // However long it takes, each step gets on.
+            // A step reads at least one record even after its limits are reached, so that the search always
+            // advances.
             if due.is_empty() || (is_spent && records > 0) {
                 strips = due.into_iter().chain(rest).collect();
                 break;
@@ -203,7 +206,8 @@ impl Search<'_> {
         }
     }
 
-    /// Leaves what is beyond the limit to the next step.
+    /// Builds the page, and rewinds the cursor so that the next step finds the records beyond the limit
+    /// again.
     fn finish(&self, mut strips: Vec<Strip>, mut found: Vec<Message>, records: u64) -> SearchPage {
         let left = found.split_off(self.limit.min(found.len()));
         let is_over = |strip: &&Strip| !strip.is_over(self.direction);
@@ -287,7 +291,8 @@ impl Search<'_> {
         }
         strip.next = match self.direction {
             Direction::Backwards => begin,
-            // Nothing came, though something should be there: removed, or not readable yet.
+            // The read returned nothing, because the records were deleted or are not readable yet. Skip the
+            // range.
             Direction::Forwards if next == begin => end,
             Direction::Forwards => next,
         };
@@ -297,7 +302,7 @@ impl Search<'_> {
     }
 }
 
-/// How many records about fill the next strip.
+/// Estimates how many records fit into the next range.
 fn longer(records: u64, bytes: usize) -> i64 {
     let records = i64::try_from(records).unwrap_or(STRIP_MAX).max(1);
     let size_bytes = i64::try_from(bytes).unwrap_or(i64::MAX) / records;
@@ -313,7 +318,7 @@ fn size_bytes(message: &Message) -> usize {
     let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
     let headers = message.headers.iter();
     let headers = headers.map(|header| header.key.len() + length(&header.value));
-    // What a record takes besides.
+    // The approximate overhead per record.
     const RECORD_BYTES: usize = 12;
     RECORD_BYTES + length(&message.key) + length(&message.value) + headers.sum::<usize>()
 }

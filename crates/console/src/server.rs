@@ -13,10 +13,10 @@ use tokio_util::task::TaskTracker;
 use crate::viewers::{Viewers, has_credentials};
 use crate::{audit, health};
 
-/// Paths that probes and Prometheus use, under whatever name.
+/// The paths for probes and Prometheus, which accept any `Host` header.
 const HEALTH: [&str; 4] = ["/livez", "/readyz", "/stopz", "/metrics"];
 
-/// What the console shows and allows, and to whom.
+/// The console's features, and the host names under which it is served.
 #[derive(Clone, Debug)]
 pub struct ConsoleOptions {
     /// The node's own listener for native clients.
@@ -25,7 +25,7 @@ pub struct ConsoleOptions {
     pub records: bool,
     /// Whether topics, groups and records can be changed.
     pub changes: bool,
-    /// Names under which browsers may open it, besides addresses and `localhost`.
+    /// The host names that browsers may use, in addition to IP addresses and `localhost`.
     pub hosts: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ impl Console {
     ) -> Self {
         let guards = Guards {
             hosts: options.hosts.clone(),
-            hosts_advice: "open it by its address, or add the name to http.hosts of this node",
+            hosts_advice: "use the node's IP address, or add the host name to its http.hosts setting",
             takes_any_host: |path| HEALTH.contains(&path),
         };
         let files = assets![
@@ -98,7 +98,8 @@ struct Pages {
 }
 
 impl Pages {
-    /// Probes hear the status, whoever they are; the rest takes a right once the cluster is closed.
+    /// Serves the health paths. Anyone may read the probe status. In a closed cluster, all else requires a
+    /// permission.
     async fn health(&self, request: &Request) -> Result<Document, Document> {
         let (method, path) = (request.method(), request.path());
         let operation = match path {
@@ -106,7 +107,7 @@ impl Pages {
             _ => Operation::Describe,
         };
         let may = self.viewers.authorize(request, operation);
-        // A probe never waits until this node knows the cluster.
+        // A probe must not wait for this node to receive the cluster's metadata.
         let (tells_reasons, asker) = match path {
             "/livez" => (true, None),
             "/readyz" if self.broker.access().phase() != Phase::Closed => (true, None),
@@ -127,7 +128,8 @@ impl Pages {
                 audit::finish(&self.broker, &asker, request, change, &answer);
                 Ok(answer.unwrap_or_else(Answer::from))
             }
-            // Each of these shows itself with what the API answers. Browsers ask for the login here.
+            // These routes serve index.html, which then calls the API. Authenticating here makes the browser
+            // prompt for credentials.
             [""] | ["topics" | "groups" | "group"] | ["nodes" | "topics", _]
                 if request.is_question() =>
             {

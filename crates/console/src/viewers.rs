@@ -33,7 +33,7 @@ const PHASE_LIMIT: Duration = Duration::from_secs(5);
 /// How many colons of an HTTP Basic header are tried as the end of the user name.
 const COLONS_MAX: usize = 8;
 
-/// Everybody who looks.
+/// The viewers of the console, each with a client for its principal.
 pub(crate) struct Viewers {
     broker: Broker,
     options: ConsoleOptions,
@@ -116,7 +116,8 @@ impl Viewers {
         let asker = principal(request, Some(user));
         if self.broker.access().denies_by_address(&asker) {
             let error = format!(
-                "a rule denies {asker} something from {}, which the console cannot keep to: use floe",
+                "an ACL denies {asker} access from {}, and the console cannot enforce ACLs by \
+                 address; use the floe command instead",
                 asker.address
             );
             let (method, path) = (request.method().as_str(), request.path());
@@ -168,13 +169,14 @@ impl Viewers {
             return Err(refused(
                 StatusCode::FORBIDDEN,
                 "tls_required",
-                "this cluster is closed: open https:// instead of http:// to log in; the node needs tls.cert and tls.key",
+                "this cluster requires authentication: use https:// instead of http:// to log \
+                 in; the node needs tls.cert and tls.key",
             ));
         }
         if candidates.is_empty() {
             attempt.failure = Some("the request has no credentials");
             return Err(ask_for_login(
-                "this cluster is closed: log in as one of its users",
+                "this cluster requires authentication: log in with your user name and password",
             ));
         }
         attempt.failure = Some("the request ended before the password was verified");
@@ -189,7 +191,7 @@ impl Viewers {
                 Err(ask_for_login(error))
             }
             Err(LoginRefusal::Unsure) => {
-                let error = "nobody can check the password now: try again in a moment";
+                let error = "the password cannot be verified right now; try again in a moment";
                 attempt.failure = Some(error);
                 Err(refused(
                     StatusCode::SERVICE_UNAVAILABLE,
@@ -228,7 +230,7 @@ impl Viewers {
         Err(refusal)
     }
 
-    /// The API of a user who was authenticated in the same way before, if that still holds.
+    /// The cached API of a user, if the user presents the same credentials and they are still valid.
     fn cached(
         &self,
         users: &mut BTreeMap<(UserName, bool), KnownUser>,
@@ -256,7 +258,7 @@ impl Viewers {
     ) -> Arc<Api> {
         let (broker, (password, credential)) = (&self.broker, verified.unzip());
         let mut users = self.users.lock();
-        // Another request of the same page may have come first.
+        // A concurrent request of the same user may already have created the client.
         if let Some(api) = self.cached(&mut users, &user, password) {
             return api;
         }
@@ -326,7 +328,7 @@ fn refused(status: StatusCode, code: &'static str, error: &str) -> Document {
     Document::error(status, code, error)
 }
 
-/// Has a browser ask whoever sits before it.
+/// A 401 response that makes the browser prompt for credentials.
 fn ask_for_login(error: &str) -> Document {
     let realm = header::HeaderValue::from_static("Basic realm=\"Floe\", charset=\"UTF-8\"");
     refused(StatusCode::UNAUTHORIZED, "login_required", error).with(header::WWW_AUTHENTICATE, realm)

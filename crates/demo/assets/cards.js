@@ -3,11 +3,11 @@
 import { count, html } from "./ui.js";
 
 const GROUPS = {
-  "customer-ui": { title: "Customers’ maps", does: "Where is my order, and when is it here?", effects: "orders shown" },
-  analytics: { title: "Analytics", does: "How many couriers are in each block, and how fast?", effects: "blocks counted" },
-  notifications: { title: "Notifications", does: "“100 m away” and “delivered”, each once.", effects: "messages sent" },
+  "customer-ui": { title: "Order tracking", does: "Keeps each order’s position and estimated arrival time.", effects: "orders tracked" },
+  analytics: { title: "Analytics", does: "Counts couriers and their speed for each city block.", effects: "blocks counted" },
+  notifications: { title: "Notifications", does: "Sends “100 m away” and “delivered” once per order.", effects: "messages sent" },
 };
-/** Closer behind than this is as close as a courier's next position. */
+/** A lag below this counts as keeping up, because couriers send only once per second. */
 const CLOSE_MS = 1000;
 
 export function Groups({ groups, lags, order }) {
@@ -18,8 +18,8 @@ export function Groups({ groups, lags, order }) {
 }
 
 function Group({ group, lags, top, order }) {
-  const { title, does, effects } = GROUPS[group.name] ?? { title: group.name, does: "", effects: "effects" };
-  const behind = `${count(group.lag_records)} behind · ${(Math.max(0, group.lag_ms) / 1000).toFixed(1)} s`;
+  const { title, does, effects } = GROUPS[group.name] ?? { title: group.name, does: "", effects: "results" };
+  const behind = `lag ${count(group.lag_records)} · ${(Math.max(0, group.lag_ms) / 1000).toFixed(1)} s`;
   const verb = group.paused ? "resume" : "pause";
   return html`<li class=${`card ${group.paused ? "paused" : ""}`} data-group=${group.name}>
     <h3>${title}</h3>
@@ -39,8 +39,8 @@ function Group({ group, lags, top, order }) {
 /** How a group does, in words. */
 function pace(group, lags) {
   if (group.paused) return "‖ paused";
-  if (group.lag_ms < CLOSE_MS) return "✓ keeps up";
-  return lags.at(-1) < lags.at(-3) ? "↘ catches up" : "↗ falls behind";
+  if (group.lag_ms < CLOSE_MS) return "✓ keeping up";
+  return lags.at(-1) < lags.at(-3) ? "↘ catching up" : "↗ falling behind";
 }
 
 /** Records behind over the last minute. */
@@ -74,7 +74,7 @@ export function Nodes({ nodes, partitions, order }) {
 
 function condition({ running, serving, returns_in_ms }) {
   if (serving) return "● running";
-  if (running) return "◐ coming back";
+  if (running) return "◐ recovering";
   const seconds = Math.ceil((returns_in_ms ?? 0) / 1000);
-  return seconds ? `✕ killed, starts in ${seconds} s` : "✕ killed";
+  return seconds ? `✕ killed, restarts in ${seconds} s` : "✕ killed";
 }

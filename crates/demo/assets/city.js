@@ -5,9 +5,9 @@
 
 /** What a courier does, by the number that the server sends: word, colour. */
 export const PHASES = [
-  { text: "ride to a restaurant", color: "--to-restaurant" },
-  { text: "wait for food", color: "--waiting" },
-  { text: "ride to a customer", color: "--to-customer" },
+  { text: "riding to a restaurant", color: "--to-restaurant" },
+  { text: "waiting for food", color: "--waiting" },
+  { text: "riding to a customer", color: "--to-customer" },
   { text: "just delivered", color: "--delivered" },
 ];
 const DELIVERED = 3;

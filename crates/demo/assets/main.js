@@ -86,24 +86,24 @@ function show() {
   render(html`<${Nodes} nodes=${state.nodes} partitions=${story.partitions} order=${order} />`, element("nodes"));
 }
 
-/** What a screen reader says of itself: only what changes seldom. */
+/** The text that screen readers announce. It covers only infrequent changes. */
 function announcement() {
   const away = page.state?.nodes.find((node) => !node.serving);
   if (page.refusal) return page.refusal;
   if (page.report) return "The demo has ended.";
-  return away ? `Node ${away.id} is away.` : "";
+  return away ? `Node ${away.id} is down.` : "";
 }
 
 function Sentence({ story, state, isLost, isJudging, report, refusal }) {
   if (report) return html`<${Verdict} ...${report} />`;
-  if (isLost) return html`<p class="warning">The demo does not answer. If it has ended, start it again: <code>floe demo</code></p>`;
-  if (isJudging) return html`<p>The couriers have stopped. Everything that was acknowledged is being looked for in the log…</p>`;
+  if (isLost) return html`<p class="warning">The demo is not responding. If it has ended, start it again: <code>floe demo</code></p>`;
+  if (isJudging) return html`<p>The couriers have stopped. Verifying that every acknowledged position is in the log…</p>`;
   if (!story || !state) return html`<p class="quiet">Connecting to the demo…</p>`;
-  if (refusal) return html`<p class="warning">Not done: ${refusal}.</p>`;
-  const failed = state.failed ? `${count(state.failed)} given up` : "none given up";
+  if (refusal) return html`<p class="warning">The action was refused: ${refusal}.</p>`;
+  const failed = state.failed ? `${count(state.failed)} sends have failed` : "No send has failed";
   return html`<p class="quiet">
-    ${count(story.couriers)} couriers say where they are. <b>${count(state.acked)}</b> positions are acknowledged, each on the
-    disks of at least two nodes; ${failed}.
+    ${count(story.couriers)} couriers report their positions. <b>${count(state.acked)}</b> positions are acknowledged, and each is on the
+    disks of at least two nodes. ${failed}.
   </p>`;
 }
 
@@ -111,10 +111,10 @@ function Verdict({ verdict, acked, lost, kills, groups }) {
   const missing = Object.values(groups).reduce((sum, group) => sum + group.missing, 0);
   const killed = kills === 1 ? "1 node was killed" : `${kills} nodes were killed`;
   return html`<div class=${`verdict ${verdict === "pass" ? "" : "failed"}`}>
-    <p><b>${lost + missing === 0 ? "Nothing was lost." : `${count(lost)} positions were lost, ${count(missing)} missed.`}</b>${" "}
+    <p><b>${lost + missing === 0 ? "Nothing was lost." : `${count(lost)} positions were lost, and the groups missed ${count(missing)}.`}</b>${" "}
       ${killed}. Of ${count(acked)} acknowledged positions, ${count(acked - lost)} are in the log, and each group has read
-      ${missing === 0 ? " all of them." : " what it could."}</p>
-    <p class="quiet">The demo has ended. Again: <code>floe demo</code></p>
+      ${missing === 0 ? " all of them." : " those that it received."}</p>
+    <p class="quiet">The demo has ended. To run it again: <code>floe demo</code></p>
   </div>`;
 }
 
@@ -133,10 +133,10 @@ function Legend({ counts, heard, story }) {
 }
 
 function Price({ recent, longest, givenUp, price }) {
-  const what = price ? html`<b class="price">${price}</b>, and nothing lost by it.` : "A peak is the price of a node’s death; nothing is lost by it.";
+  const what = price ? html`<b class="price">${price}</b>. No send failed.` : "A node failure causes a short peak, but loses no records.";
   return html`<p class="quiet">
-    <b class="now">${count(recent)} ms</b> at most now, <b class="longest">${count(longest)} ms</b> in the last minute.${" "}
-    ${givenUp ? `${count(givenUp)} were given up.` : what}
+    Highest latency: <b class="now">${count(recent)} ms</b> now, <b class="longest">${count(longest)} ms</b> in the last minute.${" "}
+    ${givenUp ? `${count(givenUp)} sends failed.` : what}
   </p>`;
 }
 

@@ -37,7 +37,7 @@ export class Strip {
 
   /** Remembers a failover, for its label. */
   failover({ node, killed, at_ms }) {
-    this.failovers.set(at_ms, `Node ${node} ${killed ? "killed" : "gone"}`);
+    this.failovers.set(at_ms, `Node ${node} ${killed ? "killed" : "failed"}`);
   }
 
   /** What happened when, and what it cost. */

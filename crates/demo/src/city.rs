@@ -1,7 +1,7 @@
-//! The city: streets as a graph and the places to eat on it.
+//! The city model: a street graph and its restaurants.
 //!
-//! Built once from the bundled OpenStreetMap extract (`data/ATTRIBUTION.md`). Only the largest
-//! connected part is kept, so that every trip has a route.
+//! It is built once from the bundled OpenStreetMap extract (`data/ATTRIBUTION.md`). Only the largest
+//! connected component is kept, so that every trip has a route.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -22,7 +22,7 @@ pub struct Point {
 }
 
 impl Point {
-    /// Distance over ground in metres; exact enough within a city.
+    /// The ground distance in metres. The flat-earth approximation is accurate enough within a city.
     #[must_use]
     pub fn distance_m(self, other: Self) -> f64 {
         let east = (other.lon - self.lon).to_radians() * self.lat.to_radians().cos();
@@ -129,7 +129,7 @@ impl City {
         self.corners.len()
     }
 
-    /// The corner at place `index` modulo their number.
+    /// The corner with this index, modulo the number of corners.
     #[must_use]
     pub fn corner(&self, index: u64) -> Corner {
         let count = self.corners.len() as u64;
@@ -148,7 +148,7 @@ impl City {
         &self.restaurants
     }
 
-    /// The shortest way as points, both ends included.
+    /// The shortest route as a list of points, including both ends.
     #[must_use]
     pub fn route(&self, from: Corner, to: Corner) -> Vec<Point> {
         let mut before: Vec<Option<Corner>> = vec![None; self.corners.len()];
@@ -250,7 +250,7 @@ impl City {
     }
 }
 
-/// Whole millimetres order routes without the traps of comparing floats.
+/// Route lengths are compared as whole millimetres, because floats have no total order.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,

@@ -1,7 +1,7 @@
-//! One simulated courier: takes orders, rides the streets, waits, delivers.
+//! Simulates one courier, who accepts orders, rides to the restaurant, waits and delivers.
 //!
-//! A pure function of (seed, courier): each step is one second of the story and gives one
-//! position. Movement is made up; only the streets are real.
+//! The simulation is a pure function of the seed and the courier's id. Each step advances it by one second
+//! and yields one position. The streets are real, but the movement is simulated.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -16,7 +16,7 @@ const WAIT_S_MAX: u64 = 240;
 const WAIT_S_MIN: u64 = 30;
 /// Largest GPS error in either direction, metres.
 const GPS_NOISE_M: f64 = 4.0;
-/// Seconds of riding and waiting skipped at the start, so that couriers begin in all phases.
+/// The maximum number of seconds simulated before the start, so that couriers begin in different phases.
 const HEAD_START_S_MAX: u64 = 900;
 
 /// A courier on the road.
@@ -50,7 +50,7 @@ enum Stage {
 }
 
 impl Courier {
-    /// Courier `id` of the fleet with `seed`, already somewhere in a delivery.
+    /// Creates courier `id` for `seed`, at a random point of a delivery.
     #[must_use]
     pub fn new(city: &City, seed: u64, id: u32) -> Self {
         let mut rng = StdRng::seed_from_u64(seed ^ (u64::from(id) << 32 | 0x5eed));
@@ -73,7 +73,7 @@ impl Courier {
         courier
     }
 
-    /// One second later: where the courier is now.
+    /// Advances the simulation by one second, and returns the courier's position.
     pub fn step(&mut self, city: &City) -> Position {
         let (point, hdg, kmh, phase, left_m) = self.advance(city);
         let noisy = point.shifted_m(
@@ -167,7 +167,8 @@ impl Courier {
     }
 }
 
-/// Moves `step_m` along `route` from `done_m` into leg `leg`; the last leg ends at the end.
+/// Advances `step_m` metres along `route`, from `done_m` metres into the segment `leg`. It stops at the
+/// route's end.
 fn ride(route: &[Point], leg: &mut usize, done_m: &mut f64, step_m: f64) -> (Point, u16) {
     *done_m += step_m;
     while *leg + 1 < route.len() {

@@ -1,7 +1,7 @@
-//! Failovers, whoever caused them: which node lost its partitions, and what that cost.
+//! Detects failovers, whatever caused them, and measures the produce latency that they cause.
 //!
-//! They are noticed by looking at the leaders now and then, so a moment late; the waits of the last
-//! seconds are kept to judge from before.
+//! A failover is detected by polling the leaders, so it is noticed with a delay. The latencies of the last
+//! few seconds are therefore kept, to measure it from its real start.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use std::time::Duration;
 use crate::fleet::SLICE;
 use crate::nodes::NODES;
 
-/// Longer than a failover goes unnoticed.
+/// How long latencies are kept. It exceeds the delay with which a failover is detected.
 const KEPT: Duration = Duration::from_secs(3);
-/// A node is said to lead for up to this long after it has failed.
+/// The metadata can name a failed node as leader for up to this long.
 const BELIEVED: Duration = Duration::from_secs(1);
 
-/// Partitions that each node led when last looked at.
+/// The number of partitions that each node led at the last poll.
 #[derive(Default)]
 pub(crate) struct Leaders {
     counts: [u32; NODES],
@@ -22,10 +22,10 @@ pub(crate) struct Leaders {
 }
 
 impl Leaders {
-    /// Takes in how many partitions each node leads. Returns the node that has lost all of its, and
-    /// since when that may be.
+    /// Records how many partitions each node leads. If a node has lost all its leaderships, returns the node
+    /// and the earliest time at which it may have failed.
     pub(crate) fn look(&mut self, counts: [u32; NODES], now: Duration) -> Option<(u32, Duration)> {
-        // An answer without any leader comes from a node that knows nothing yet.
+        // A response without any leader comes from a node that has no metadata yet.
         if counts.iter().all(|&count| count == 0) {
             return None;
         }
@@ -40,7 +40,7 @@ impl Leaders {
 /// How long positions waited for their acknowledgements.
 #[derive(Default)]
 pub(crate) struct Waits {
-    /// When a position was sent and how long it waited, of the last seconds.
+    /// The send time and latency of each position in the last few seconds.
     recent: VecDeque<(Duration, Duration)>,
     failed_at: Option<Duration>,
     last: Duration,
@@ -48,7 +48,8 @@ pub(crate) struct Waits {
 }
 
 impl Waits {
-    /// A position sent at `sent_at` is acknowledged. `failed_at` is when the last failover began.
+    /// Records the acknowledgement of a position sent at `sent_at`. `failed_at` is the start of the last
+    /// failover.
     pub(crate) fn acknowledged(
         &mut self,
         sent_at: Duration,
@@ -61,7 +62,7 @@ impl Waits {
         let waited = now.saturating_sub(sent_at);
         self.recent.push_back((sent_at, waited));
         let Some(begun) = failed_at else { return };
-        // Positions sent in one go wait together.
+        // The positions of one slice are sent together, so the failover delays all of them.
         let is_hit = |at: Duration| at + SLICE >= begun;
         if self.failed_at != failed_at {
             self.failed_at = failed_at;
@@ -73,7 +74,7 @@ impl Waits {
         self.longest = self.longest.max(self.last);
     }
 
-    /// The longest wait since the last failover began, milliseconds; 0 before the first.
+    /// The highest latency since the last failover began, in milliseconds. It is 0 before the first failover.
     pub(crate) fn last_ms(&self) -> u64 {
         millis(self.last)
     }

@@ -1,4 +1,4 @@
-//! The fleet: sends every courier's positions and keeps account of what was acknowledged.
+//! Produces the positions of all couriers, and records which were acknowledged.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use crate::story::TOPIC;
 use crate::strip::Strip;
 use crate::{DemoOptions, Positions};
 
-/// Positions sent in one go; a second's worth is spread over the second.
+/// The interval between sends, which spreads each second's positions evenly over that second.
 pub(crate) const SLICE: Duration = Duration::from_millis(20);
-/// Positions sent and not yet acknowledged; sending waits above.
+/// The maximum number of unacknowledged positions. Sending waits at this limit.
 const IN_FLIGHT_MAX: usize = 100_000;
 
 /// Running totals.
@@ -25,9 +25,9 @@ pub(crate) struct FleetProgress {
     pub(crate) produced: u64,
     pub(crate) acked: u64,
     pub(crate) failed: u64,
-    /// Longest time from sending to acknowledgement, milliseconds, since the last failover.
+    /// The highest produce latency since the last failover, in milliseconds.
     pub(crate) unavailable_ms: u64,
-    /// The same, of the worst failover.
+    /// The highest produce latency of any failover, in milliseconds.
     pub(crate) unavailable_ms_max: u64,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct FleetAccount {
     pub(crate) acked: Audit,
 }
 
-/// Sends until `stop`, then waits for what is still on its way.
+/// Produces positions until `stop` is cancelled, then waits for those in flight.
 pub(crate) async fn ride(
     env: &Env,
     client: &Client,
@@ -67,7 +67,7 @@ pub(crate) async fn ride(
         progress: FleetProgress::default(),
         acked: Audit::default(),
     });
-    // Every delivery was awaited, so nothing can be left undelivered.
+    // Every delivery was awaited above, so closing cannot report a new failure.
     drop(producer.close().await);
     outcome.map(|()| account)
 }

@@ -1,8 +1,8 @@
-//! The three groups that read `courier.location` independently of each other.
+//! The three consumer groups that read `courier.location` independently.
 //!
-//! Each is a pure state machine over positions. What a group should have come to is computed by
-//! feeding the final log to a fresh instance of the same machine, so the comparison covers the
-//! way from producer to reader, not the arithmetic.
+//! Each group is a pure state machine over positions. Its expected result is computed by feeding the final
+//! log to a new instance of the same machine. The comparison therefore tests the delivery from producer to
+//! consumer, not the group's own logic.
 
 mod analytics;
 mod audit;
@@ -16,7 +16,7 @@ pub(crate) use notifications::Notifications;
 
 use crate::Position;
 
-/// What a group makes of positions.
+/// The results that a group computes from the positions.
 #[derive(Debug)]
 pub(crate) enum Effects {
     /// Last position and ETA per order.
@@ -28,7 +28,7 @@ pub(crate) enum Effects {
 }
 
 impl Effects {
-    /// One of each, empty, with the names of their consumer groups.
+    /// An empty state machine of each kind, with the name of its consumer group.
     #[must_use]
     pub(crate) fn all() -> [(&'static str, Self); 3] {
         [
@@ -41,7 +41,7 @@ impl Effects {
         ]
     }
 
-    /// Takes one position; each courier's come in order and once.
+    /// Processes one position. Each courier's positions must arrive in order and without duplicates.
     pub(crate) fn on(&mut self, position: &Position) {
         match self {
             Self::CustomerUi(ui) => ui.on(position),
@@ -60,7 +60,8 @@ impl Effects {
         }
     }
 
-    /// How many effects are missing, extra or other than in `truth`, which is of the same kind.
+    /// The number of results that are missing, extra or different compared with `truth`, which must be of the
+    /// same kind.
     #[must_use]
     pub(crate) fn wrong(&self, truth: &Self) -> u64 {
         match (self, truth) {
@@ -72,7 +73,7 @@ impl Effects {
     }
 }
 
-/// Entries that only one of two maps has, or that differ.
+/// Counts the entries that are in only one of two maps, or that differ between them.
 fn differences<K: Ord, V: PartialEq>(
     a: &std::collections::BTreeMap<K, V>,
     b: &std::collections::BTreeMap<K, V>,

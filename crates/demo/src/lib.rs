@@ -1,10 +1,11 @@
-//! The delivery story: couriers ride real streets, three groups read them, and at the end
-//! everything is compared with the log.
+//! The delivery demo: simulated couriers produce positions, three consumer groups read them, and the results
+//! are verified against the log at the end. A live map shows the run in a browser.
 //!
-//! Uses the product only as a user would: `floe serve` processes and the client library. A live map
-//! shows it in the browser.
-//! Invariant: what couriers do is a pure function of the seed; what groups should have seen is
-//! computed from a fresh read of the log, by the same code.
+//! The demo uses Floe only as a user would, through `floe serve` processes and the client library.
+//!
+//! Invariants:
+//! - The couriers' movement is a pure function of the seed.
+//! - The groups' expected results are computed from a fresh read of the log, by the groups' own code.
 
 mod city;
 mod courier;

@@ -1,8 +1,8 @@
-//! The live map: a page that shows couriers, groups and nodes in any browser, and has buttons to pause
-//! and to kill them.
+//! The live map: a web page that shows couriers, groups and nodes, with buttons to pause a group and to kill
+//! a node.
 //!
-//! Served by the demo itself, so that it stays whichever node dies. One reader and one task serve all
-//! browsers; when nobody looks, nothing is read.
+//! The demo process serves the page, so that it survives the failure of any node. One consumer and one task
+//! serve all browsers, and nothing is consumed while no browser is connected.
 
 mod places;
 mod reader;
@@ -35,12 +35,12 @@ const PAGE: &[(&str, &[u8])] = assets![
     "cards.js",
     "icon.svg",
 ];
-/// Events that a browser may be behind; then it connects anew.
+/// How many events a browser may fall behind before it is disconnected and must reconnect.
 const EVENTS_MAX: usize = 64;
-/// Presses of buttons that wait for the story.
+/// The capacity of the queue of button presses.
 const ORDERS_MAX: usize = 16;
 
-/// Listens on `addr`, or on another port of that host if that one is taken.
+/// Listens on `addr`, or on a free port of the same host if that port is in use.
 pub(crate) async fn listen(env: &Env, addr: &str) -> io::Result<Box<dyn Listener>> {
     match env.net.listen(addr).await {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
@@ -51,7 +51,7 @@ pub(crate) async fn listen(env: &Env, addr: &str) -> io::Result<Box<dyn Listener
     }
 }
 
-/// Where a browser on this machine finds a listener.
+/// The URL at which a browser on this machine reaches the listener.
 pub(crate) fn url_of(listener: &dyn Listener) -> String {
     let mut addr = listener.local_addr();
     if addr.ip().is_unspecified() {
@@ -71,7 +71,7 @@ pub(crate) struct Map {
 }
 
 impl Map {
-    /// Serves the map. Its buttons' orders come from the receiver.
+    /// Starts serving the map. The returned receiver yields the button presses.
     pub(crate) fn start(
         env: &Env,
         listener: Box<dyn Listener>,
@@ -101,7 +101,7 @@ impl Map {
         let host = options.map.rsplit_once(':').map_or("", |(host, _)| host);
         let guards = Guards {
             hosts: vec![host.to_owned()],
-            hosts_advice: "open it by its address, or start the demo with --map NAME:PORT",
+            hosts_advice: "use its IP address, or start the demo with --map NAME:PORT",
             takes_any_host: |_| false,
         };
         let assets = Assets::new(PAGE).with("streets.json", streets.into_json());
@@ -120,7 +120,7 @@ impl Map {
         self.news.send_replace(Event::json("state", snapshot));
     }
 
-    /// Says that the couriers have stopped and everything is being compared.
+    /// Tells the browsers that the couriers have stopped and the results are being verified.
     pub(crate) fn show_judging(&self) {
         self.news.send_replace(Event::new("judging", "null"));
     }
@@ -176,7 +176,7 @@ impl Handler for Pages {
 impl Pages {
     async fn events(&self) -> Answer {
         let (viewer, events) = mpsc::channel(EVENTS_MAX);
-        // When the map ends, the stream does so at once.
+        // If the map has shut down, the sender is dropped, which ends the stream immediately.
         drop(self.arrivals.send(viewer).await);
         Answer::Events(events)
     }

@@ -1,8 +1,8 @@
 //! The demo's cluster: three `floe serve` processes on free loopback ports.
 //!
-//! Started as a user would start them, with configuration in environment variables. They are
-//! killed when the demo ends, however it ends, and by nothing else: a Ctrl-C is for the demo alone,
-//! which needs them for its judgement. Their data is removed, unless the demo itself is killed.
+//! The nodes are configured through environment variables, and exit whenever the demo does. They run in their
+//! own process groups, so that Ctrl-C reaches only the demo, which still needs them to verify the results.
+//! Their data is removed unless the demo itself is killed.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -15,9 +15,9 @@ use tokio::task::JoinSet;
 
 /// Number of nodes.
 pub(crate) const NODES: usize = 3;
-/// Journal of one node: small, there are three on one disk.
+/// The journal size of each node. It is small because three nodes share one disk.
 const JOURNAL_SIZE: &str = "512 MiB";
-/// How long a node may take to stop in good order.
+/// How long to wait for a killed node to exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why the cluster could not be run.
@@ -40,7 +40,7 @@ pub enum NodesError {
         source: std::io::Error,
     },
     /// A node ended by itself.
-    #[error("node {id} of the demo ended: {said}")]
+    #[error("node {id} of the demo exited: {said}")]
     Ended {
         /// The node.
         id: u32,
@@ -55,7 +55,8 @@ pub(crate) struct Nodes {
     dir: PathBuf,
     env: Env,
     nodes: Vec<Node>,
-    /// Clients call a killed node again and again: one of these calls could else take its port.
+    /// Keeps the ports reserved. Otherwise a client that reconnects to a killed node could get that node's
+    /// port as its source port.
     _ports: Vec<ReservedPort>,
 }
 
@@ -66,7 +67,7 @@ struct Node {
     http_addr: String,
     kafka_addr: String,
     process: Option<Child>,
-    /// Reads what the process says; one task.
+    /// The task that reads the process's stderr.
     said: JoinSet<String>,
 }
 
@@ -160,7 +161,7 @@ impl Nodes {
         }
     }
 
-    /// Fails with what the first node said that ended by itself.
+    /// Fails with the error message of the first node that has exited unexpectedly.
     pub(crate) async fn check(&mut self) -> Result<(), NodesError> {
         for node in &mut self.nodes {
             let process = node.process.as_mut();
@@ -184,7 +185,7 @@ impl Nodes {
     pub(crate) async fn stop(mut self) {
         for node in &mut self.nodes {
             if let Some(process) = &mut node.process {
-                // The data is thrown away: there is nothing to stop in good order for.
+                // The data is discarded, so a clean shutdown is unnecessary.
                 if process.start_kill().is_ok() {
                     drop(tokio::time::timeout(STOP_TIMEOUT, process.wait()).await);
                 }
@@ -200,7 +201,7 @@ impl Nodes {
             .collect();
         let node = &mut self.nodes[place];
         let mut command = Command::new(&self.program);
-        // Settings of the caller are for other nodes.
+        // Do not inherit the user's `FLOE_` variables, which are meant for other nodes.
         for (name, _) in std::env::vars_os() {
             if name.as_encoded_bytes().starts_with(b"FLOE_") {
                 command.env_remove(name);
@@ -225,7 +226,7 @@ impl Nodes {
             .env("FLOE_LISTENERS__PEER", &node.peer_addr)
             .env("FLOE_LISTENERS__HTTP", &node.http_addr)
             .env("FLOE_LISTENERS__KAFKA", &node.kafka_addr)
-            // The data is thrown away: whoever wants to break these nodes may.
+            // The data is temporary, so it is safe to allow `floe chaos`.
             .env("FLOE_CHAOS", "true")
             .env("FLOE_LOG", "warn")
             .stdin(Stdio::null())

@@ -1,21 +1,21 @@
-//! What a run of the story is asked to be.
+//! The options of a demo run.
 
 use std::time::Duration;
 
 /// Options of one run.
 #[derive(Clone, Debug)]
 pub struct DemoOptions {
-    /// How long couriers send, wall time; none runs until stopped.
+    /// How long the couriers send, in real time. `None` runs until the demo is stopped.
     pub length: Option<Duration>,
     /// Number of couriers.
     pub couriers: u32,
-    /// Positions a courier sends per wall second; each is one second of the story.
+    /// Positions that each courier sends per real second. Each position is one simulated second.
     pub speed: f64,
     /// Seed of all movement.
     pub seed: u64,
-    /// Where browsers find the map, `HOST:PORT`; another port if that one is taken.
+    /// The map's address, as `HOST:PORT`. Another port is used if this one is in use.
     pub map: String,
-    /// When to kill the busiest leader, wall time from the start of sending.
+    /// When to kill the node that leads the most partitions, measured from the start of sending.
     pub kill_leader_at: Option<Duration>,
 }
 

@@ -1,8 +1,8 @@
-//! What the buttons of the map ask of a running story.
+//! The requests that the map's buttons send to the running demo.
 
 use tokio::sync::oneshot;
 
-/// An order, and whom to tell how it went.
+/// A request, with the channel for its result.
 #[derive(Debug)]
 pub(crate) struct Order {
     pub(crate) wish: Wish,
@@ -11,7 +11,7 @@ pub(crate) struct Order {
 
 #[derive(Debug)]
 pub(crate) enum Wish {
-    /// SIGKILL for a node, which comes back by itself.
+    /// Kills a node with SIGKILL. The demo restarts it after a few seconds.
     Kill { node: u32 },
     /// A group reads nothing until it is resumed.
     Pause { group: String, is_paused: bool },
@@ -24,7 +24,7 @@ pub(crate) enum Refusal {
     NoNode(u32),
     #[error("there is no group '{0}'")]
     NoGroup(String),
-    #[error("node {0} is not back yet, and two of three nodes are needed")]
+    #[error("node {0} has not recovered yet, and the cluster needs two of its three nodes")]
     NodeAway(u32),
     #[error("the couriers have stopped")]
     Over,

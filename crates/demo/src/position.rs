@@ -12,7 +12,7 @@ pub enum Phase {
     Waiting,
     /// Rides to the customer.
     ToCustomer,
-    /// Handed the order over; said exactly once per order.
+    /// Has delivered the order. This phase is reported exactly once per order.
     Delivered,
 }
 
@@ -23,7 +23,7 @@ pub struct Position {
     pub courier: u32,
     /// Counts the courier's positions from 0 without gaps.
     pub seq: u64,
-    /// Second of the story, the minute of which analytics uses.
+    /// The simulated time in seconds. The analytics group aggregates it by minute.
     pub story_s: u64,
     /// Degrees north, with GPS noise.
     pub lat: f64,

@@ -1,10 +1,10 @@
-//! The fleet's positions in the order of sending, for whoever wants to send them elsewhere.
+//! Generates the couriers' positions in sending order, for the demo and for `floe demo --print`.
 //!
-//! Invariant: the same options give the same positions as a run of the story sends.
+//! Invariant: the same options always yield the same positions.
 
 use crate::{City, Courier, DemoOptions, Position};
 
-/// Positions without end, a second of the story after the other, each courier in turn.
+/// An endless iterator that yields one position per courier for each simulated second.
 pub struct Positions {
     city: City,
     fleet: Vec<Courier>,

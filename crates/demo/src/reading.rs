@@ -1,4 +1,4 @@
-//! One consumer group of the story, read by one member.
+//! Runs one of the demo's consumer groups, with a single member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::position::Position;
 
 /// How long a group may take to catch up once the fleet has stopped.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often a group looks at how far behind it is.
+/// How often a group updates its lag.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Running totals of one group.
@@ -33,7 +33,8 @@ pub(crate) struct GroupAccount {
     pub(crate) unreadable: u64,
 }
 
-/// Reads, unless paused, until everything in `target` (set when the fleet has stopped) has arrived.
+/// Consumes, unless paused, until every position in `target` has arrived. `target` is set when the couriers
+/// stop.
 pub(crate) async fn read(
     env: Env,
     client: Client,
@@ -100,12 +101,13 @@ pub(crate) async fn read(
             }
         }
     }
-    // A group that cannot say goodbye has still read what it has read.
+    // A failure to leave the group does not affect its results.
     drop(consumer.close().await);
     Ok(account)
 }
 
-/// A consumer that takes nothing hears of no new records, and has to ask for the ends.
+/// Computes the lag from the end offsets, because a paused consumer gets no fetch responses that contain
+/// them.
 async fn lag_while_paused(consumer: &Consumer) -> Option<u64> {
     let ends = consumer.end_offsets().await.ok()?;
     let lags = ends.iter().map(|(partition, end)| {

@@ -17,7 +17,7 @@ pub struct Report {
     pub lost: u64,
     /// Nodes killed.
     pub kills: u32,
-    /// Longest wait for an acknowledgement of positions sent from the kill on, milliseconds.
+    /// The highest produce latency during a failover, in milliseconds.
     pub unavailable_ms_max: u64,
     /// By group.
     pub groups: BTreeMap<&'static str, GroupReport>,
@@ -33,20 +33,20 @@ pub enum Verdict {
     Fail,
 }
 
-/// What one group got and made of it.
+/// What one group received, and the results that it computed.
 #[derive(Clone, Debug, Serialize)]
 pub struct GroupReport {
     /// Positions received, repeated ones included.
     pub received: u64,
     /// Acknowledged positions that never came.
     pub missing: u64,
-    /// Positions that came again; harmless, the group tells them apart.
+    /// Positions that arrived more than once. They are harmless, because the group detects them.
     pub duplicates: u64,
-    /// Positions that came behind a later one of the same courier.
+    /// Positions that arrived after a later position of the same courier.
     pub out_of_order: u64,
     /// Effects the group produced.
     pub effects: u64,
-    /// Effects missing, extra or other than the log gives.
+    /// Results that are missing, extra or different compared with those computed from the log.
     pub effects_wrong: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Where a run stands, and how that looks in a terminal.
+//! The current state of a demo run, and its rendering for a terminal.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub struct GroupLine {
     pub effects: u64,
     /// Committed positions not yet received.
     pub lag_records: u64,
-    /// Age of the newest position processed while behind, milliseconds.
+    /// The age of the last processed position while the group lags, in milliseconds.
     pub lag_ms: i64,
     /// Whether it was told to read nothing.
     pub paused: bool,
@@ -57,9 +57,9 @@ pub struct NodeLine {
     pub leaders: u32,
     /// Whether its process runs.
     pub running: bool,
-    /// Whether the others see it, so that another one may die.
+    /// Whether the cluster sees the node as alive, so that it is safe to kill another.
     pub serving: bool,
-    /// When a killed one is started again, milliseconds from now.
+    /// The time until a killed node is restarted, in milliseconds.
     pub returns_in_ms: Option<u64>,
 }
 
@@ -70,14 +70,14 @@ pub struct Failover {
     pub node: u32,
     /// Whether the demo killed it.
     pub killed: bool,
-    /// When it began, milliseconds by the clock of the map's strip.
+    /// The start of the failover in milliseconds, on the time axis of the map's latency chart.
     pub at_ms: u64,
-    /// Longest wait for an acknowledgement since, milliseconds.
+    /// The highest produce latency since the failover, in milliseconds.
     pub unavailable_ms: u64,
 }
 
 impl Snapshot {
-    /// The view as lines; `rate` is acknowledged positions per second since the last view.
+    /// Renders the state as text. `rate` is the acknowledged positions per second since the last rendering.
     #[must_use]
     pub fn render(&self, rate: f64) -> String {
         let mut text = String::new();
@@ -94,7 +94,7 @@ impl Snapshot {
         line(format_args!("\n  map  {}\n", self.map));
         line(format_args!(
             "  {:<14} {:>9} {:>9} {:>13} {:>9}",
-            "group", "received", "effects", "lag, records", "lag, s"
+            "group", "received", "results", "lag, records", "lag, s"
         ));
         for group in &self.groups {
             let lag_s = Duration::from_millis(group.lag_ms.max(0).unsigned_abs()).as_secs_f64();
@@ -113,7 +113,7 @@ impl Snapshot {
         }
         match &self.last_failover {
             Some(failover) => line(format_args!(
-                "\n  last failover: from node {}, longest wait for an ack {} ms",
+                "\n  last failover: from node {}, highest produce latency {} ms",
                 failover.node, failover.unavailable_ms
             )),
             None => line(format_args!("\n  last failover: none yet")),

@@ -1,4 +1,4 @@
-//! A run from the first process to the verdict.
+//! Runs the demo, from starting the nodes to the final verdict.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,13 +30,13 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const SHOW_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a killed node stays down.
 const DOWN_TIME: Duration = Duration::from_secs(5);
-/// A fresh read ends when all end offsets are reached, or after this long without progress.
+/// The final read fails if it makes no progress for this long.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why a run could not be finished. A run that finished badly is a [`Report`].
+/// Why a run could not be completed. A completed run that fails verification returns a [`Report`] instead.
 #[derive(Debug, thiserror::Error)]
 pub enum DemoError {
-    /// Nothing can listen where the map was to be.
+    /// The map's address could not be bound.
     #[error("cannot show the map at {addr}")]
     Map {
         /// The address that was asked for.
@@ -55,12 +55,12 @@ pub enum DemoError {
     Interrupted,
 }
 
-/// Runs the story on three processes of `program`, showing where it stands now and then, and on the map.
+/// Runs the demo on three processes of `program`, and reports its state periodically to `show` and the map.
 ///
-/// Ends after `options.length` or when `stop` is cancelled, whichever is first.
+/// The run ends after `options.length` or when `stop` is cancelled, whichever comes first.
 ///
 /// # Errors
-/// The map cannot be where it was wanted; the cluster could not be started or stopped answering for good.
+/// The map's address cannot be bound, or the cluster does not start or stops responding.
 pub async fn run(
     env: &Env,
     program: &Path,
@@ -129,9 +129,9 @@ struct Story {
     /// When the last failover began.
     failed_at: watch::Sender<Option<Duration>>,
     leaders: Leaders,
-    /// The node that the last failover was from, and whether it was killed here.
+    /// The node that failed in the last failover, and whether the demo killed it.
     failed: Option<(u32, bool)>,
-    /// The node that was killed and is not started again yet, and when that was.
+    /// The node that was killed and has not been restarted yet, and the time of the kill.
     down: Option<(u32, Duration)>,
     is_busiest_killed: bool,
     /// What the cluster last said of its nodes.
@@ -229,7 +229,7 @@ impl Story {
         }
     }
 
-    /// Until it is time to stop: kill, restart and pause as asked, and show.
+    /// The main loop: handles kills, restarts and pauses, and publishes the state, until the run ends.
     async fn play(
         &mut self,
         options: &DemoOptions,
@@ -246,7 +246,7 @@ impl Story {
                     let outcome = self.carry_out(&order.wish).await;
                     // The browser may be gone.
                     drop(order.outcome.send(outcome));
-                    // It shows at once what it did.
+                    // Publish the state immediately, so that the button's effect is visible.
                     shown_at = Duration::ZERO;
                 }
                 _ = timer.tick() => {}
@@ -280,7 +280,7 @@ impl Story {
                 if !self.nodes.ids().any(|id| id == *node) {
                     return Err(Refusal::NoNode(*node));
                 }
-                // Without two of three nothing is acknowledged.
+                // Refuse a second kill, because the partitions would lose their quorum.
                 let ids: Vec<u32> = self.nodes.ids().collect();
                 for (id, seen) in ids.into_iter().zip(self.seen) {
                     if !seen.is_alive || !self.nodes.is_running(id) {
@@ -325,8 +325,8 @@ impl Story {
         (self.failed, self.down) = (Some((node, true)), Some((node, now)));
     }
 
-    /// Asks the cluster who leads and who is there. While it fails over nobody may answer in time: what was
-    /// known stays.
+    /// Refreshes the leaders and the nodes' liveness. If the request times out during a failover, the
+    /// previous state is kept.
     async fn look_at_nodes(&mut self) {
         let admin = self.client.admin().timeout(SHOW_INTERVAL);
         let Ok(topic) = admin.describe_topic(TOPIC).await else {
@@ -405,7 +405,8 @@ impl Story {
         }
     }
 
-    /// Stops the fleet, lets the groups catch up, reads the log afresh and compares.
+    /// Stops the couriers, lets the groups catch up, and verifies their results against a fresh read of the
+    /// log.
     async fn finish(&mut self, options: &DemoOptions) -> Result<Report, DemoError> {
         self.fleet_stop.cancel();
         for group in &self.groups {
@@ -449,7 +450,7 @@ impl Story {
         Ok(report.judged(u32::from(options.kill_leader_at.is_some())))
     }
 
-    /// Reads the whole topic as somebody who was not there, up to the ends seen at the start.
+    /// Reads the whole topic with a new consumer, up to the current end offsets.
     async fn fresh_read(&self) -> Result<(Audit, [(&'static str, Effects); 3]), DemoError> {
         let reader = self.client.reader().topic(TOPIC, Start::Start);
         let mut reader = reader.build().await?;

@@ -1,19 +1,21 @@
-//! The price of a failover: how long positions waited for their acknowledgement, by when they were sent.
+//! The data of the map's latency chart: produce latencies, grouped into bars by send time.
 //!
-//! Invariant: one task writes it, and it holds little more than the minute that the map shows.
+//! Invariants:
+//! - Only one task writes it.
+//! - It holds little more than the one minute that the map shows.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Positions sent within this make one bar.
+/// The time span of one bar.
 pub(crate) const BAR: Duration = Duration::from_millis(50);
-/// A minute, and a little for browsers that show it later.
+/// One minute of bars, plus a margin for the browser's display delay.
 const BARS_MAX: usize = 1_300;
 
 /// The bars of the last minute.
 #[derive(Debug, Default)]
 pub(crate) struct Strip {
-    /// Number of the first bar: its time in units of [`BAR`].
+    /// The index of the first bar, which is its time in units of [`BAR`].
     first: u64,
     bars: VecDeque<Bar>,
     version: u64,
@@ -42,7 +44,7 @@ impl Strip {
         });
     }
 
-    /// Nobody knows what became of it.
+    /// The delivery of a position sent at `at` failed.
     pub(crate) fn given_up(&mut self, at: Duration) {
         self.change(at, |bar| {
             bar.waiting = bar.waiting.saturating_sub(1);
@@ -50,8 +52,8 @@ impl Strip {
         });
     }
 
-    /// The bars that changed after `version` as `[number, longest wait in ms, still waiting, given up]`, and
-    /// the version to ask with next.
+    /// The bars that changed after `version`, as `[index, highest latency in ms, in flight, failed]`, and the
+    /// current version.
     pub(crate) fn changed_since(&self, version: u64) -> (Vec<[u64; 4]>, u64) {
         let changed = (self.first..).zip(&self.bars);
         let changed = changed.filter(|(_, bar)| bar.version > version);
@@ -65,7 +67,7 @@ impl Strip {
             self.bars.clear();
             self.first = number;
         }
-        // What is older than the strip is shown nowhere.
+        // Ignore positions that are older than the first bar.
         let Some(place) = number.checked_sub(self.first) else {
             return;
         };

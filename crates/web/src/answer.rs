@@ -1,4 +1,4 @@
-//! What a handler answers, and the headers that every answer has.
+//! The response types of a handler, and the security headers that every response gets.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use crate::Event;
 
 const JSON_TYPE: &str = "application/json";
-/// Pages run their own scripts only, no text of a user's becomes HTML, and nobody may frame them.
+/// The content security policy: pages run only their own scripts, cannot inject HTML, and cannot be framed.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
     require-trusted-types-for 'script'";
@@ -30,11 +30,11 @@ pub(crate) type Body = UnsyncBoxBody<Bytes, Infallible>;
 pub enum Answer {
     /// A document in full.
     Document(Document),
-    /// One of the server's own assets, by name: the page itself. It is asked for each time, since it
-    /// names the others by their content, which browsers keep for ever.
+    /// An HTML page from the server's assets. It is never cached, because it links to the other assets by
+    /// their content hash.
     Asset(&'static str),
-    /// Events for an `EventSource`, until the sender is dropped. The status is always 200, because an
-    /// `EventSource` gives up on any other: refuse with an event.
+    /// Server-sent events, until the sender is dropped. The status is always 200, because an `EventSource`
+    /// does not reconnect after any other. Report errors as events.
     Events(mpsc::Receiver<Event>),
 }
 
@@ -44,7 +44,7 @@ impl From<Document> for Answer {
     }
 }
 
-/// A status, headers and a body. Nobody keeps it: it shows the state of the moment.
+/// A complete response with a status, headers and a body. It is marked as not cacheable.
 #[derive(Clone, Debug)]
 pub struct Document {
     status: StatusCode,
@@ -76,22 +76,26 @@ impl Document {
         }
     }
 
-    /// `{"code": CODE, "error": TEXT}`: a word for programs, and a sentence for people.
+    /// An error response, `{"code": CODE, "error": TEXT}`, with a stable code and a readable message.
     #[must_use]
     pub fn error(status: StatusCode, code: &str, error: impl Display) -> Self {
         let body = json!({ "code": code, "error": error.to_string() });
         Self::new(status, JSON_TYPE, body.to_string())
     }
 
-    /// Only `methods` may be used here, such as `GET, HEAD`.
+    /// A 405 response that lists the allowed `methods`, such as `GET, HEAD`.
     #[must_use]
     pub fn not_allowed(methods: &'static str) -> Self {
         let status = StatusCode::METHOD_NOT_ALLOWED;
-        Self::error(status, "not_allowed", format_args!("only {methods}"))
-            .with(ALLOW, HeaderValue::from_static(methods))
+        Self::error(
+            status,
+            "not_allowed",
+            format_args!("method not allowed; use {methods}"),
+        )
+        .with(ALLOW, HeaderValue::from_static(methods))
     }
 
-    /// With one more header, or another value of one.
+    /// Sets a header, replacing any previous value.
     #[must_use]
     pub fn with(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.headers.retain(|(known, _)| *known != name);
@@ -107,7 +111,7 @@ impl Document {
     }
 }
 
-/// Adds what protects a browser, whatever the answer is.
+/// Adds the security headers that every response must have.
 pub(crate) fn protect(response: &mut Response<Body>) {
     let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));

@@ -1,8 +1,8 @@
-//! The files of the pages: compiled in, compressed once, and kept by browsers for ever.
+//! Static files that are compiled into the binary, compressed once, and cached by browsers indefinitely.
 //!
-//! They are served under `/assets/HASH/`, where the hash is of all their bytes: another build has other
-//! addresses, so no page ever mixes the files of two builds. Modules name each other relatively, and in an
-//! HTML file `/assets/` stands for that folder.
+//! They are served under `/assets/HASH/`, where the hash covers all files. Each build therefore has its own
+//! URLs, and a page never mixes files from two builds. Modules import each other by relative paths, and
+//! `/assets/` in an HTML file is rewritten to include the hash.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
@@ -50,7 +50,7 @@ macro_rules! assets {
 #[derive(Debug, Default)]
 pub struct Assets {
     files: BTreeMap<&'static str, Bytes>,
-    /// Folders that are read first, so that a change shows after a reload.
+    /// Directories that override the embedded files during development, so that an edit shows after a reload.
     edited: Vec<PathBuf>,
     packed: OnceLock<PackedAssets>,
 }
@@ -68,8 +68,8 @@ struct PackedFile {
 }
 
 impl Assets {
-    /// `own` files and the shared ones. Debug builds first look into the folders that `FLOE_ASSETS` names,
-    /// separated by colons.
+    /// Combines the `own` files with the shared ones. Debug builds prefer files from the colon-separated
+    /// directories in `FLOE_ASSETS`.
     #[must_use]
     pub fn new(own: &[(&'static str, &'static [u8])]) -> Self {
         let files = SHARED.iter().chain(own);
@@ -82,19 +82,19 @@ impl Assets {
         }
     }
 
-    /// With a file that is made at the start.
+    /// Adds a file that is generated at startup.
     #[must_use]
     pub fn with(mut self, name: &'static str, bytes: impl Into<Bytes>) -> Self {
         self.files.insert(name, bytes.into());
         self
     }
 
-    /// A file that names the others, and so must not be kept.
+    /// Serves an HTML page. It must not be cached, because it contains the hashed URLs of the other files.
     pub(crate) fn page(&self, name: &str, takes_gzip: bool, vfs: &dyn Vfs) -> Response<Body> {
         self.answer(name, takes_gzip, NEVER, vfs)
     }
 
-    /// Whatever stands below `/assets/`; `None` for other paths.
+    /// Serves a file under `/assets/`. Returns `None` for any other path.
     pub(crate) fn file(
         &self,
         path: &str,
@@ -121,7 +121,7 @@ impl Assets {
         vfs: &dyn Vfs,
     ) -> Response<Body> {
         let packed = self.packed();
-        // Only known names are looked for, so that no path leads out of the folders.
+        // Serve only known file names, which prevents path traversal.
         let Some(file) = packed.files.get(name) else {
             return missing();
         };
@@ -143,7 +143,7 @@ impl Assets {
         response
     }
 
-    /// Made when the first browser asks: most nodes never see one.
+    /// Hashes and compresses the files on first use, because most nodes never serve a browser.
     fn packed(&self) -> &PackedAssets {
         self.packed.get_or_init(|| {
             let mut sum = 0;
@@ -163,11 +163,11 @@ impl Assets {
 }
 
 fn missing() -> Response<Body> {
-    let error = "no such file: reload the page";
+    let error = "no such file; reload the page";
     Document::error(StatusCode::NOT_FOUND, "not_found", error).into_response()
 }
 
-/// An HTML file with the addresses of this build's files.
+/// Inserts this build's hash into the asset URLs of an HTML file.
 fn with_addresses(name: &str, bytes: Bytes, hash: &str) -> Bytes {
     if !name.ends_with(".html") {
         return bytes;

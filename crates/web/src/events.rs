@@ -12,13 +12,13 @@ use tokio::sync::mpsc;
 
 use crate::answer::Body;
 
-/// A comment after this silence shows both ends that the other is there.
+/// After this idle time, a comment is sent to keep the connection alive.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// How soon a browser connects again, milliseconds.
 const RETRY: &[u8] = b"retry: 1000\n\n";
 const COMMENT: &[u8] = b":\n\n";
 
-/// One event as it is sent. Clones share their bytes, so one event can go to many browsers.
+/// An encoded event. Clones share the bytes, so it is cheap to send to many browsers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event(Bytes);
 
@@ -29,14 +29,14 @@ impl Event {
         Self::with_lines(&format!("event: {name}\n"), data)
     }
 
-    /// The same with an id, which a browser that connects again sends as `Last-Event-ID`.
+    /// An event with an id, which a reconnecting browser sends back as `Last-Event-ID`.
     #[must_use]
     pub fn with_id(name: &'static str, id: &str, data: &str) -> Self {
         let id = id.replace(['\n', '\r', '\0'], "");
         Self::with_lines(&format!("event: {name}\nid: {id}\n"), data)
     }
 
-    /// An event with `value` as JSON; `null` where it has no such form.
+    /// An event with `value` as JSON, or with `null` if it cannot be serialized.
     #[must_use]
     pub fn json(name: &'static str, value: &impl Serialize) -> Self {
         let data = serde_json::to_string(value);
@@ -55,7 +55,7 @@ impl Event {
     }
 }
 
-/// The events as they come, and comments between them.
+/// Streams the events as they arrive, with keep-alive comments in between.
 pub(crate) fn body(events: mpsc::Receiver<Event>) -> Body {
     let events = stream::unfold(events, |mut events| async move {
         let next = tokio::time::timeout(SILENCE_MAX, events.recv()).await;

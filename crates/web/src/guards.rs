@@ -1,8 +1,9 @@
-//! Guards against web pages of other origins, which browsers let talk to loopback and local networks.
+//! Protects against DNS rebinding and cross-site requests, with which any web page could reach a local
+//! server.
 //!
-//! A foreign page can point a name of its own at this server, but not an address; so pages are shown
-//! under addresses and known names only. Under `/api`, browsers say where a request comes from, and ask
-//! before they send JSON elsewhere.
+//! An attacker can point a host name at this server, so the `Host` header must be an IP address or a known
+//! name. Requests under `/api` must also come from the same origin. Changes must have a JSON content type,
+//! which forces browsers to send a CORS preflight first.
 
 use std::net::IpAddr;
 
@@ -12,22 +13,22 @@ use hyper::http::uri::Authority;
 
 use crate::{Document, Request};
 
-/// The first part of paths that read or change something.
+/// The first path segment of all routes that read or change data.
 const API: &str = "api";
 
 /// Whom a server answers.
 #[derive(Clone, Debug)]
 pub struct Guards {
-    /// Names under which it may be opened, besides IP addresses and `localhost`.
+    /// The allowed host names, in addition to IP addresses and `localhost`.
     pub hosts: Vec<String>,
-    /// Ends the refusal of any other name: what to do about it.
+    /// The advice that is appended to the error for an unknown host name.
     pub hosts_advice: &'static str,
-    /// Whether a path is for programs, such as health checks, which use any name.
+    /// Whether a path accepts any host name, as health checks must.
     pub takes_any_host: fn(&str) -> bool,
 }
 
 impl Guards {
-    /// The refusal of a request that a foreign page may have caused.
+    /// Refuses a request that a page from another origin may have sent.
     pub(crate) fn check(&self, request: &Request) -> Result<(), Document> {
         let headers = &request.head().headers;
         if !(self.takes_any_host)(request.path()) {
@@ -51,7 +52,8 @@ impl Guards {
             let name = authority.as_ref().map_or("", Authority::host);
             if !self.is_known(name) {
                 let advice = self.hosts_advice;
-                let error = format!("'{name}' is not a name of this server: {advice}");
+                let error =
+                    format!("'{name}' is not an allowed host name for this server: {advice}");
                 let status = StatusCode::MISDIRECTED_REQUEST;
                 return Err(Document::error(status, "unknown_host", error));
             }
@@ -70,7 +72,8 @@ impl Guards {
     }
 }
 
-/// Another port of the same host is foreign, too. The scheme does not matter: a proxy may speak TLS.
+/// Refuses cross-origin requests. The port must match, but the scheme is ignored, because a proxy may
+/// terminate TLS.
 fn check_origin(headers: &HeaderMap) -> Result<(), Document> {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = text(HOST.as_str()).unwrap_or_default();
@@ -81,7 +84,7 @@ fn check_origin(headers: &HeaderMap) -> Result<(), Document> {
     let is_foreign = text(ORIGIN.as_str()).is_some_and(|origin| !is_own(origin))
         || text("sec-fetch-site").is_some_and(|site| !matches!(site, "same-origin" | "none"));
     if is_foreign {
-        let error = "web pages from elsewhere may not use this server";
+        let error = "cross-origin requests are not allowed";
         return Err(Document::error(
             StatusCode::FORBIDDEN,
             "foreign_page",

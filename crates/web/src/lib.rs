@@ -1,13 +1,14 @@
-//! The HTTP server under every page that Floe shows: limits, guards against foreign web pages,
-//! embedded assets and event streams.
+//! The HTTP server behind the console and the demo, with limits, cross-origin protection, embedded assets and
+//! server-sent events.
 //!
-//! It knows nothing of Floe: a [`Handler`] answers each [`Request`] with a [`Document`], a page of its
-//! [`Assets`], or a stream of [`Event`]s for a browser's `EventSource`. Invariants: connections are
-//! bounded in number, and heads, bodies and answers in size or time; none outlives the [`Server`]; a
-//! web page of another origin reads and changes nothing under `/api`.
+//! It is independent of the rest of Floe. A [`Handler`] answers each [`Request`] with a [`Document`], a page
+//! from its [`Assets`], or a stream of [`Event`]s. Pages are plain ES modules without a build step, and share
+//! the libraries in `assets/vendor`, `ui.js` and `base.css`.
 //!
-//! Pages are plain ES modules without a build step. The server adds what they share: the libraries of
-//! `assets/vendor`, `ui.js` and `base.css`.
+//! Invariants:
+//! - The number of connections is bounded, and so is the size or duration of every request and response.
+//! - No connection outlives the [`Server`].
+//! - A page from another origin can neither read nor change anything under `/api`.
 
 mod answer;
 mod assets;

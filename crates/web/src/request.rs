@@ -1,4 +1,4 @@
-//! One request as a handler sees it: complete, within its limits, and with decoded names.
+//! A request as a handler receives it: fully read, within the size limits, and with a decoded path.
 
 use std::net::IpAddr;
 
@@ -13,11 +13,11 @@ use crate::Document;
 /// Where a request comes from.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// The other end of its connection, which may be a proxy.
+    /// The address of the connection's remote end, which may be a proxy.
     pub address: IpAddr,
     /// Whether it came over TLS.
     pub is_encrypted: bool,
-    /// The user whom the certificate of the other end stands for.
+    /// The user that the client's certificate identifies, if it presented one.
     pub user: Option<String>,
 }
 
@@ -31,14 +31,19 @@ pub struct Request {
 }
 
 impl Request {
-    /// Refuses a path that is no text.
+    /// Decodes the path, and refuses one that is not UTF-8.
     pub(crate) fn new(head: Parts, peer: Peer) -> Result<Self, Document> {
         let path = head.uri.path();
         let parts = path.strip_prefix('/').unwrap_or(path).split('/');
         let decoded = parts.map(|part| Ok(percent_decode_str(part).decode_utf8()?.into_owned()));
         let decoded: Result<_, std::str::Utf8Error> = decoded.collect();
-        let parts = decoded
-            .map_err(|_| Document::error(StatusCode::BAD_REQUEST, "bad_path", "no UTF-8 path"))?;
+        let parts = decoded.map_err(|_| {
+            Document::error(
+                StatusCode::BAD_REQUEST,
+                "bad_path",
+                "the path is not valid UTF-8",
+            )
+        })?;
         Ok(Self {
             head,
             peer,
@@ -58,7 +63,7 @@ impl Request {
         &self.head.method
     }
 
-    /// Whether it only asks: `GET` or `HEAD`.
+    /// Whether the method is read-only: `GET` or `HEAD`.
     #[must_use]
     pub fn is_question(&self) -> bool {
         matches!(self.head.method, Method::GET | Method::HEAD)
@@ -70,14 +75,14 @@ impl Request {
         self.head.uri.path()
     }
 
-    /// What stands between the slashes of the path, decoded, to be matched as a slice:
-    /// `["api", "v1", "topics", topic]`. The root has one part, the empty one.
+    /// The decoded path segments, for matching as a slice: `["api", "v1", "topics", topic]`. The root path
+    /// has one empty segment.
     #[must_use]
     pub fn parts(&self) -> Vec<&str> {
         self.parts.iter().map(String::as_str).collect()
     }
 
-    /// The first value that the query has for `name`, decoded. `?name` has an empty one.
+    /// The first decoded value of the query parameter `name`. A bare `?name` has an empty value.
     #[must_use]
     pub fn parameter(&self, name: &str) -> Option<String> {
         let query = self.head.uri.query()?.as_bytes();
@@ -114,7 +119,7 @@ impl Request {
     /// The body read as JSON.
     ///
     /// # Errors
-    /// The refusal to be answered, with the place of the fault.
+    /// A 400 response that gives the position of the syntax error.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, Document> {
         serde_json::from_slice(&self.body)
             .map_err(|error| Document::error(StatusCode::BAD_REQUEST, "bad_json", error))

@@ -28,33 +28,34 @@ use crate::events;
 use crate::timed_writes::TimedWrites;
 use crate::{Answer, Assets, Document, Guards, Peer, Request};
 
-/// Connections at a time; the next one waits until another ends.
+/// The maximum number of connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 512;
-/// Those among them that were not admitted to anything under `/api`; for one more the oldest goes.
+/// The maximum number of connections that have not yet been admitted to `/api`. Beyond it, the oldest is
+/// closed.
 const STRANGERS_MAX: usize = 256;
-/// Requests under `/api` that are answered at a time. Event streams count only until they begin.
+/// The maximum number of concurrent `/api` requests. An event stream counts only until it has started.
 const API_REQUESTS_MAX: usize = 32;
-/// The next request's head must arrive within this, so an idle connection ends as well.
+/// The timeout for receiving the next request's headers, which also closes idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Bytes of one connection's read buffer, and so the largest request head.
+/// The size of a connection's read buffer, which limits the size of the request headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// Largest body of a request. Only those under `/api` are read.
+/// The maximum size of a request body. Bodies are read only for `/api` requests.
 const BODY_BYTES_MAX: usize = 4 << 20;
-/// How long a request's body and its answer may take, each.
+/// The timeout for reading a request's body, and again for handling the request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after a failed accept, so that running out of descriptors does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How long answers that are on their way may take when the server stops.
+/// How long responses in progress may take to finish at shutdown.
 const FAREWELL: Duration = Duration::from_millis(500);
-/// For a browser that came without TLS where it is required.
+/// The response to a plaintext request on a port that requires TLS.
 const TLS_ONLY: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
-    This port takes TLS only: open https:// instead of http://.\n";
+    This port requires TLS: use https:// instead of http://.\n";
 
 /// Answers the requests of a server. Several run at the same time.
 pub trait Handler: Send + Sync + 'static {
-    /// Whether a request under `/api` is heard, by its head: whoever is refused here takes neither a turn nor
-    /// memory for a body.
+    /// Decides from its headers whether to accept an `/api` request. A refused request uses no concurrency
+    /// slot, and its body is not read.
     fn admit(&self, _head: &Request) -> impl Future<Output = Result<(), Document>> + Send {
         std::future::ready(Ok(()))
     }
@@ -107,12 +108,12 @@ impl Server {
         self.local_addr
     }
 
-    /// Closes the listener and every connection. Answers on their way have a moment to arrive, and so have
-    /// event streams whose senders are gone.
+    /// Closes the listener and all connections. Responses in progress, and event streams whose senders were
+    /// dropped, get a short grace period.
     pub async fn shutdown(self) {
         self.stop.cancel();
         if let Err(error) = self.acceptor.await {
-            tracing::warn!(%error, "the HTTP server ended badly");
+            tracing::warn!(%error, "the HTTP server task failed");
         }
     }
 }
@@ -156,7 +157,7 @@ async fn accept<H: Handler>(
     while connections.join_next().await.is_some() {}
 }
 
-/// How a connection ends concerns its client only.
+/// Serves one connection. Errors are not reported, because they affect only that client.
 async fn serve<H: Handler>(
     connection: Connection,
     place: StrangerPlace,
@@ -195,7 +196,7 @@ async fn serve<H: Handler>(
     }
 }
 
-/// Takes a connection through TLS, where the port has it.
+/// Performs the TLS handshake, if the port uses TLS.
 async fn secure<H: Handler>(
     site: &Site<H>,
     address: IpAddr,
@@ -217,7 +218,7 @@ async fn secure<H: Handler>(
             None
         }
         Ok(Err(error)) => {
-            tracing::debug!(%error, "no TLS with a browser");
+            tracing::debug!(%error, "the TLS handshake with an HTTP client failed");
             if matches!(error, TlsError::Certificate(_)) {
                 site.handler.note_refused_certificate(address, &error);
             }
@@ -294,7 +295,7 @@ impl<H: Handler> Site<H> {
         let answer = self.handler.answer(request);
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, answer).await;
         answer.map(Some).map_err(|_| {
-            let error = "no answer in time; a change may have happened all the same";
+            let error = "the request timed out; a change may still have been applied";
             Document::error(StatusCode::GATEWAY_TIMEOUT, "timed_out", error)
         })
     }
@@ -309,7 +310,7 @@ async fn read(body: Incoming) -> Result<Bytes, Document> {
     };
     body.map(|body| body.to_bytes()).map_err(|error| {
         if error.is::<LengthLimitError>() {
-            let error = format!("a request has at most {BODY_BYTES_MAX} bytes");
+            let error = format!("the request body exceeds the limit of {BODY_BYTES_MAX} bytes");
             Document::error(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error)
         } else {
             Document::error(StatusCode::BAD_REQUEST, "bad_request", error)
@@ -318,7 +319,9 @@ async fn read(body: Incoming) -> Result<Bytes, Document> {
 }
 
 fn busy() -> Document {
-    let error = format!("{API_REQUESTS_MAX} requests are being answered: ask again in a moment");
+    let error = format!(
+        "the server is already handling {API_REQUESTS_MAX} requests; try again in a moment"
+    );
     Document::error(StatusCode::SERVICE_UNAVAILABLE, "busy", error)
 }
 

@@ -1,4 +1,4 @@
-//! A stream that fails when the other end takes nothing for a while.
+//! A stream whose writes fail if the client stops reading for too long.
 
 use std::future::Future as _;
 use std::io::{self, IoSlice};
@@ -10,12 +10,12 @@ use floe_env::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// How long one write may stand still.
+/// How long one write may be blocked.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct TimedWrites {
     stream: Stream,
-    /// Runs while a write waits for the other end.
+    /// The timer that runs while a write is blocked.
     timeout: Option<Pin<Box<Sleep>>>,
 }
 

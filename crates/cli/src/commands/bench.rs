@@ -25,34 +25,34 @@ use crate::ui::failure::CommandError;
 /// Subcommands of `floe bench`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BenchCommand {
-    /// The journal of one node alone, without a cluster
+    /// Measure the write-ahead journal on the local disk, without a cluster
     Journal(JournalArgs),
-    /// Throughput of producing
+    /// Measure produce throughput
     Produce(ProduceArgs),
-    /// Throughput of reading what is there
+    /// Measure consume throughput
     Consume(ConsumeArgs),
-    /// Time to the acknowledgement at a fixed rate
+    /// Measure produce latency at a fixed rate
     Latency(LatencyArgs),
-    /// Time without service while a command breaks something
+    /// Measure how long partitions are unavailable after a command causes a failure
     Failover(FailoverArgs),
 }
 
 /// Arguments of `floe bench journal`.
 #[derive(Args, Debug)]
 pub(crate) struct JournalArgs {
-    /// Raft groups that append side by side
+    /// Number of Raft groups that append concurrently
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) groups: u32,
     /// How long to append
     #[arg(long, default_value = "10s", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) duration: Duration,
-    /// Bytes of each batch
+    /// Size of each batch
     #[arg(long, default_value = "1 KiB", value_parser = parse_bytes, value_name = "SIZE")]
     pub(crate) batch_size: u64,
-    /// Appends that wait for their sync at a time [default: one for each group]
+    /// Maximum number of appends that wait for a sync at the same time [default: one per group]
     #[arg(long, value_name = "N")]
     pub(crate) in_flight: Option<u32>,
-    /// Where to write [default: a new directory below the working directory, removed afterwards]
+    /// Directory to write to [default: a temporary directory in the working directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
     #[command(flatten)]
@@ -62,13 +62,13 @@ pub(crate) struct JournalArgs {
 /// Which topic a benchmark uses.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TopicArgs {
-    /// The topic; made when missing, but for `consume` [default: one of its own, deleted afterwards]
+    /// Topic to use. It is created if it does not exist, except by `consume` [default: a temporary topic]
     #[arg(long, value_name = "TOPIC")]
     pub(crate) topic: Option<String>,
-    /// Partitions of the topic when it is made
+    /// Number of partitions, if the topic is created
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub(crate) partitions: u32,
-    /// Copies of each partition when it is made [default: 3, or the number of nodes]
+    /// Replication factor, if the topic is created [default: 3, or the number of nodes if that is smaller]
     #[arg(long, value_name = "N")]
     pub(crate) replication: Option<u32>,
     /// Do not delete the topic afterwards
@@ -81,29 +81,29 @@ pub(crate) struct TopicArgs {
 pub(crate) struct ProduceArgs {
     #[command(flatten)]
     pub(crate) topic: TopicArgs,
-    /// Records to write, spread over all partitions
+    /// Number of records to write, spread over all partitions
     #[arg(long, default_value_t = 100_000, value_name = "N")]
     pub(crate) records: u64,
-    /// Bytes of each value
+    /// Size of each record value
     #[arg(long, default_value = "1 KiB", value_parser = parse_bytes, value_name = "SIZE")]
     pub(crate) record_size: u64,
-    /// Producers side by side
+    /// Number of concurrent producers
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub(crate) producers: u32,
-    /// Bytes of one producer that may wait for their acknowledgement
+    /// Maximum unacknowledged bytes per producer
     #[arg(long, default_value = "4 MiB", value_parser = parse_bytes, value_name = "SIZE")]
     pub(crate) in_flight: u64,
-    /// How long a batch waits for company
+    /// How long a batch waits for more records before it is sent
     #[arg(long, default_value = "5ms", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) linger: Duration,
-    /// Largest batch
+    /// Maximum batch size
     #[arg(long, default_value = "64 KiB", value_parser = parse_bytes, value_name = "SIZE")]
     pub(crate) batch_size: u64,
     /// none, gzip, snappy, lz4 or zstd
     #[arg(long, default_value = "none", value_parser = crate::commands::produce::parse_compression,
         value_name = "CODEC")]
     pub(crate) compression: floe_client::Compression,
-    /// When a record counts as written
+    /// Acknowledgement level
     #[arg(long, value_enum, default_value_t = crate::commands::produce::AcksChoice::Quorum)]
     pub(crate) acks: crate::commands::produce::AcksChoice,
     #[command(flatten)]
@@ -117,10 +117,10 @@ pub(crate) struct ProduceArgs {
 pub(crate) struct ConsumeArgs {
     #[command(flatten)]
     pub(crate) topic: TopicArgs,
-    /// Records to write first, not measured, when the topic is a new one
+    /// Number of records to write to a temporary topic before the measurement
     #[arg(long, default_value_t = 100_000, value_name = "N")]
     pub(crate) records: u64,
-    /// Bytes of each value written first
+    /// Size of each record value that is written before the measurement
     #[arg(long, default_value = "1 KiB", value_parser = parse_bytes, value_name = "SIZE")]
     pub(crate) record_size: u64,
     #[command(flatten)]
@@ -134,7 +134,7 @@ pub(crate) struct ConsumeArgs {
 pub(crate) struct LatencyArgs {
     #[command(flatten)]
     pub(crate) topic: TopicArgs,
-    /// Records per second, over all partitions
+    /// Records per second, summed over all partitions
     #[arg(long, default_value_t = 1000, value_name = "N")]
     pub(crate) rate: u64,
     /// How long to measure
@@ -143,7 +143,7 @@ pub(crate) struct LatencyArgs {
     /// Measure for as long as this shell command runs, such as 'floe node drain 4'
     #[arg(long, value_name = "CMD", conflicts_with = "duration")]
     pub(crate) exec: Option<String>,
-    /// Bytes of each value
+    /// Size of each record value
     #[arg(long, default_value = "1 KiB", value_parser = parse_bytes, value_name = "SIZE")]
     pub(crate) record_size: u64,
     #[command(flatten)]
@@ -157,16 +157,16 @@ pub(crate) struct LatencyArgs {
 pub(crate) struct FailoverArgs {
     #[command(flatten)]
     pub(crate) topic: TopicArgs,
-    /// What breaks something, as a shell command
+    /// Shell command that causes the failure
     #[arg(long, value_name = "CMD")]
     pub(crate) exec: String,
-    /// Steady producing before the command
+    /// How long to produce before the command runs
     #[arg(long, default_value = "5s", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) before: Duration,
-    /// Longest wait for all partitions after the command
+    /// How long to wait for all partitions to recover after the command
     #[arg(long, default_value = "30s", value_parser = parse_duration, value_name = "TIME")]
     pub(crate) after: Duration,
-    /// Time between two records of one partition [default: 100ms, longer above 100 partitions]
+    /// Interval between the records of one partition [default: 100ms; longer above 100 partitions]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     pub(crate) interval: Option<Duration>,
     #[command(flatten)]
@@ -175,8 +175,8 @@ pub(crate) struct FailoverArgs {
     pub(crate) output: OutputArgs,
 }
 
-/// Runs `floe bench`. The first signal ends the measurement, and what was made for it is removed; a
-/// second one does not wait for that.
+/// Runs `floe bench`. The first signal stops the measurement and removes the temporary topic or directory. A
+/// second signal exits without waiting for the cleanup.
 pub(crate) async fn run(command: BenchCommand) -> Result<(), CommandError> {
     let mut signals = Signals::install()?;
     let stop = CancellationToken::new();
@@ -189,7 +189,7 @@ pub(crate) async fn run(command: BenchCommand) -> Result<(), CommandError> {
     tokio::select! {
         outcome = &mut bench => outcome,
         () = signals.next() => {
-            Err(interrupted().at("its topic or directory may be left: floe-bench-..."))
+            Err(interrupted().at("a temporary topic or directory named floe-bench-... may remain"))
         }
     }
 }
@@ -213,5 +213,5 @@ async fn connect(args: &ConnectArgs, stop: &CancellationToken) -> Result<Connect
 }
 
 fn interrupted() -> CommandError {
-    CommandError::failed("interrupted: there is no result")
+    CommandError::failed("the benchmark was interrupted before it had a result")
 }

@@ -1,8 +1,7 @@
-//! `floe chaos`: breaks a cluster that allows it, under load, and judges what clients saw.
+//! `floe chaos`: injects faults into a cluster under load, and checks the history that the clients observed.
 //!
-//! The nodes suffer the faults themselves, each with a deadline of its own, so that this command
-//! may be killed and leaves none behind. What it writes down is judged by the checkers of
-//! `jepsen-like`, which share no code with the broker.
+//! Each node applies its faults itself and ends them at a deadline, so no fault remains if this command is
+//! killed. The history is verified by the checkers of `jepsen-like`, which share no code with the broker.
 
 mod fault;
 mod nemesis;
@@ -25,20 +24,20 @@ use fault::FaultKind;
 pub(crate) struct ChaosArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-    /// How long to inject faults
+    /// How long to inject faults, in seconds
     #[arg(long, value_name = "S", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
-    /// What to inject
+    /// Kinds of faults to inject
     #[arg(long, value_enum, value_delimiter = ',', value_name = "KIND,...", default_values_t = FaultKind::DEFAULT)]
     faults: Vec<FaultKind>,
-    /// Write and read records of this run in this topic, beside what others do there; if it does not
-    /// exist it is made, and removed at the end [default: a topic of its own, removed at the end]
+    /// Run the workload in this topic, which other clients may use at the same time. A missing topic is
+    /// created and deleted afterwards [default: a temporary topic]
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// Where history.jsonl and report.html go
+    /// Directory for history.jsonl and report.html
     #[arg(long, value_name = "DIR", default_value = "floe-chaos")]
     report: PathBuf,
-    /// Seed of what is broken when, and of what clients do [default: a random one]
+    /// Random seed for the fault schedule and the workload [default: random]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
     #[command(flatten)]
@@ -55,7 +54,8 @@ pub(crate) async fn run(mut args: ChaosArgs) -> Result<(), CommandError> {
     printed.map_err(without_verdict)
 }
 
-/// Marks a plain failure as an unknown outcome, because its exit code would read as a verdict against the cluster.
+/// Turns exit code 1 into 5 (unknown outcome), because for this command 1 means that the cluster violated a
+/// guarantee.
 fn without_verdict(error: CommandError) -> CommandError {
     let is_plain = error.status() == ExitStatus::Failed;
     error.unknown_if(is_plain)

@@ -9,7 +9,7 @@ use crate::ui::output::Stdout;
 /// Arguments of `floe completions`.
 #[derive(Args, Debug)]
 pub(crate) struct CompletionsArgs {
-    /// The shell
+    /// The shell to generate the script for
     #[arg(value_enum)]
     shell: Shell,
 }

@@ -26,51 +26,51 @@ use finish::Finish;
 use printer::Printer;
 use source::Source;
 
-/// How often an idle reader looks whether it is done.
+/// How often an idle consumer checks whether it has finished.
 const TICK: Duration = Duration::from_millis(200);
-/// How often a member commits.
+/// How often a group member commits its offsets.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a reader without a group looks for new partitions.
+/// How often a consumer without a group checks for new partitions.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(5);
-/// How long every read may fail before the cluster counts as gone.
+/// How long fetches may fail continuously before the command gives up.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// How often a member without partitions looks whether its topic is still there.
+/// How often a group member without partitions checks that its topic still exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Most that --last may ask for: they are kept until all are read.
+/// The limit of `--last`, whose records are held in memory until the topic has been read.
 const LAST_MAX: i64 = 100_000;
-/// After this long without a record people are told what they are waiting for.
+/// After this time without a first record, the command reports what it is waiting for.
 const QUIET_LIMIT: Duration = Duration::from_secs(2);
 
 /// Arguments of `floe consume`.
 #[derive(Args, Debug)]
 pub(crate) struct ConsumeArgs {
-    /// The topic
+    /// Name of the topic
     topic: String,
-    /// Where to begin in every partition: start, end, an offset, or @TIME (epoch ms, RFC 3339, or
-    /// -10m). With a group only where nothing is committed
+    /// Where to start in each partition: start, end, an offset, or @TIME (epoch ms, RFC 3339, or a relative
+    /// time such as -10m). With --group, this applies only to partitions without a committed offset
     #[arg(
         long,
         default_value = "start",
-        value_name = "PLACE",
+        value_name = "POSITION",
         allow_hyphen_values = true
     )]
     offset: Place,
-    /// Read as a member of this consumer group, and commit what was printed or did not match
+    /// Consume as a member of this consumer group, and commit the offsets of printed and filtered-out records
     #[arg(long)]
     group: Option<String>,
-    /// Stop after this many records. If a signal comes first the exit code is 5, also with
+    /// Stop after this many records. If a signal interrupts the command earlier, the exit code is 5, as with
     /// --until-end
     #[arg(short = 'n', long = "number", value_name = "N")]
     number: Option<u64>,
-    /// Stop at the ends that the partitions have at the start
+    /// Stop at the end offsets that the partitions had when the command started
     #[arg(long)]
     until_end: bool,
-    /// Print the newest N of the records that are there, oldest first, and stop; with --key or --grep the
-    /// newest N that match
+    /// Print the newest N records, oldest first, and stop. With --key or --grep, print the newest N matching
+    /// records
     #[arg(long, value_name = "N", conflicts_with_all = ["group", "number"],
         value_parser = clap::value_parser!(u32).range(1..=LAST_MAX))]
     last: Option<u32>,
-    /// Read these partitions only
+    /// Read only these partitions
     #[arg(
         long,
         value_name = "N,...",
@@ -81,14 +81,14 @@ pub(crate) struct ConsumeArgs {
     /// Print only records with this key
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
-    /// Print only records whose value matches this regular expression; (?i) before it ignores case
+    /// Print only records whose value matches this regular expression; start it with (?i) to ignore case
     #[arg(long, value_name = "PATTERN", value_parser = filter::parse_pattern)]
     grep: Option<Regex>,
-    /// How to print a record: %t topic, %p partition, %o offset, %T timestamp (ms), %k key, %v
-    /// value, %h headers, %% a percent sign; \n, \t, \xNN
+    /// Record format: %t topic, %p partition, %o offset, %T timestamp (ms), %k key, %v value, %h headers, %%
+    /// a percent sign. The escapes \n, \t and \xNN are supported
     #[arg(long, default_value = "%v\\n", value_name = "FORMAT")]
     format: format::Format,
-    /// Printed for a key or value that is null
+    /// Text to print for a null key or value
     #[arg(long, default_value = "", value_name = "TEXT")]
     null: String,
     #[command(flatten)]
@@ -141,13 +141,13 @@ pub(crate) async fn run(args: ConsumeArgs) -> Result<(), CommandError> {
     let outcome = tokio::select! {
         outcome = reading.run(&args.topic) => outcome,
         () = signals.next() => interrupted(&args),
-        // Known without waiting for a record that it would not take.
+        // Notice that the reader of stdout has exited, even if no record arrives to be printed.
         gone = reader_gone() => Err(CommandError::unwritten(&gone)),
     };
     reading.end(outcome, &connection).await
 }
 
-/// The outcome after a signal: success for an endless read, a partial result for a read that was to end by itself.
+/// The result after a signal: success for an endless read, and a partial result for a read that has an end.
 fn interrupted(args: &ConsumeArgs) -> Result<(), CommandError> {
     let wanted = match (args.number, args.ends_by_itself()) {
         (None, false) => return Ok(()),
@@ -158,7 +158,7 @@ fn interrupted(args: &ConsumeArgs) -> Result<(), CommandError> {
     Err(CommandError::new(ExitStatus::Partial, what))
 }
 
-/// A read in progress. What is committed was printed and handed to the reader of stdout before.
+/// A running `floe consume`. An offset is committed only after its record has been flushed to stdout.
 struct ConsumeRun {
     source: Source,
     filter: Filter,
@@ -169,12 +169,12 @@ struct ConsumeRun {
     last_check: Duration,
     /// Since when every read fails.
     failing_since: Option<Duration>,
-    /// What a suggested command needs to mean this cluster.
+    /// The connection flags to append to suggested commands.
     here: String,
 }
 
 impl ConsumeRun {
-    /// Reads until there is nothing more to read. Cancel safe between records.
+    /// Reads until the end condition is met. It is cancel safe between records.
     async fn run(&mut self, topic: &str) -> Result<(), CommandError> {
         let mut waiting_since = Some(self.clock.now());
         while !self.finish.is_done(&self.source).await {
@@ -225,8 +225,8 @@ impl ConsumeRun {
         Ok(())
     }
 
-    /// Does now and then what a read without end needs: a member commits, and whoever reads without a
-    /// group takes new partitions in.
+    /// Does the periodic work: a group member commits, and a consumer without a group picks up new
+    /// partitions.
     async fn tend(&mut self, topic: &str) -> Result<(), CommandError> {
         let interval = match self.source.is_member {
             true => COMMIT_INTERVAL,
@@ -249,9 +249,10 @@ impl ConsumeRun {
         self.printer.flush()?;
         match self.source.commit().await {
             Ok(()) => Ok(()),
-            // The next commit says the same again, or another member goes on from the last one.
+            // The next commit covers these offsets, or the partition's new owner resumes from the last
+            // commit.
             Err(error) if error.is_retriable() || error.kind() == ErrorKind::Fenced => {
-                tracing::debug!(%error, "not committed");
+                tracing::debug!(%error, "the commit failed");
                 Ok(())
             }
             Err(error) => Err(CommandError::new(
@@ -273,11 +274,11 @@ impl ConsumeRun {
         }
         let shown = CommandError::new(
             status_of(error.kind(), ExitStatus::Failed),
-            format!("cannot read on: {error}"),
+            format!("cannot continue to consume: {error}"),
         );
         let next = match error.kind() {
-            ErrorKind::NotFound => "all topics:  floe topic list",
-            _ => "see what is missing:  floe cluster status",
+            ErrorKind::NotFound => "list the topics:  floe topic list",
+            _ => "check the cluster:  floe cluster status",
         };
         Err(shown.next(format!("{next}{}", self.here)))
     }
@@ -296,7 +297,7 @@ impl ConsumeRun {
         }
     }
 
-    /// Hands over what is printed, commits it, and leaves the group.
+    /// Flushes the output, commits its offsets, and leaves the group.
     async fn end(
         mut self,
         outcome: Result<(), CommandError>,

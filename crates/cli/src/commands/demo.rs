@@ -1,4 +1,4 @@
-//! `floe demo`: runs the delivery story and shows where it stands, or only prints its records.
+//! `floe demo`: runs the delivery demo and shows its progress, or only prints its records.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -17,33 +17,33 @@ use crate::ui::output::Stdout;
 use crate::ui::program;
 use crate::ui::stderr::{draw, say};
 
-/// Longest run that can be asked for, seconds.
+/// The maximum length of a run, in seconds.
 const SECONDS_MAX: f64 = 86_400.0;
 
 /// Arguments of `floe demo`.
 #[derive(Args, Debug)]
 pub(crate) struct DemoArgs {
-    /// Stop after S seconds and judge the run [default: run until Ctrl-C]
+    /// Stop after S seconds and verify the results [default: run until Ctrl-C]
     #[arg(long, value_name = "S", value_parser = length)]
     seconds: Option<f64>,
     /// Number of couriers
     #[arg(long, value_name = "C", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     couriers: u32,
-    /// Positions a courier sends per second; each is one second of the story
+    /// Positions that each courier sends per second; each position advances the simulation by one second
     #[arg(long, value_name = "X", default_value_t = 1.0, value_parser = speed)]
     speed: f64,
-    /// Seed of all movement
+    /// Random seed for the couriers' movement
     #[arg(long, value_name = "N", default_value_t = 42)]
     seed: u64,
-    /// Kill the node that leads most partitions (SIGKILL) T seconds into the run
+    /// After T seconds, kill the node that leads the most partitions with SIGKILL
     #[arg(long, value_name = "T", value_parser = seconds)]
     kill_leader_at: Option<f64>,
-    /// Show the live map to browsers here, or on another port if that one is taken; 0.0.0.0:9390 also
-    /// lets other machines look, and press its buttons
+    /// Address of the live map; another port is chosen if this one is in use. With 0.0.0.0:9390, users on
+    /// other machines can view the map and use its controls
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9390", value_parser = address)]
     map: String,
-    /// Run no cluster: print the positions of S seconds, key and value with a tab between them, or
-    /// as one JSON document
+    /// Print the positions of S seconds without starting a cluster, as tab-separated keys and values or as
+    /// one JSON document
     #[arg(long, requires = "seconds", conflicts_with_all = ["kill_leader_at", "map"])]
     print: bool,
     #[command(flatten)]
@@ -59,7 +59,7 @@ fn seconds(text: &str) -> Result<f64, String> {
 
 fn length(text: &str) -> Result<f64, String> {
     match seconds(text)? {
-        0.0 => Err("a run needs some time".to_owned()),
+        0.0 => Err("the run must be longer than 0 seconds".to_owned()),
         seconds => Ok(seconds),
     }
 }
@@ -79,14 +79,14 @@ fn address(text: &str) -> Result<String, String> {
     }
 }
 
-/// Runs the demo; a run that fails its own judgement is exit code 1.
+/// Runs the demo. The exit code is 1 if the verification fails.
 pub(crate) async fn run(args: DemoArgs) -> Result<(), CommandError> {
     if let (Some(kill), Some(end)) = (args.kill_leader_at, args.seconds)
         && kill >= end
     {
         let what = format!("--kill-leader-at {kill} is not within the run of {end} seconds");
         return Err(CommandError::usage(what).next(format!(
-            "in the middle:  floe demo --seconds {end} --kill-leader-at {}",
+            "for example:  floe demo --seconds {end} --kill-leader-at {}",
             end / 2.0
         )));
     }
@@ -114,7 +114,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), CommandError> {
         outcome = &mut story => outcome,
         () = signals.next() => {
             stop.cancel();
-            // A second signal ends the wait for the judgement.
+            // A second signal exits without waiting for the verification.
             tokio::select! {
                 outcome = &mut story => outcome,
                 () = signals.next() => return Err(CommandError::failed("interrupted")),
@@ -127,11 +127,11 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), CommandError> {
             DemoError::Nodes(NodesError::Ended { .. } | NodesError::Prepare { .. }) => {
                 let floe = program::name();
                 shown.next(format!(
-                    "with its data in another directory:  TMPDIR=DIR {floe} demo"
+                    "put the demo's data in another directory:  TMPDIR=DIR {floe} demo"
                 ))
             }
             DemoError::Map { .. } => {
-                shown.next("at an address of this machine:  floe demo --map 127.0.0.1:9390")
+                shown.next("use an address of this machine:  floe demo --map 127.0.0.1:9390")
             }
             DemoError::Nodes(NodesError::Start { .. })
             | DemoError::Client(_)
@@ -154,7 +154,7 @@ struct PositionRow {
     value: Position,
 }
 
-/// One line a record, in the order of sending: what other producers can be fed with.
+/// Prints one record per line in sending order, as input for other producers.
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
@@ -183,7 +183,7 @@ fn print_positions(options: &DemoOptions, form: OutputForm) -> Result<(), Comman
     stdout.flush()
 }
 
-/// An error and what led to it, in one line.
+/// Formats an error and its causes on one line.
 fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -214,7 +214,8 @@ fn print(report: &Report, form: OutputForm) -> Result<(), CommandError> {
         ];
         for (name, group) in &report.groups {
             let text = format!(
-                "{} received, {} missing, {} duplicates, {} out of order, {} effects, {} wrong",
+                "{} received, {} missing, {} duplicates, {} out of order, {} results computed, \
+                 {} of them wrong",
                 group.received,
                 group.missing,
                 group.duplicates,
@@ -228,14 +229,14 @@ fn print(report: &Report, form: OutputForm) -> Result<(), CommandError> {
     })
 }
 
-/// The live view on stderr: redrawn in place on a terminal, one line now and then elsewhere.
+/// The live view on stderr. It is redrawn in place on a terminal, and printed as periodic lines otherwise.
 struct Screen {
     terminal: bool,
     lines: usize,
     last: Option<(Duration, u64)>,
 }
 
-/// Between two lines where there is no terminal.
+/// The interval between status lines when stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Screen {
@@ -258,12 +259,13 @@ impl Screen {
             0.0 => 0.0,
             seconds => snapshot.acked.saturating_sub(acked) as f64 / seconds,
         };
-        // Once, so that it can be copied: what is redrawn cannot.
+        // Print this once, above the redrawn area, so that the user can copy it.
         if let (None, Some(node)) = (self.last, snapshot.nodes.first()) {
             let server = &node.client_addr;
             say(format_args!(
-                "break it, in another terminal:  floe chaos --server {server}"
+                "to inject faults, run in another terminal:  floe chaos --server {server}"
             ));
+            say(format_args!("web console:  http://{}", node.http_addr));
         }
         self.last = Some((snapshot.elapsed, snapshot.acked));
         if self.terminal {

@@ -1,4 +1,4 @@
-//! `floe dev`: a three-node cluster in this process, to try things.
+//! `floe dev`: runs a three-node development cluster in this process.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -18,9 +18,9 @@ use crate::ui::output::Stdout;
 use crate::ui::program;
 
 const NODES: u16 = 3;
-/// Ports of node I are those of node 1 plus I-1 times this.
+/// The distance between the ports of consecutive nodes.
 const PORT_STEP: u16 = 10;
-/// Where a taken port is answered with another one, below those that systems give to clients.
+/// The range of base ports to suggest when a port is in use. It is below the ephemeral port range.
 const FREE_PORT: u16 = 20_000;
 const FREE_PORT_MAX: u16 = 32_000;
 const FREE_PORT_STEP: u16 = 100;
@@ -30,14 +30,14 @@ const READY_LIMIT: Duration = Duration::from_secs(30);
 /// Arguments of `floe dev`.
 #[derive(Args, Debug)]
 pub(crate) struct DevArgs {
-    /// Keep the data here [default: a temporary directory, removed at the end]
+    /// Data directory [default: a temporary directory that is removed on exit]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Node I takes P+10*(I-1) for native clients, and the three ports after it for Kafka clients,
-    /// HTTP and peers [default: 9192, 9092, 9392 and 9292 plus 10*(I-1)]
+    /// First port to use. Node I uses P+10*(I-1) for native clients, and the next three ports for Kafka, HTTP
+    /// and peers [default: 9192, 9092, 9392 and 9292, each plus 10*(I-1)]
     #[arg(long, value_name = "P")]
     base_port: Option<u16>,
-    /// What is logged: off, error, warn, info, debug or directives such as info,floe_raft=debug
+    /// Log level: off, error, warn, info, debug, or filter directives such as info,floe_raft=debug
     #[arg(long, env = "FLOE_LOG", default_value = "warn", hide_env_values = true,
         value_parser = parse_log_filter)]
     log: String,
@@ -56,7 +56,9 @@ fn ports(args: &DevArgs, index: u16) -> Result<Ports, CommandError> {
     let step = index * PORT_STEP;
     let at = |port: u16| {
         let port = port.checked_add(step);
-        port.ok_or_else(|| CommandError::usage("--base-port leaves no room for three nodes"))
+        port.ok_or_else(|| {
+            CommandError::usage("--base-port is too high for the ports of three nodes")
+        })
     };
     match args.base_port {
         None => Ok(Ports {
@@ -141,19 +143,19 @@ pub(crate) async fn run(args: DevArgs) -> Result<(), CommandError> {
     };
     let stopped = tokio::select! {
         stopped = stop_all(nodes) => stopped,
-        () = signals.next() => Err(CommandError::failed("stopped at once by a second signal")),
+        () = signals.next() => Err(CommandError::failed("a second signal forced an immediate shutdown")),
     };
-    // It is not there when a port was taken.
+    // The directory does not exist if the start failed because a port was in use.
     if temporary
         && let Err(error) = std::fs::remove_dir_all(&dir)
         && error.kind() != ErrorKind::NotFound
     {
-        tracing::warn!(%error, dir = %dir.display(), "the temporary directory is left behind");
+        tracing::warn!(%error, dir = %dir.display(), "cannot remove the temporary directory");
     }
     outcome.and(stopped)
 }
 
-/// Starts the nodes into `nodes` and returns when one of them can serve no more.
+/// Starts the nodes and adds them to `nodes`. Returns when one of them fails.
 async fn run_nodes(
     args: &DevArgs,
     dir: &Path,
@@ -196,7 +198,7 @@ async fn run_nodes(
 
 fn welcome(args: &DevArgs, nodes: &[RunningNode]) -> Result<(), CommandError> {
     let mut out = Stdout::new();
-    out.line("three nodes are running; ctrl-c stops them")?;
+    out.line("three nodes are running; press Ctrl-C to stop them")?;
     for (place, serving) in nodes.iter().enumerate() {
         let kafka = serving.kafka_addr();
         out.line(&format!(
@@ -207,13 +209,13 @@ fn welcome(args: &DevArgs, nodes: &[RunningNode]) -> Result<(), CommandError> {
         ))?;
     }
     if let Some(addr) = nodes.first().and_then(RunningNode::http_addr) {
-        out.line(&format!("look at them:  http://{addr}"))?;
+        out.line(&format!("web console:  http://{addr}"))?;
     }
     let server = match args.base_port {
         Some(base) => format!(" --server localhost:{base}"),
         None => String::new(),
     };
-    out.line("try, in another terminal:")?;
+    out.line("try this in another terminal:")?;
     let floe = program::name();
     out.line(&format!("  echo hello | {floe} produce greetings{server}"))?;
     out.line(&format!("  {floe} consume greetings -n 1{server}"))?;

@@ -1,4 +1,4 @@
-//! `floe group`: who reads what, and how far.
+//! `floe group`: lists, describes and deletes consumer groups, and resets their offsets.
 
 mod lag;
 
@@ -19,17 +19,18 @@ use crate::ui::stderr::say;
 /// Subcommands of `floe group`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// All groups
+    /// List consumer groups
     #[command(visible_alias = "ls")]
     List(ListArgs),
-    /// Members, committed offsets and lag of a group
+    /// Show the members, committed offsets and lag of a group
     Describe(lag::DescribeArgs),
-    /// Move the committed offsets of a group without members
+    /// Reset the committed offsets of a group that has no active members
     ///
-    /// An offset that a partition does not have becomes the nearest one that it has, with a warning. A
-    /// group that does not exist is made, so that its first member begins there.
+    /// An offset outside a partition's log is replaced by the nearest valid offset, with a warning. If the
+    /// group does not exist, it is created, and its first member starts at these offsets.
+    #[command(visible_alias = "reset")]
     Seek(SeekArgs),
-    /// Delete a group without members
+    /// Delete a group that has no active members
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
 }
@@ -46,7 +47,7 @@ pub(crate) struct ListArgs {
 /// Arguments of `floe group delete`.
 #[derive(Args, Debug)]
 pub(crate) struct DeleteArgs {
-    /// The group
+    /// Name of the consumer group
     group: String,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -57,16 +58,16 @@ pub(crate) struct DeleteArgs {
 /// Arguments of `floe group seek`.
 #[derive(Args, Debug)]
 pub(crate) struct SeekArgs {
-    /// The group
+    /// Name of the consumer group
     group: String,
-    /// The topic
+    /// Topic whose offsets are reset
     #[arg(long)]
     topic: String,
-    /// Only this partition [default: all]
+    /// Reset only this partition [default: all partitions]
     #[arg(long, value_name = "N")]
     partition: Option<u32>,
-    /// Where to: start, end, an offset, or @TIME (epoch ms, RFC 3339, or -10m)
-    #[arg(long, value_name = "PLACE", allow_hyphen_values = true)]
+    /// New position: start, end, an offset, or @TIME (epoch ms, RFC 3339, or a relative time such as -10m)
+    #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     to: Place,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -89,7 +90,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
     let list = connection.admin().groups().await;
     let list = list.map_err(|error| connection.explain(&error))?;
     let missing = match missing_groups(&list).map(|error| error.next(connection.see_status())) {
-        // An empty table would say that there are no groups.
+        // An empty table would wrongly suggest that no groups exist.
         Some(error) if error.status() == ExitStatus::Unavailable => return Err(error),
         missing => missing,
     };
@@ -106,12 +107,12 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
             row.members.to_string(),
         ]
     };
-    let header = ["GROUP", "PHASE", "MEMBERS"];
+    let header = ["GROUP", "STATE", "MEMBERS"];
     Stdout::new().rows(args.output.output, &rows, &header, cells)?;
     missing.map_or(Ok(()), Err)
 }
 
-/// What to say of coordinators that could not be asked.
+/// The error for a list that is incomplete because some coordinators are unavailable.
 fn missing_groups(list: &GroupList) -> Option<CommandError> {
     let GroupList {
         coordinators,
@@ -121,18 +122,18 @@ fn missing_groups(list: &GroupList) -> Option<CommandError> {
     let (status, whose) = match silent.len() {
         0 => return None,
         count if count == *coordinators => (ExitStatus::Unavailable, "no group can be listed"),
-        _ => (ExitStatus::Partial, "the list is not complete"),
+        _ => (ExitStatus::Partial, "the list is incomplete"),
     };
     let what = format!(
-        "{whose}: {} of {coordinators} coordinators cannot be asked",
+        "{whose}: {} of {coordinators} coordinators are unavailable",
         silent.len()
     );
     let nodes: BTreeSet<_> = silent.iter().flatten().map(|node| node.0).collect();
     let nodes: Vec<_> = nodes.iter().map(u32::to_string).collect();
     let error = CommandError::new(status, what);
     Some(match nodes.is_empty() {
-        true => error.at("no node has taken them over"),
-        false => error.at(format!("they were on node {}", nodes.join(", "))),
+        true => error.at("they currently have no leader"),
+        false => error.at(format!("they were last on node {}", nodes.join(", "))),
     })
 }
 
@@ -161,9 +162,9 @@ async fn seek(args: SeekArgs) -> Result<(), CommandError> {
     if is_new {
         match connection.similar_group(group).await {
             Some(meant) => say(format_args!(
-                "group '{group}' is new; did you mean '{meant}'?"
+                "created the new group '{group}'; did you mean '{meant}'?"
             )),
-            None => say(format_args!("group '{group}' is new")),
+            None => say(format_args!("created the new group '{group}'")),
         }
     }
     let rows: Vec<_> = offsets
@@ -188,7 +189,7 @@ async fn seek(args: SeekArgs) -> Result<(), CommandError> {
     )
 }
 
-/// Where the group goes in each partition that is asked for.
+/// The new offset for each selected partition.
 async fn offsets_to_seek(
     connection: &Connection,
     args: &SeekArgs,
@@ -228,7 +229,8 @@ async fn keep_in_log(
         let nearest = (*offset).clamp(start, end);
         if nearest != *offset {
             say(format_args!(
-                "warning: partition {} goes from {} to {}; the group is set to {}, not {}",
+                "warning: partition {} has offsets {} to {}; the group's offset is set to {} \
+                 instead of {}",
                 index.0, start.0, end.0, nearest.0, offset.0
             ));
             *offset = nearest;
@@ -237,7 +239,7 @@ async fn keep_in_log(
     Ok(())
 }
 
-/// The offset of `place` in every partition; a time after the last record is the end.
+/// The offset of `place` in every partition. A time after the last record maps to the end offset.
 pub(crate) async fn find_offsets(
     connection: &Connection,
     topic: &str,

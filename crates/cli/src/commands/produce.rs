@@ -1,4 +1,4 @@
-//! `floe produce`: records from stdin, one a line.
+//! `floe produce`: writes records from stdin, one per line.
 
 mod failed_lines;
 mod input;
@@ -35,38 +35,39 @@ use template::{Separator, Template, parse_header};
 /// Arguments of `floe produce`.
 #[derive(Args, Debug)]
 pub(crate) struct ProduceArgs {
-    /// The topic
+    /// Name of the topic
     topic: String,
-    /// The format of stdin
+    /// Input format
     #[arg(long, value_enum, default_value_t = InputForm::Text, value_name = "FORM")]
     input: InputForm,
     /// Key of every record
     #[arg(long, value_name = "KEY", conflicts_with = "key_separator")]
     key: Option<String>,
-    /// Split each line at the first SEP into key and value; \t, \n and \xNN are understood
+    /// Split each line into key and value at the first SEP; the escapes \t, \n and \xNN are supported
     #[arg(long, value_parser = Separator::parse, value_name = "SEP")]
     key_separator: Option<Separator>,
-    /// A header of every record; can be repeated
+    /// Add a header to every record; can be repeated
     #[arg(long = "header", value_parser = parse_header, value_name = "NAME=VALUE")]
     headers: Vec<Header>,
-    /// Write to this partition, whatever the keys [default: by key; without one, in turn]
+    /// Write all records to this partition [default: partition by key, and spread records without a key]
     #[arg(long, value_name = "N")]
     partition: Option<u32>,
-    /// Write a tombstone, a record without value: for --key, else for each line, which is a key
+    /// Write tombstones (records with a null value): one for --key, or otherwise one per line, with the line
+    /// as the key
     #[arg(long, conflicts_with = "key_separator")]
     tombstone: bool,
-    /// What ends a record, byte for byte; \t, \n and \xNN are understood, and '' takes all of stdin as
-    /// one value [default: the end of a line, also as Windows writes it]
+    /// Record separator, matched byte for byte. The escapes \t, \n and \xNN are supported, and '' reads all
+    /// of stdin as one value [default: a line ending, LF or CRLF]
     #[arg(long, value_parser = RecordEnd::parse, value_name = "SEP")]
     separator: Option<RecordEnd>,
-    /// When a record counts as written. Only quorum never loses an acknowledged record
+    /// Acknowledgement level. Only quorum guarantees that an acknowledged record is never lost
     #[arg(long, value_enum, default_value_t = AcksChoice::Quorum)]
     acks: AcksChoice,
-    /// none, gzip, snappy, lz4 or zstd
+    /// Compression codec: none, gzip, snappy, lz4 or zstd
     #[arg(long, default_value = "none", value_parser = parse_compression, value_name = "CODEC")]
     compression: Compression,
-    /// Give up on a record that is not acknowledged for this long, and on a cluster that cannot take
-    /// any
+    /// Fail if a record is not acknowledged within this time. It also limits the wait for the cluster at the
+    /// start
     #[arg(long, default_value = "2m", value_parser = parse_duration, value_name = "TIME")]
     delivery_timeout: Duration,
     #[command(flatten)]
@@ -106,11 +107,12 @@ impl ProduceArgs {
 /// Levels of acknowledgement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum AcksChoice {
-    /// On the disks of a majority
+    /// Acknowledge when a majority of the replicas has the record on disk
     Quorum,
-    /// On the leader's disk; lost when the leader fails before a majority has it
+    /// Acknowledge when the leader has the record on disk; it is lost if the leader fails before replicating
+    /// it
     Leader,
-    /// Not confirmed at all
+    /// Do not wait for an acknowledgement
     None,
 }
 
@@ -162,7 +164,7 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
         Some(key) if args.tombstone => input::only(key.clone()),
         _ => {
             if io::stdin().is_terminal() {
-                say("each line is a record; ctrl-d ends");
+                say("each line is a record; press Ctrl-D to finish");
             }
             let line_bytes_max = match args.input {
                 InputForm::Text => BATCH_BYTES_MAX,
@@ -199,7 +201,7 @@ pub(crate) async fn run(args: ProduceArgs) -> Result<(), CommandError> {
     sending.finish(fault.err(), &connection).await
 }
 
-/// Records on their way. Acknowledgements are reported in the order of the lines.
+/// A running `floe produce`. Acknowledgements are reported in input order.
 struct ProduceRun {
     template: Template,
     input: InputForm,
@@ -218,7 +220,7 @@ struct ProduceRun {
 }
 
 impl ProduceRun {
-    /// Sends lines until they end, one is bad, or a record fails.
+    /// Sends records until the input ends, a line is invalid, or a delivery fails.
     async fn send_all(&mut self, mut lines: input::Lines) -> Result<(), CommandError> {
         loop {
             tokio::select! {
@@ -261,7 +263,7 @@ impl ProduceRun {
         if self.input == InputForm::Text {
             return self.template.record(line).ok_or_else(|| {
                 CommandError::usage(format!("line {number} has no key separator"))
-                    .next("without keys:  leave --key-separator out")
+                    .next("for records without keys, omit --key-separator")
             });
         }
         let mut record = json::record(&line).map_err(|invalid| {
@@ -300,7 +302,7 @@ impl ProduceRun {
         }
     }
 
-    /// Waits for everything that was sent, then says how it went.
+    /// Waits for all records in flight, and reports the result.
     async fn finish(
         mut self,
         fault: Option<CommandError>,
@@ -312,7 +314,7 @@ impl ProduceRun {
         self.progress.finish_and_clear();
         let unwritten = self.unwritten.take().or(self.out.flush().err());
         let topic = self.producer.topic().as_str().to_owned();
-        // Every delivery was awaited above: nothing can be left undelivered unnoticed.
+        // Every delivery was awaited above, so closing cannot report a new failure.
         drop(self.producer.close().await);
         if let Some(failure) = self.failure {
             let (line, error) = (failure.refused_line, &failure.error);
@@ -332,7 +334,10 @@ impl ProduceRun {
                 .replace(status, what)
                 .at(failure.written(self.acked, self.sent));
             return Err(match is_keyless {
-                true => shown.next("give every record a key:  --key KEY,  or each line its own:  --key-separator SEP"),
+                true => shown.next(
+                    "set one key for all records:  --key KEY,  or read a key from each line:  \
+                 --key-separator SEP",
+                ),
                 false => shown,
             });
         }
@@ -352,7 +357,7 @@ fn lacks_key(error: &Error) -> bool {
     is_of_records && error.code() == Some(ErrorCode::InvalidRecord)
 }
 
-/// What became of the lines around one that could not be sent.
+/// Describes how many lines were written before an invalid line.
 fn written_before(lines: u64) -> String {
     match lines {
         0 => "nothing was written".to_owned(),

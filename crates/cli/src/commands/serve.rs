@@ -1,6 +1,6 @@
-//! `floe serve`: runs a node until a signal or until the node itself can serve no more.
+//! `floe serve`: runs a node until it receives a signal or fails.
 //!
-//! Where faults are allowed this process only watches over the node, which is its child.
+//! If fault injection is enabled, this process only supervises the node, which runs as its child.
 
 use clap::Args;
 use floe_env::{Faults, Supervisor, end_with_parent};
@@ -25,13 +25,13 @@ pub(crate) struct ServeArgs {
     /// Process id of the supervisor that started this node
     #[arg(long, hide = true, value_name = "PID")]
     supervised_by: Option<u32>,
-    /// Process id of the parent, with which this node is to end
+    /// Process id of the parent; this node exits when the parent does
     #[arg(long, hide = true, value_name = "PID")]
     ends_with: Option<u32>,
 }
 
-/// Threads for the tasks of a node. One processor is left to the threads that write to disk: a
-/// worker too many is woken for every few tasks, finds nothing, and costs a tenth of the speed.
+/// The number of async worker threads. One core is left for the disk threads, because a surplus worker is
+/// woken constantly without finding work, which costs about 10% of the throughput.
 pub(crate) fn worker_threads() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     processors.saturating_sub(1).max(1)
@@ -60,7 +60,8 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
         }
         None => None,
     };
-    // A supervised node has its supervisor's arguments, and ends with that one.
+    // A supervised node inherits `--ends-with` from its supervisor, but must exit with the supervisor
+    // instead.
     if let (Some(process_id), None) = (args.ends_with, &supervisor) {
         end_with_parent(process_id).map_err(|e| no_parent(process_id, &e))?;
     }
@@ -80,18 +81,18 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
     };
     let outcome = tokio::select! {
         reason = serving.node.failed() => {
-            tracing::error!(%reason, "this node can serve no more");
+            tracing::error!(%reason, "this node has failed and is shutting down");
             Err(refusal::explain_failure(&reason, &home))
         }
         () = signals.next() => {
-            tracing::info!("stopping: leaders are handed over; a second signal stops at once");
+            tracing::info!("shutting down and transferring leadership; a second signal forces an immediate exit");
             Ok(())
         }
     };
     tokio::select! {
         stopped = serving.stop() => outcome.and(stopped),
-        // A signal to a whole process group comes twice here: once directly, once passed on.
-        () = signals.next(), if !is_supervised => Err(CommandError::failed("stopped at once by a second signal")),
+        // A supervised node receives a signal to its process group twice: directly, and from the supervisor.
+        () = signals.next(), if !is_supervised => Err(CommandError::failed("a second signal forced an immediate shutdown")),
     }
 }
 

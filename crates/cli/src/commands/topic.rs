@@ -19,22 +19,22 @@ use crate::ui::stderr::say;
 
 pub(crate) use row::{PARTITION_HEADER, partition_cells};
 
-/// For offsets that are asked of leaders, one of which may be away.
+/// The timeout for fetching offsets from the leaders, some of which may be unreachable.
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
-/// Topics whose leaders are asked side by side.
+/// How many topics have their offsets fetched concurrently.
 const TOPICS_AT_ONCE: usize = 16;
 
 /// Subcommands of `floe topic`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
-    /// Make a topic; returns when each partition can be written
+    /// Create a topic, and wait until all its partitions accept writes
     Create(CreateArgs),
-    /// All topics
+    /// List topics
     #[command(visible_alias = "ls")]
     List(ListArgs),
-    /// Partitions, leaders, offsets and settings of a topic
+    /// Show the partitions, leaders, offsets and settings of a topic
     Describe(DescribeArgs),
-    /// Change settings or add partitions
+    /// Change the settings or the replication factor of a topic, or add partitions
     Alter(AlterArgs),
     /// Delete a topic and its records
     #[command(visible_alias = "rm")]
@@ -45,18 +45,18 @@ pub(crate) enum TopicCommand {
 #[derive(Args, Debug)]
 #[command(after_help = list_settings())]
 pub(crate) struct CreateArgs {
-    /// Name: letters, digits, '.', '_' and '-'
+    /// Name of the topic: letters, digits, '.', '_' and '-'
     topic: String,
     /// Number of partitions
     #[arg(long, default_value_t = 1, value_name = "N")]
     partitions: u32,
-    /// Copies of each partition [default: 3, or the number of nodes if that is less]
-    #[arg(long, value_name = "N")]
+    /// Replication factor [default: 3, or the number of nodes if that is smaller]
+    #[arg(long, visible_alias = "replication-factor", value_name = "N")]
     replication: Option<u32>,
-    /// A setting by Kafka's name, as retention.ms=3600000; can be repeated
+    /// Set a topic setting by its Kafka name, such as retention.ms=3600000; can be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Succeed when the topic exists already
+    /// Succeed if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
     #[command(flatten)]
@@ -77,7 +77,7 @@ pub(crate) struct ListArgs {
 /// Arguments of `floe topic describe`.
 #[derive(Args, Debug)]
 pub(crate) struct DescribeArgs {
-    /// The topic
+    /// Name of the topic
     topic: String,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -88,18 +88,18 @@ pub(crate) struct DescribeArgs {
 /// Arguments of `floe topic alter`.
 #[derive(Args, Debug)]
 pub(crate) struct AlterArgs {
-    /// The topic
+    /// Name of the topic
     topic: String,
-    /// New total number of partitions; it can only grow
+    /// New total number of partitions; it cannot be reduced
     #[arg(long, value_name = "N")]
     partitions: Option<u32>,
-    /// New number of replicas of each partition
-    #[arg(long, value_name = "N")]
+    /// New replication factor
+    #[arg(long, visible_alias = "replication-factor", value_name = "N")]
     replication: Option<u32>,
-    /// Set a setting by Kafka's name; can be repeated
+    /// Set a topic setting by its Kafka name; can be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Put a setting back to its default; can be repeated
+    /// Reset a topic setting to its default; can be repeated
     #[arg(long = "unset", value_name = "KEY")]
     unset: Vec<String>,
     #[command(flatten)]
@@ -111,9 +111,9 @@ pub(crate) struct AlterArgs {
 /// Arguments of `floe topic delete`.
 #[derive(Args, Debug)]
 pub(crate) struct DeleteArgs {
-    /// The topic
+    /// Name of the topic
     topic: String,
-    /// Succeed when there is no such topic
+    /// Succeed if the topic does not exist
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
@@ -157,9 +157,12 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
         match error.kind() {
             ErrorKind::AlreadyExists => {
                 let here = connection.here();
-                shown.next(format!("see it:  floe topic describe {}{here}", args.topic))
+                shown.next(format!(
+                    "describe it:  floe topic describe {}{here}",
+                    args.topic
+                ))
             }
-            ErrorKind::InvalidInput => shown.or_next("what it takes:  floe topic create --help"),
+            ErrorKind::InvalidInput => shown.or_next("see the options:  floe topic create --help"),
             _ => shown,
         }
     })?;
@@ -190,7 +193,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
     let rows: Vec<_> = topics.iter().map(TopicRow::new).collect();
     if rows.is_empty() {
         say(format_args!(
-            "no topics yet; make one:  floe topic create NAME{}",
+            "no topics yet; create one:  floe topic create NAME{}",
             connection.here()
         ));
     }
@@ -223,8 +226,9 @@ async fn show(
     out.flush()
 }
 
-/// Replaces offsets by what the leaders say: a node knows only those of its own replicas, and not the
-/// newest. What no leader says in time stays. Rows of a topic stand together.
+/// Updates the offsets in `rows` from the partition leaders, because a node's own view can be stale or
+/// incomplete. A row keeps its offsets if its leader does not answer in time. The rows of a topic must be
+/// adjacent.
 pub(crate) async fn add_offsets(connection: &Connection, rows: &mut [PartitionRow]) {
     let admin = connection.client.admin().timeout(OFFSETS_TIMEOUT);
     let topics = rows.chunk_by_mut(|row, next| row.topic == next.topic);
@@ -263,7 +267,7 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
     }
     if let Some((key, _)) = settings.iter().find(|(key, _)| args.unset.contains(key)) {
         let what = format!("'{key}' is both in --set and in --unset");
-        return Err(CommandError::usage(what).next("name it once:  floe topic alter --help"));
+        return Err(CommandError::usage(what).next("pass it only once:  floe topic alter --help"));
     }
     let connection = Connection::open(&args.connect).await?;
     if let Some(replication) = args.replication {
@@ -302,7 +306,7 @@ async fn set_replication(
     match admin.set_replication(topic, replication).await {
         Ok(changed) => {
             say(format_args!(
-                "replicas of {changed} partitions are on their way"
+                "the replicas of {changed} partitions are being reassigned"
             ));
             Ok(())
         }
@@ -313,7 +317,7 @@ async fn set_replication(
     }
 }
 
-/// A number of partitions that does not grow is the only one that is refused for its value.
+/// Explains a failed change, with a specific message for an attempt to reduce the number of partitions.
 async fn explain_alter(
     connection: &Connection,
     error: &Error,
@@ -325,14 +329,17 @@ async fn explain_alter(
     if error.kind() != ErrorKind::InvalidInput {
         return shown;
     }
-    let see_it = format!("see it:  floe topic describe {topic}{}", connection.here());
+    let see_it = format!(
+        "describe the topic:  floe topic describe {topic}{}",
+        connection.here()
+    );
     let Some(wanted) = partitions else {
         return shown.or_next(&see_it);
     };
     match connection.admin().describe_topic(topic).await {
         Ok(info) if info.partitions.len() > wanted as usize => {
             let what = format!(
-                "topic '{topic}' has {} partitions; the number can only grow",
+                "topic '{topic}' has {} partitions; the number can only increase",
                 info.partitions.len()
             );
             CommandError::usage(what).next(see_it)
@@ -382,10 +389,10 @@ fn unknown_setting(key: &str) -> CommandError {
         Some(meant) => error.at(format!("did you mean '{meant}'?")),
         None => error,
     };
-    error.next("all settings:  floe topic create --help")
+    error.next("see the settings:  floe topic create --help")
 }
 
-/// The settings that do something. Kafka has three times as many.
+/// Lists the topic settings that have an effect. Kafka's other settings are accepted but ignored.
 fn list_settings() -> String {
     let mut text = "Settings and their defaults:\n".to_owned();
     let honoured = floe_metadata::SETTINGS
@@ -394,7 +401,7 @@ fn list_settings() -> String {
     for setting in honoured {
         text.push_str(&format!("  {}={}\n", setting.key, setting.default));
     }
-    text + "What they do, and those that are taken without effect: docs/kafka-compatibility.md"
+    text + "For their meaning, and the settings that are accepted but ignored, see docs/kafka-compatibility.md"
 }
 
 /// Splits `KEY=VALUE`.

@@ -20,7 +20,7 @@ pub(crate) struct VersionArgs {
     pub(crate) output: OutputArgs,
 }
 
-/// Prints release, commit and the numbers of the formats.
+/// Prints the version, the commit, and the disk and wire format versions.
 pub(crate) fn print(form: OutputForm) -> Result<(), CommandError> {
     let mut out = Stdout::new();
     match form {

@@ -1,4 +1,4 @@
-//! A connection to the cluster that `--server` names, and what its errors mean for people.
+//! Connects to the cluster, and turns client errors into messages with advice for the user.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -20,13 +20,13 @@ use crate::ui::nearest::nearest;
 use crate::ui::program::quoted;
 use crate::ui::stderr::say;
 
-/// For questions, and for finding a node at all.
+/// The default timeout for connecting and for read-only requests.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// For work that the cluster has to do.
+/// The default timeout for requests that change the cluster.
 const WORK_TIMEOUT: Duration = Duration::from_secs(30);
 /// A name that has resolved before resolves again within this time, even if DNS is down.
 const RESOLVED_TIMEOUT: Duration = Duration::from_millis(500);
-/// For what only improves an error message.
+/// The timeout for requests that only add a hint to an error message.
 const HINT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a command that has found no cluster yet checks whether the nodes are waiting for a seed.
 const SEED_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,7 +35,7 @@ const SEED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Connection {
     /// The client.
     pub(crate) client: Client,
-    /// The nodes that were named.
+    /// The bootstrap addresses.
     pub(crate) server: String,
     timeout: Option<Duration>,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Connection {
 #[derive(Clone)]
 pub(crate) struct Unconnected {
     pub(crate) client: ClientBuilder,
-    /// The nodes that were named.
+    /// The bootstrap addresses.
     pub(crate) server: String,
     /// Holds the client's DNS lookups.
     env: Env,
@@ -80,12 +80,12 @@ impl Unconnected {
 }
 
 impl Connection {
-    /// Finds the cluster, within the time that the command line allows.
+    /// Connects to the cluster within the timeout from the command line.
     pub(crate) async fn open(args: &ConnectArgs) -> Result<Self, CommandError> {
         Self::open_within(args, Duration::MAX).await
     }
 
-    /// The same for a command that has no more time than `limit`.
+    /// Like [`Self::open`], but waits at most `limit`.
     pub(crate) async fn open_within(
         args: &ConnectArgs,
         limit: Duration,
@@ -93,7 +93,7 @@ impl Connection {
         Self::connect(args, Self::prepare(args)?, limit).await
     }
 
-    /// Reads the credentials that the command line names.
+    /// Loads the TLS settings and credentials that the command line selects.
     pub(crate) fn prepare(args: &ConnectArgs) -> Result<Unconnected, CommandError> {
         let Target {
             server,
@@ -109,9 +109,8 @@ impl Connection {
                     None => client.ca_file(ca),
                 };
                 trusting.map_err(|error| {
-                    CommandError::usage(error.to_string()).next(
-                        "name the certificate of the authority that signed the nodes':  --ca FILE",
-                    )
+                    CommandError::usage(error.to_string())
+                        .next("pass the CA that issued the nodes' certificates:  --ca FILE")
                 })?
             }
             Some(Trust::Certificate(certificate)) => client
@@ -131,7 +130,7 @@ impl Connection {
         })
     }
 
-    /// Finds the cluster with what [`Self::prepare`] returned.
+    /// Connects with the client that [`Self::prepare`] returned.
     pub(crate) async fn connect(
         args: &ConnectArgs,
         unconnected: Unconnected,
@@ -163,26 +162,26 @@ impl Connection {
         })
     }
 
-    /// Administration, for questions.
+    /// An admin client with the timeout for read-only requests.
     pub(crate) fn admin(&self) -> Admin {
         self.client
             .admin()
             .timeout(self.timeout.unwrap_or(ANSWER_TIMEOUT))
     }
 
-    /// Administration, for work.
+    /// An admin client with the longer timeout for changes.
     pub(crate) fn working_admin(&self) -> Admin {
         self.client
             .admin()
             .timeout(self.timeout.unwrap_or(WORK_TIMEOUT))
     }
 
-    /// What a suggested command needs at its end to mean this cluster.
+    /// The connection flags to append to suggested commands.
     pub(crate) fn here(&self) -> String {
         here(&self.server)
     }
 
-    /// The command that tells what the cluster lacks.
+    /// The advice to check the cluster's status.
     pub(crate) fn see_status(&self) -> String {
         see_status(&self.server)
     }
@@ -192,7 +191,7 @@ impl Connection {
         describe(error, &self.server, ExitStatus::Failed)
     }
 
-    /// What to show for an `error` about `topic`; a missing topic gets a suggestion.
+    /// Explains an error about `topic`. If the topic does not exist, suggests creating it.
     pub(crate) async fn explain_topic(&self, error: &Error, topic: &str) -> CommandError {
         if error.kind() != ErrorKind::NotFound || error.partition().is_some() {
             return self.explain(error);
@@ -203,7 +202,8 @@ impl Connection {
         ))
     }
 
-    /// The same for a command that wants a topic gone or changed: making it would be no help.
+    /// Like [`Self::explain_topic`], for commands such as delete and alter, where creating the topic would
+    /// not help.
     pub(crate) async fn explain_existing_topic(&self, error: &Error, topic: &str) -> CommandError {
         if error.kind() != ErrorKind::NotFound || error.partition().is_some() {
             return self.explain(error);
@@ -229,15 +229,16 @@ impl Connection {
         }
     }
 
-    /// What to show for a partition beyond the `count` that `topic` has.
+    /// The error for a partition that does not exist in a topic with `count` partitions.
     pub(crate) fn no_such_partition(&self, topic: &str, count: usize) -> CommandError {
         let what = match count {
-            1 => format!("topic '{topic}' has partition 0 only"),
+            1 => format!("topic '{topic}' has only partition 0"),
             _ => format!("topic '{topic}' has partitions 0 to {}", count - 1),
         };
         let here = self.here();
-        CommandError::new(ExitStatus::NotFound, what)
-            .next(format!("see them:  floe topic describe {topic}{here}"))
+        CommandError::new(ExitStatus::NotFound, what).next(format!(
+            "see the partitions:  floe topic describe {topic}{here}"
+        ))
     }
 
     async fn no_such_topic(&self, topic: &str) -> CommandError {
@@ -247,7 +248,7 @@ impl Connection {
         self.not_found("topic", topic, nearest(topic, names)).await
     }
 
-    /// What to show for an `error` about `group`; a missing group gets a suggestion.
+    /// Explains an error about `group`. If the group does not exist, suggests a similar name.
     pub(crate) async fn explain_group(&self, error: &Error, group: &str) -> CommandError {
         let here = self.here();
         match error.kind() {
@@ -255,23 +256,23 @@ impl Connection {
                 let meant = self.similar_group(group).await;
                 self.not_found("group", group, meant.as_deref())
                     .await
-                    .next(format!("all groups:  floe group list{here}"))
+                    .next(format!("list the groups:  floe group list{here}"))
             }
-            ErrorKind::GroupNotEmpty | ErrorKind::Fenced => {
-                CommandError::failed(format!("group '{group}' has members; stop them first"))
-                    .at(format!("on {}", self.server))
-                    .next(format!(
-                        "see its members:  floe group describe {group}{here}"
-                    ))
-            }
+            ErrorKind::GroupNotEmpty | ErrorKind::Fenced => CommandError::failed(format!(
+                "group '{group}' has active members; stop them first"
+            ))
+            .at(format!("on {}", self.server))
+            .next(format!(
+                "see its members:  floe group describe {group}{here}"
+            )),
             ErrorKind::InvalidInput => self
                 .explain(error)
-                .or_next(&format!("all groups:  floe group list{here}")),
+                .or_next(&format!("list the groups:  floe group list{here}")),
             _ => self.explain(error),
         }
     }
 
-    /// Another group that somebody who typed `group` may have meant.
+    /// The existing group whose name is closest to `group`, to suggest after a typo.
     pub(crate) async fn similar_group(&self, group: &str) -> Option<String> {
         let admin = self.client.admin().timeout(HINT_TIMEOUT);
         let groups = admin.groups().await.ok()?.groups;
@@ -294,7 +295,7 @@ impl Connection {
     }
 }
 
-/// The exit code for a kind of error; `other` for what has none of its own.
+/// The exit code for a kind of error. `other` is used for kinds that have no specific code.
 pub(crate) fn status_of(kind: ErrorKind, other: ExitStatus) -> ExitStatus {
     match kind {
         ErrorKind::NotFound => ExitStatus::NotFound,
@@ -325,7 +326,7 @@ fn describe(error: &Error, server: &str, other: ExitStatus) -> CommandError {
     }
     if error.code() == Some(ErrorCode::DiskFull) {
         let next = format!(
-            "free some space, see where:  floe cluster status{}",
+            "free some space; find the full disk:  floe cluster status{}",
             here(server)
         );
         return shown.at(format!("asked {server}")).next(next);
@@ -343,13 +344,13 @@ fn describe(error: &Error, server: &str, other: ExitStatus) -> CommandError {
         }
         ErrorKind::Incompatible => shown
             .at(format!("asked {server}"))
-            .next("see yours:  floe --version"),
+            .next("check this program's version:  floe --version"),
         ErrorKind::NotFound => shown.at(format!("on {server}")).next(all_topics(server)),
         _ => shown.at(format!("on {server}")),
     }
 }
 
-/// The message with its causes, where they add anything.
+/// The error's message, followed by those causes that it does not already contain.
 fn with_sources(error: &Error) -> String {
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);
@@ -365,22 +366,23 @@ fn with_sources(error: &Error) -> String {
 }
 
 fn see_status(server: &str) -> String {
-    format!("see what is missing:  floe cluster status{}", here(server))
+    format!("check the cluster:  floe cluster status{}", here(server))
 }
 
 fn all_topics(server: &str) -> String {
-    format!("all topics:  floe topic list{}", here(server))
+    format!("list the topics:  floe topic list{}", here(server))
 }
 
-/// What to do about a login or right that is missing.
+/// The advice for an authentication or authorization failure.
 fn access_advice(fault: AccessFault, error: &Error, server: &str) -> Option<String> {
     match fault {
         AccessFault::LoginRequired => Some(format!(
-            "log in:  --user NAME --password-file FILE{}",
+            "authenticate:  --user NAME --password-file FILE{}",
             here(server)
         )),
         AccessFault::LoginFailed => Some(
-            "a superuser gives a new password:  floe user passwd NAME,  and so does the owner of a node:  --local DATA_DIR"
+            "a superuser can reset the password:  floe user passwd NAME,  and so can a node's \
+             local administrator:  --local DATA_DIR"
                 .to_owned(),
         ),
         AccessFault::Denied => rule_advice(&error.detail()?.to_string()),
@@ -388,14 +390,14 @@ fn access_advice(fault: AccessFault, error: &Error, server: &str) -> Option<Stri
     }
 }
 
-/// The command that allows what a node has denied with this sentence.
+/// Builds the `floe acl add` command that would allow the operation named in a denial message.
 fn rule_advice(denial: &str) -> Option<String> {
     let (user, need) = denial
         .split_once("User:")?
         .1
         .split_once(" is not allowed: ")?;
     let (operation, resource) = need.split_once(" on ")?;
-    // A long sentence is cut off, and some denials take more than one rule.
+    // Suggest nothing if the message was truncated, or if a single ACL would not be enough.
     let is_whole = matches!(resource, "the cluster" | "any topic") || resource.ends_with('\'');
     is_whole.then(|| {
         let (user, resource) = (quoted(user), acl::flag_of(resource));
@@ -403,38 +405,39 @@ fn rule_advice(denial: &str) -> Option<String> {
     })
 }
 
-/// What to do about a node that cannot be met over TLS.
+/// The advice for a failed TLS connection.
 fn tls_advice(error: &TlsError) -> &'static str {
     match error {
         TlsError::NotTls | TlsError::Io(_) => {
-            "does that port speak TLS? turn it on in the node's file (tls.client), or leave out --ca"
+            "this port may not use TLS; enable it on the node (tls.client), or omit --ca"
         }
         TlsError::Certificate(CertificateFault::Expired { .. }) => {
-            "renew it where the authority is:  floe cert node --help"
+            "renew the certificate on the machine that has the CA:  floe cert node --help"
         }
         TlsError::Certificate(CertificateFault::NotYetValid { .. }) => {
-            "is a clock wrong? see yours:  timedatectl"
+            "a clock may be wrong; check this machine's:  timedatectl"
         }
         TlsError::Certificate(CertificateFault::UnknownAuthority) => {
-            "name the certificate of the authority that signed it:  --ca FILE"
+            "pass the CA that issued the certificate:  --ca FILE"
         }
         TlsError::Certificate(CertificateFault::WrongName { .. }) => {
-            "use a name that it is for:  --server NAME:PORT,  or make one for this name:  floe cert node --help"
+            "connect with a name in the certificate:  --server NAME:PORT,  or issue a \
+             certificate for this name:  floe cert node --help"
         }
         TlsError::Certificate(CertificateFault::Other { .. }) => {
             "issue a new certificate for the node:  floe cert node --help"
         }
         TlsError::Timeout | TlsError::Refused { .. } | TlsError::Protocol { .. } => {
-            "see the node's log; clients have a port of their own: listeners.client, 9192 by default"
+            "check the node's log, and that this is its client port (listeners.client, 9192 by default)"
         }
     }
 }
 
-/// What to show when no cluster was found.
+/// Explains why the connection to the cluster failed.
 fn not_connected(error: &Error, server: &str) -> CommandError {
     if error.is_tls_required() {
         return describe(error, server, ExitStatus::Failed)
-            .next("name the certificate of the authority that signed the nodes':  --ca FILE");
+            .next("pass the CA that issued the nodes' certificates:  --ca FILE");
     }
     if let Some(fault) = error.tls() {
         return describe(error, server, ExitStatus::Failed).next(tls_advice(fault));
@@ -443,13 +446,12 @@ fn not_connected(error: &Error, server: &str) -> CommandError {
         return describe(error, server, ExitStatus::Failed);
     }
     match error.kind() {
-        _ if error.is_wrong_port() => describe(error, server, ExitStatus::Unavailable).next(
-            "clients have a port of their own: listeners.client of the node, 9192 by default",
-        ),
-        // Nothing was asked yet: only the address can be wrong.
+        _ if error.is_wrong_port() => describe(error, server, ExitStatus::Unavailable)
+            .next("use the node's client port (listeners.client, 9192 by default)"),
+        // No request has been sent yet, so the invalid input must be the address.
         ErrorKind::InvalidInput => CommandError::usage(with_sources(error))
-            .next("name a node:  floe cluster status --server HOST:PORT"),
-        // With a code a node is there but cannot help now.
+            .next("pass the address of a node:  floe cluster status --server HOST:PORT"),
+        // Without an error code, no node answered at all.
         ErrorKind::Unavailable if error.code().is_none() => nobody_at(server, with_sources(error)),
         _ => describe(error, server, ExitStatus::Unavailable),
     }
@@ -484,9 +486,9 @@ fn not_formed(finding: FindingRow, server: &str) -> CommandError {
 fn nobody_at(server: &str, what: String) -> CommandError {
     let error = CommandError::new(ExitStatus::Unavailable, what).at(format!("asked {server}"));
     match server {
-        DEFAULT_SERVER => error.next("start one:  floe dev,  or name yours:  --server HOST:PORT"),
+        DEFAULT_SERVER => error.next("start a local cluster:  floe dev,  or connect to yours:  --server HOST:PORT"),
         _ => error.next(
-            "is a node running there? ask another one:  floe cluster status --server HOST:PORT",
+            "check that the node is running, or try another one:  floe cluster status --server HOST:PORT",
         ),
     }
 }
@@ -494,7 +496,7 @@ fn nobody_at(server: &str, what: String) -> CommandError {
 /// Checks a topic name before anything is sent to `server`.
 pub(crate) fn topic_name(topic: &str, server: &str) -> Result<TopicName, CommandError> {
     TopicName::new(topic).map_err(|fault| {
-        CommandError::usage(format!("'{topic}' is not a topic name: {fault}"))
+        CommandError::usage(format!("'{topic}' is not a valid topic name: {fault}"))
             .next(all_topics(server))
     })
 }

@@ -1,8 +1,11 @@
-//! Which cluster a command means, and whom it logs in as.
+//! Determines the cluster that a command connects to, and the credentials that it uses.
 //!
-//! `--local` names a node of this machine, `--profile` a section of a file, and flags and environment the rest.
-//! Invariants: no flag takes a password, since others see command lines and shells remember them; the user of a
-//! profile goes to the servers of that profile only.
+//! `--local` selects a node on this machine and `--profile` a section of the profiles file. Otherwise the
+//! flags and environment variables apply.
+//!
+//! Invariants:
+//! - No flag takes a password, because command lines are visible to other users and saved in shell history.
+//! - The credentials of a profile are sent only to the servers of that profile.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,21 +25,21 @@ use crate::ui::stderr::say;
 
 const PASSWORD: &str = "FLOE_PASSWORD";
 
-/// A cluster, and how to get in.
+/// The addresses of a cluster, and the TLS settings and credentials for it.
 pub(crate) struct Target {
     /// The nodes to ask first.
     pub(crate) server: String,
-    /// What makes a server's certificate good, where there is to be TLS.
+    /// How the server's certificate is verified, or `None` without TLS.
     pub(crate) trust: Option<Trust>,
     /// Whom to log in as.
     pub(crate) login: Option<Login>,
 }
 
-/// What makes a server's certificate good.
+/// How the server's certificate is verified.
 pub(crate) enum Trust {
-    /// An authority in this file signed it. The client may show a certificate of its own.
+    /// It must be issued by a CA in the file `ca`. `own` is the optional client certificate.
     Authority { ca: PathBuf, own: Option<PathBuf> },
-    /// It is this one, in DER.
+    /// It must equal this DER-encoded certificate.
     Certificate(Vec<u8>),
 }
 
@@ -60,7 +63,7 @@ struct Profile {
     password: Option<String>,
 }
 
-/// Puts flags, environment and files together.
+/// Combines the flags, environment variables and files into a target.
 pub(crate) fn find(args: &ConnectArgs) -> Result<Target, CommandError> {
     if let Some(dir) = &args.local {
         let key = LocalKey::read(dir)?;
@@ -95,11 +98,13 @@ fn of_profile(name: &str, args: &ConnectArgs) -> Result<Target, CommandError> {
                 profile.server
             );
             return Err(CommandError::usage(what)
-                .at("a password goes to the servers that it is for, and to no others")
-                .next("name the user, too:  --user NAME --password-file FILE"));
+                .at("the password of a profile is sent only to that profile's servers")
+                .next(
+                    "pass credentials instead of the profile:  --user NAME --password-file FILE",
+                ));
         }
     }
-    // What was typed counts more than the file, and the file more than the environment.
+    // Flags take precedence over the profile, and the profile over environment variables.
     let login = match (typed("--user"), profile.user) {
         (Some(user), _) => Some((password(&user, args)?, user)),
         (None, Some(user)) => {
@@ -126,10 +131,12 @@ fn trust(ca: Option<PathBuf>, own: Option<PathBuf>) -> Result<Option<Trust>, Com
         (Some(ca), own) => Ok(Some(Trust::Authority { ca, own })),
         (None, None) => Ok(None),
         (None, Some(own)) => {
-            let what = format!("{} is shown over TLS only", own.display());
-            Err(CommandError::usage(what).next(
-                "name the certificate of the authority that signed the nodes', too:  --ca FILE",
-            ))
+            let what = format!(
+                "the client certificate {} can be used only over TLS",
+                own.display()
+            );
+            Err(CommandError::usage(what)
+                .next("also pass the CA that issued the nodes' certificates:  --ca FILE"))
         }
     }
 }
@@ -138,16 +145,16 @@ fn profiles_path() -> Result<PathBuf, CommandError> {
     let set = |name| std::env::var_os(name).filter(|dir| !dir.is_empty());
     let config = set("XDG_CONFIG_HOME").map(PathBuf::from);
     let config = config.or_else(|| Some(PathBuf::from(set("HOME")?).join(".config")));
-    let config = config.ok_or_else(|| {
-        CommandError::usage("no home directory to look for profiles in: HOME is not set")
-    })?;
+    let config = config
+        .ok_or_else(|| CommandError::usage("cannot locate the profiles file: HOME is not set"))?;
     Ok(config.join("floe/profiles.toml"))
 }
 
 fn read_profile(path: &Path, name: &str) -> Result<Profile, CommandError> {
     let shown = path.display();
     let example = format!(
-        "write one:  printf '[{name}]\\nserver = \"HOST:9192\"\\nuser = \"NAME\"\\npassword_file = \"FILE\"\\n' >> {}",
+        "create one:  printf '[{name}]\\nserver = \"HOST:9192\"\\nuser = \
+         \"NAME\"\\npassword_file = \"FILE\"\\n' >> {}",
         quoted(&path.to_string_lossy())
     );
     let text = fs::read_to_string(path).map_err(|error| {
@@ -155,8 +162,8 @@ fn read_profile(path: &Path, name: &str) -> Result<Profile, CommandError> {
         CommandError::usage(what).next(example.clone())
     })?;
     let mut profiles: BTreeMap<String, Profile> = toml::from_str(&text).map_err(|error| {
-        // Not the line itself: there may be a password in it.
-        let what = format!("{shown} is no file of profiles: {}", error.message());
+        // Do not quote the invalid line, because it may contain a password.
+        let what = format!("{shown} is not a valid profiles file: {}", error.message());
         CommandError::usage(what).next(example.clone())
     })?;
     if let Some(profile) = profiles.remove(name) {
@@ -173,7 +180,7 @@ fn read_profile(path: &Path, name: &str) -> Result<Profile, CommandError> {
     })
 }
 
-/// The password of a user who was named without one.
+/// Reads the user's password from `--password-file` or the environment.
 fn password(user: &str, args: &ConnectArgs) -> Result<Secret, CommandError> {
     if let Some(file) = &args.password_file {
         return read_password(file);
@@ -182,15 +189,15 @@ fn password(user: &str, args: &ConnectArgs) -> Result<Secret, CommandError> {
         Some(password) => Ok(Secret::new(password.into_encoded_bytes())),
         None => Err(
             CommandError::usage(format!("no password for user '{user}'"))
-                .at("no flag takes it, since others on this machine would see it")
+                .at("there is no password flag, because other users of this machine could see its value")
                 .next(format!(
-                    "name a file with it:  --password-file FILE,  or set {PASSWORD}"
+                    "pass a file that contains it:  --password-file FILE,  or set {PASSWORD}"
                 )),
         ),
     }
 }
 
-/// The password in a file, without the end of its line.
+/// Reads a password from a file, and removes the trailing line ending.
 pub(crate) fn read_password(path: &Path) -> Result<Secret, CommandError> {
     let read = match path.to_str() {
         Some("-") => {
@@ -201,7 +208,7 @@ pub(crate) fn read_password(path: &Path) -> Result<Secret, CommandError> {
     };
     let mut bytes = read.map_err(|error| {
         let what = format!("cannot read the password in {}: {error}", path.display());
-        CommandError::usage(what).next("name a file with it:  --password-file FILE")
+        CommandError::usage(what).next("pass a file that contains it:  --password-file FILE")
     })?;
     warn_if_open(path);
     for end in [b'\n', b'\r'] {
@@ -212,13 +219,15 @@ pub(crate) fn read_password(path: &Path) -> Result<Secret, CommandError> {
     match bytes.is_empty() {
         true => {
             let what = format!("there is no password in {}", path.display());
-            Err(CommandError::usage(what).next("name a file with it:  --password-file FILE"))
+            Err(CommandError::usage(what)
+                .next("pass a file that contains it:  --password-file FILE"))
         }
         false => Ok(Secret::new(bytes)),
     }
 }
 
-/// Orchestrators mount files so that others can read them: nothing is refused.
+/// Warns if other users can read a password file. It is not an error, because orchestrators often mount
+/// secrets that way.
 pub(crate) fn warn_if_open(path: &Path) {
     let metadata = fs::metadata(path);
     let is_open =
@@ -226,7 +235,7 @@ pub(crate) fn warn_if_open(path: &Path) {
     if is_open {
         let path = quoted(&path.to_string_lossy());
         say(format_args!(
-            "warning: others on this machine can read the password in {path}:  chmod 600 {path}"
+            "warning: other users of this machine can read the password in {path}:  chmod 600 {path}"
         ));
     }
 }

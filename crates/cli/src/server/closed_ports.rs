@@ -11,14 +11,14 @@ use floe_tls::NodeTls;
 
 use crate::whole_file::replace;
 
-/// In the data directory, once the cluster was closed.
+/// The file in the data directory. It exists once the cluster has been closed.
 const NAME: &str = "access.state";
 const OPEN: &[u8] = b"open\n";
 const CLOSED: &[u8] = b"closed\n";
-/// Between two questions to the controller.
+/// The retry interval for confirming the access state with the controller.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// The ports of a node, and what they were told last.
+/// A node's TLS ports, and the access state that was last applied to them.
 pub(crate) struct ClosedPorts {
     tls: NodeTls,
     file: PathBuf,
@@ -26,7 +26,8 @@ pub(crate) struct ClosedPorts {
 }
 
 impl ClosedPorts {
-    /// Tells the ports, before they listen, what the node with the data directory `dir` knew last.
+    /// Applies the state saved in the data directory `dir` to the ports. It must be called before they
+    /// listen.
     pub(crate) fn recall(tls: NodeTls, dir: &Path, starts_closed: bool) -> Self {
         let file = dir.join(NAME);
         let is_closed = std::fs::read(&file).map_or(starts_closed, |said| said != OPEN);
@@ -38,10 +39,10 @@ impl ClosedPorts {
         }
     }
 
-    /// Tells them every change. Runs until it is dropped.
+    /// Applies every change of the access state to the ports. Runs until it is dropped.
     pub(crate) async fn follow(mut self, broker: Broker) {
         if self.is_closed {
-            // Until then the metadata here may be those of before the closing.
+            // Wait for the controller, because the local metadata may be older than the closing.
             broker.known_access_phase().await;
             while broker.newest_access().await.is_err() {
                 tokio::time::sleep(RETRY).await;
@@ -60,7 +61,7 @@ impl ClosedPorts {
         let said = if self.is_closed { CLOSED } else { OPEN };
         if let Err(error) = replace(&self.file, said, 0o600) {
             let file = self.file.display();
-            tracing::warn!(%error, %file, "not written: the next start learns late whether the cluster is closed");
+            tracing::warn!(%error, %file, "cannot save the access state; after a restart, this node may be slow to require TLS");
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Configuration of a node: flag > environment > file > default, read once at the start.
+//! A node's configuration, which is read once at startup. Flags override the environment, which overrides the
+//! file and the defaults.
 //!
-//! [`keys::KEYS`] is the one table of keys. Parsing, `docs/configuration.md`, `floe config show`
-//! and `floe serve --check` all follow it; [`node`] turns the result into a `NodeConfig`.
+//! [`keys::KEYS`] defines all keys. Parsing, `docs/configuration.md`, `floe config show` and `floe serve
+//! --check` are derived from it, and [`node`] converts the result into a `NodeConfig`.
 
 mod combinations;
 mod file;
@@ -22,7 +23,7 @@ pub(crate) use layers::{Settings, load};
 use crate::ui::failure::CommandError;
 use crate::ui::program::quoted;
 
-/// Where settings come from. Shared by every command that reads a configuration.
+/// The configuration options, shared by all commands that read a node's configuration.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct SettingArgs {
     /// Configuration file (TOML)
@@ -34,16 +35,16 @@ pub(crate) struct SettingArgs {
         value_name = "FILE"
     )]
     pub(crate) config: Option<std::path::PathBuf>,
-    /// Set one key, above the environment and the file; can be repeated
+    /// Set one key, overriding the environment and the file; can be repeated
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     pub(crate) set: Vec<String>,
-    /// The same as --set storage.data_dir=DIR
+    /// Data directory; short for --set storage.data_dir=DIR
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<String>,
 }
 
 impl SettingArgs {
-    /// `floe serve` as it was typed, with another value for one key, so that following a hint starts the same node.
+    /// The current `floe serve` command with one key changed, to suggest in an error message.
     pub(crate) fn serve_with(&self, path: &str, text: &str) -> String {
         let dir = self.data_dir.iter();
         let dir = dir.map(|dir| format!(" --data-dir {}", quoted(dir)));
@@ -51,12 +52,12 @@ impl SettingArgs {
         command + &dir.collect::<String>() + &format!(" --set {path}={text}")
     }
 
-    /// `floe serve` as it was typed, in another directory.
+    /// The current `floe serve` command with a placeholder for the data directory.
     pub(crate) fn serve_elsewhere(&self) -> String {
         self.serve_in("DIR")
     }
 
-    /// `floe serve` as it was typed, in this directory.
+    /// The current `floe serve` command with another data directory.
     pub(crate) fn serve_in(&self, dir: &str) -> String {
         self.serve_without(keys::DATA_DIR.path) + " --data-dir " + &quoted(dir)
     }
@@ -77,7 +78,7 @@ impl SettingArgs {
 /// Subcommands of `floe config`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Show every key with its value and where the value comes from
+    /// Show the effective value of every setting, and its source
     Show(show::ShowArgs),
 }
 

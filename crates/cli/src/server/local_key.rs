@@ -1,7 +1,11 @@
-//! `local.key` in a node's data directory: how whoever owns the machine gets into the cluster.
+//! `local.key` in the data directory, which gives the node's operator superuser access with `--local`.
 //!
-//! It makes the first superuser, and new ones when all passwords are lost; so there is no default password.
-//! Invariant: the password in it is random and good for one process only, and the file is for its owner alone.
+//! It is used to create the first superuser and to recover from lost passwords, so Floe needs no default
+//! password.
+//!
+//! Invariants:
+//! - The password is random, and valid only for the process that wrote it.
+//! - Only the file's owner can read it.
 
 use std::fs;
 use std::io;
@@ -23,13 +27,13 @@ const NAME: &str = "local.key";
 /// Between two looks at the certificate.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How to get in at one node.
+/// The address and credentials for local access to one node.
 pub(crate) struct LocalKey {
     /// Where it listens.
     pub(crate) address: String,
     /// What it takes.
     pub(crate) password: Secret,
-    /// What it shows, in DER, where clients have TLS.
+    /// The node's DER-encoded certificate, if the client port uses TLS.
     pub(crate) certificate: Option<Vec<u8>>,
 }
 
@@ -41,7 +45,7 @@ struct KeyFileContents {
 }
 
 impl LocalKey {
-    /// A new one for a node that listens at `listener`.
+    /// Generates a key for the node that listens at `listener`.
     pub(crate) fn new(env: &Env, listener: SocketAddr, certificate: Option<Vec<u8>>) -> Self {
         let ip = match listener.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -55,11 +59,11 @@ impl LocalKey {
         }
     }
 
-    /// Writes it for whoever owns the data directory `dir`.
+    /// Writes the key into the data directory `dir`, readable only by its owner.
     pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         let password = String::from_utf8_lossy(self.password.expose());
         let mut text = format!(
-            "# Made by the node at each start. Whoever reads this can do everything in the cluster:\n\
+            "# The node writes this file at every start. Anyone who can read it has superuser access:\n\
              #   floe user create NAME --superuser --local {}\n\
              address = \"{}\"\npassword = \"{password}\"\n",
             quoted(&dir.to_string_lossy()),
@@ -71,7 +75,7 @@ impl LocalKey {
         replace(&dir.join(NAME), text.as_bytes(), 0o600)
     }
 
-    /// Writes it again whenever the node shows another certificate. Runs until it is dropped.
+    /// Rewrites the file whenever the node's certificate changes. Runs until it is dropped.
     pub(crate) async fn follow(mut self, tls: NodeTls, dir: PathBuf) {
         loop {
             tokio::time::sleep(LOOK_INTERVAL).await;
@@ -79,13 +83,13 @@ impl LocalKey {
             if shown != self.certificate {
                 self.certificate = shown;
                 if let Err(error) = self.write(&dir) {
-                    tracing::warn!(%error, dir = %dir.display(), "local.key not written");
+                    tracing::warn!(%error, dir = %dir.display(), "cannot write local.key");
                 }
             }
         }
     }
 
-    /// That of the node that runs with the data directory `dir`.
+    /// Reads the key of the node that uses the data directory `dir`.
     pub(crate) fn read(dir: &Path) -> Result<Self, CommandError> {
         let path = dir.join(NAME);
         let shown = path.display();
@@ -93,11 +97,11 @@ impl LocalKey {
             let failed = CommandError::usage(format!("cannot read {shown}: {error}"));
             match error.kind() {
                 io::ErrorKind::PermissionDenied => failed
-                    .at("it is for the user whom the node runs as, and for root")
+                    .at("only root and the user that runs the node can read it")
                     .next("try it as that user:  sudo -u USER floe ..."),
                 _ => failed
-                    .at("a node writes it at its start into its storage.data_dir")
-                    .next("see where that is:  floe config show --config FILE"),
+                    .at("a node writes this file into its storage.data_dir when it starts")
+                    .next("find that directory:  floe config show --config FILE"),
             }
         })?;
         let damaged = || {

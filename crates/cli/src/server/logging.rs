@@ -1,4 +1,4 @@
-//! Logs of a node, on stderr: for people on a terminal, JSON otherwise.
+//! Sets up logging to stderr, as text on a terminal and as JSON otherwise.
 
 use std::io::{self, IsTerminal as _};
 
@@ -6,16 +6,16 @@ use tracing_subscriber::EnvFilter;
 
 use crate::ui::stderr::Stderr;
 
-/// Libraries whose own logs say nothing that a node does not say better.
+/// Silences libraries whose messages only duplicate the node's own.
 const QUIET: &str = "tarpc=off,openraft=off,hyper=warn,";
 
-/// Starts logging; `filter` is a level or directives. A later start changes nothing.
+/// Starts logging with `filter`, which is a level or a list of directives. Later calls have no effect.
 pub(crate) fn start(filter: &str) {
     let filter = EnvFilter::new(format!("{QUIET}{filter}"));
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(|| Stderr);
-    // Several nodes in one process share the first one's logging.
+    // Initialization fails for a second node in the same process, which then shares the first logger.
     let started = if io::stderr().is_terminal() {
         lines.with_target(false).try_init()
     } else {

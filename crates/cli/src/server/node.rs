@@ -21,10 +21,11 @@ use super::refusal::{self, Home};
 use crate::commands::version;
 use crate::ui::failure::CommandError;
 
-/// Leaders are handed over and everything is on disk within this; a service manager kills at ten.
+/// The time limit for transferring leadership and flushing at shutdown. Service managers kill after 10
+/// seconds.
 pub(crate) const DRAIN_LIMIT: Duration = Duration::from_secs(9);
 
-/// Where a node serves others than native clients and nodes.
+/// The settings that the broker does not handle itself: Kafka and HTTP listeners, TLS, and the first user.
 pub(crate) struct Edges {
     kafka: Option<String>,
     http: Option<String>,
@@ -52,7 +53,7 @@ impl Edges {
     }
 }
 
-/// Names that browsers may use besides addresses.
+/// The host names that browsers may use for the console, in addition to IP addresses.
 fn console_hosts(settings: &Settings) -> Vec<String> {
     let listed = settings.text(&keys::HTTP_HOSTS).split(',').map(str::trim);
     let told = settings.text(&keys::HTTP_ADVERTISED).rsplit_once(':');
@@ -67,7 +68,7 @@ pub(crate) struct RunningNode {
     pub(crate) node: Node,
     gateway: Option<Gateway>,
     console: Option<Console>,
-    /// Held only so that they end with the node.
+    /// Background tasks, which are aborted when the node is dropped.
     _tasks: Vec<AbortOnDropHandle<()>>,
 }
 
@@ -75,7 +76,7 @@ fn is_exposed(addr: SocketAddr) -> bool {
     !addr.ip().is_loopback()
 }
 
-/// Says what is odd about the certificates, and takes up new ones from then on.
+/// Logs the warnings about the certificates, and starts the task that reloads renewed ones.
 fn follow_files(
     ConfiguredTls { tls, warnings }: ConfiguredTls,
     env: &Env,
@@ -90,7 +91,8 @@ fn follow_files(
 }
 
 impl RunningNode {
-    /// Binds the edges first: a port that is taken is found before any data is touched.
+    /// Starts the node. The Kafka and HTTP ports are bound first, so that a port conflict is found before any
+    /// data is touched.
     pub(crate) async fn start(
         mut config: NodeConfig,
         home: &Home,
@@ -98,9 +100,9 @@ impl RunningNode {
         env: &Env,
     ) -> Result<Self, CommandError> {
         if let Err(error) = lift_open_files_limit() {
-            tracing::warn!(%error, "few clients can connect at a time: the limit of open files stays");
+            tracing::warn!(%error, "cannot raise the open files limit, which restricts the number of client connections");
         }
-        // Partition segments get an eighth of the files, so that most are left for clients.
+        // Segments may use an eighth of the file descriptors, which leaves most of them for connections.
         let share = usize::try_from(open_files_limit() / 8).unwrap_or(usize::MAX);
         config.journal.segment_files_open = config.journal.segment_files_open.max(share);
         let mut tasks = Vec::new();
@@ -178,10 +180,10 @@ impl RunningNode {
         self.console.as_ref().map(Console::local_addr)
     }
 
-    /// Hands leaders over, answers what is in progress, flushes and closes.
+    /// Transfers leadership, completes the requests in progress, flushes the store and closes the listeners.
     pub(crate) async fn stop(self) -> Result<(), CommandError> {
-        // Kafka clients stay connected while the node hands its leaders over: they are told where
-        // to go on, request by request. When the node is done nothing is left to wait for.
+        // Stop the gateway after the node, so that Kafka clients stay connected during the leader transfers
+        // and are redirected to the new leaders.
         let stopped = self.node.shutdown(DRAIN_LIMIT).await;
         if let Some(gateway) = self.gateway {
             gateway.shutdown().await;
@@ -191,12 +193,12 @@ impl RunningNode {
         }
         stopped.map_err(|error| {
             CommandError::failed(format!("this node did not stop cleanly: {error}"))
-                .at("what was acknowledged is on disk; the next start recovers it")
+                .at("acknowledged records are on disk and will be recovered at the next start")
         })
     }
 }
 
-/// Lets whoever owns the data directory do everything through this node.
+/// Writes `local.key`, which gives the owner of the data directory superuser access through this node.
 fn admit_owner(
     node: &Node,
     home: &Home,
@@ -207,18 +209,19 @@ fn admit_owner(
     let key = LocalKey::new(env, node.client_addr(), shown);
     node.broker().admit_local_administrator(&key.password);
     if let Err(error) = key.write(&home.dir) {
-        tracing::warn!(%error, dir = %home.dir.display(), "local.key not written: --local does not work");
+        tracing::warn!(%error, dir = %home.dir.display(), "cannot write local.key, so --local will not work");
         return None;
     }
     let following = env.spawn.task(key.follow(tls?.clone(), home.dir.clone()));
     Some(AbortOnDropHandle::new(following))
 }
 
-/// Says at the start what everybody may do who reaches a port.
+/// Logs a warning at startup if the cluster does not require authentication.
 async fn warn_if_open(broker: Broker) {
     if broker.known_access_phase().await == Phase::Open {
         tracing::warn!(
-            "whoever reaches this node can read and change everything: the cluster is open. See: floe access status"
+            "the cluster is open: any client that reaches this node can read and change \
+             everything. See: floe access status"
         );
     }
 }
@@ -231,7 +234,7 @@ fn bound(
     listener.map_err(|error| refusal::cannot_listen(addr, &error, home))
 }
 
-/// Port 0 lets the system choose: others must be told what it chose.
+/// Replaces port 0 in an advertised address with the port that the operating system assigned.
 fn tell_chosen_port(advertised: &mut Option<String>, listener: Option<&dyn Listener>) {
     if let (Some(told), Some(listener)) = (advertised, listener)
         && told.ends_with(":0")

@@ -1,4 +1,4 @@
-//! Explains why a node did not start: what, where, and what to type next.
+//! Turns a node's startup errors and fatal failures into messages with a suggested next step.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,15 +9,15 @@ use floe_journal::{Damage, OpenError};
 use crate::server::config::{SettingArgs, keys};
 use crate::ui::failure::CommandError;
 
-/// Where a node keeps its data, and whether others have it, too.
+/// The context that error messages need: the data directory, whether peers exist, and the command line.
 pub(crate) struct Home {
     /// The data directory.
     pub(crate) dir: PathBuf,
     /// Other nodes are configured.
     has_peers: bool,
-    /// The command that begins in another directory.
+    /// The command that starts the node with another data directory.
     elsewhere: String,
-    /// The command that listens on other ports, where one option moves them all.
+    /// The command that starts the node on other ports, if a single option can change them all.
     on_other_ports: Option<String>,
     /// What the node was started by.
     args: SettingArgs,
@@ -50,14 +50,14 @@ impl Home {
     }
 }
 
-/// The failure of `floe serve` for a node that did not start.
+/// The error for a node that could not start.
 pub(crate) fn explain(error: &StartError, home: &Home) -> CommandError {
     let failed = CommandError::failed(error.to_string());
     match error {
         StartError::InvalidNodeId { .. }
         | StartError::DuplicateSeed { .. }
         | StartError::WildcardWithoutAdvertised { .. } => {
-            CommandError::usage(error.to_string()).next("see every value:  floe config show")
+            CommandError::usage(error.to_string()).next("see the settings:  floe config show")
         }
         StartError::Listen { addr, source } => cannot_listen(addr, source, home),
         StartError::Store { source, .. } => explain_store(source, home),
@@ -69,24 +69,24 @@ pub(crate) fn explain(error: &StartError, home: &Home) -> CommandError {
             .next(home.begin_elsewhere()),
         StartError::ClusterRenamed { stored, .. } => failed
             .at(format!(
-                "a cluster keeps the name that it was founded with; the data in {} was not touched",
+                "a cluster cannot be renamed; the data in {} was not touched",
                 home.dir.display()
             ))
             .next(format!(
-                "give it back:  {}",
+                "restore the name:  {}",
                 home.args.serve_with(keys::CLUSTER_NAME.path, stored)
             )),
         StartError::Raft(_) => failed.next(verify(&home.dir)),
     }
 }
 
-/// The failure of `floe serve` for a node that must stop by itself.
+/// The error for a running node that had to stop because of a fatal failure.
 pub(crate) fn explain_failure(failure: &NodeFailure, home: &Home) -> CommandError {
     let failed = CommandError::failed(format!("this node stopped: {failure}"));
     let dir = home.dir.display();
     match failure {
         NodeFailure::StorePoisoned { .. } | NodeFailure::Store(_) => failed
-            .at("what was acknowledged is on disk; look at the disk before the next start")
+            .at("acknowledged records are on disk; check the disk before you restart the node")
             .next(verify(&home.dir)),
         NodeFailure::MetadataLost if home.has_peers => begin_empty(failed, &home.dir),
         NodeFailure::MetadataLost | NodeFailure::Metadata(_) | NodeFailure::MetadataStopped => failed.next(verify(&home.dir)),
@@ -97,50 +97,54 @@ pub(crate) fn explain_failure(failure: &NodeFailure, home: &Home) -> CommandErro
         | NodeFailure::SeedsDiffer { .. }
         | NodeFailure::TwoClusters { .. } => failed
             .at(format!(
-                "cluster.name and cluster.seeds must be equal on all nodes, and the data in {dir} theirs"
+                "cluster.name and cluster.seeds must be the same on all nodes, and the data in \
+                 {dir} must belong to that cluster"
             ))
-            .next("compare:  floe config show --config FILE"),
+            .next("compare the nodes' settings:  floe config show --config FILE"),
         NodeFailure::DiskReplaced { since_ms, .. } => {
             let since = since_ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
             let since = since.map_or_else(String::new, |at| format!(" since {at}"));
             failed
                 .at(format!(
-                    "that disk is the node's{since}; what is in {dir} is out of date and cannot come back"
+                    "the node has used the other disk{since}; the data in {dir} is out of date \
+                     and cannot be used again"
                 ))
                 .next(format!(
-                    "to take the place again, stop the other and begin empty:  {}",
+                    "to run the node here again, stop the other process and start with an empty \
+                     directory:  {}",
                     home.elsewhere
                 ))
         }
         NodeFailure::NodeIdTaken { .. } => failed
-            .at("each node of a cluster has a node.id of its own")
+            .at("each node of a cluster needs a unique node.id")
             // The directory already belongs to the taken node id, so the node must start with an empty one.
             .next(format!(
-                "give this one another, and begin empty:  {} --set node.id=N",
+                "start this node with another id and an empty directory:  {} --set node.id=N",
                 home.elsewhere
             )),
         NodeFailure::SecondCluster { .. } => failed
-            .at(format!("to take its place again, begin empty and name one of them; {dir} holds nothing"))
+            .at(format!("to rejoin the existing cluster, start with an empty directory and one of its nodes \
+             as the seed; {dir} holds no data"))
             .next(format!(
                 "{} --set cluster.seeds=NODE_ID@HOST:PORT",
                 home.elsewhere
             )),
         NodeFailure::TooOld { .. } => failed
-            .at(format!("nothing in {dir} was changed; the cluster goes on without this node"))
-            .next("install the release that the other nodes run, and start this one again"),
+            .at(format!("nothing in {dir} was changed; the cluster continues without this node"))
+            .next("install the release that the other nodes run, and restart this node"),
         NodeFailure::DiskInUse { .. } => failed
-            .at(format!("{dir} and that node's directory are copies: only one may ever run"))
+            .at(format!("{dir} and that node's directory are copies of each other; only one of them may be used"))
             .next(format!(
-                "to add a node, begin empty:  {} --set node.id=N",
+                "to add a node, start with an empty directory:  {} --set node.id=N",
                 home.elsewhere
             )),
         NodeFailure::Unguarded => failed
-            .at("set tls.cert, tls.key and tls.ca, or tls.peer = 'off' if only nodes reach that port")
-            .next("make a certificate:  floe cert node --help"),
+            .at("set tls.cert, tls.key and tls.ca, or set tls.peer = 'off' if only nodes can reach that port")
+            .next("issue a certificate:  floe cert node --help"),
         NodeFailure::Removed { .. } => failed
-            .at(format!("the others have what was in {dir}"))
+            .at(format!("the data in {dir} has been moved to the other nodes"))
             .next(format!(
-                "to join again as a new node, begin empty:  {}",
+                "to join as a new node, start with an empty directory:  {}",
                 home.elsewhere
             )),
         NodeFailure::Rejected { .. } => failed
@@ -160,9 +164,9 @@ fn verify(data_dir: &Path) -> String {
 pub(crate) fn begin_empty(failed: CommandError, data_dir: &Path) -> CommandError {
     let dir = data_dir.display();
     failed
-        .at("the other nodes of a cluster replace what is lost, if this one begins empty")
+        .at("in a cluster, this node restores its data from the other nodes if it starts empty")
         .next(format!(
-            "put the data aside, then start the node:  mv {dir} {dir}.damaged"
+            "move the data aside, then start the node:  mv {dir} {dir}.damaged"
         ))
 }
 
@@ -171,16 +175,19 @@ pub(crate) fn cannot_listen(addr: &str, error: &io::Error, home: &Home) -> Comma
     let failed = CommandError::failed(format!("cannot listen on {addr}: {error}"));
     match error.kind() {
         io::ErrorKind::AddrInUse => {
-            let failed = failed.at("another process has the port, perhaps another node");
+            let failed = failed.at("another process, possibly another node, is using the port");
             match &home.on_other_ports {
                 Some(command) => failed.next(format!("use other ports:  {command}")),
-                None => failed.next(format!("who is it:  ss -tanp 'sport = :{}'", port(addr))),
+                None => failed.next(format!(
+                    "find the process:  ss -tanp 'sport = :{}'",
+                    port(addr)
+                )),
             }
         }
         io::ErrorKind::PermissionDenied => {
             failed.at("ports below 1024 need privileges; choose a higher one")
         }
-        _ => failed.next("see every address:  floe config show"),
+        _ => failed.next("see the listen addresses:  floe config show"),
     }
 }
 
@@ -194,31 +201,31 @@ fn explain_store(error: &OpenError, home: &Home) -> CommandError {
     match error {
         OpenError::InUse { .. } => failed
             .at("another process has the directory open")
-            .next(format!("use another one:  {}", home.elsewhere)),
+            .next(format!("use another directory:  {}", home.elsewhere)),
         OpenError::ForeignNode { found, .. } => failed
             .at("the directory belongs to another node; nothing was changed")
             .next(format!(
-                "use its number:  {}",
+                "use that node's id:  {}",
                 home.args.serve_with(keys::NODE_ID.path, &found.to_string())
             )),
         OpenError::NewerFormat { .. } => failed
             .at("it was written by a newer release; nothing was changed")
-            .next("see yours:  floe --version"),
+            .next("check this program's version:  floe --version"),
         OpenError::Damaged { .. } if home.has_peers => begin_empty(failed, &home.dir),
         OpenError::Damaged {
             damage: Damage::JournalGap { .. },
             ..
         } => failed
-            .at("nothing was changed; this node is alone, so what only the missing part had is lost")
+            .at("nothing was changed; this is a single node, so the data in the missing part is lost")
             .next(format!(
-                "keep the rest:  floe log repair {dir} --accept-loss"
+                "keep the remaining data:  floe log repair {dir} --accept-loss"
             )),
         OpenError::Damaged { .. } => failed
-            .at("nothing was changed; this node is alone, so no other has its data")
-            .next(format!("put back a copy of the whole directory {dir}")),
+            .at("nothing was changed; this is a single node, so no other replica exists")
+            .next(format!("restore the whole directory {dir} from a backup")),
         OpenError::ReadOnly { .. } => failed
-            .at("this user must be able to write there; nothing was changed")
-            .next(format!("use another one:  {}", home.elsewhere)),
+            .at("the node's user needs write permission there; nothing was changed")
+            .next(format!("use another directory:  {}", home.elsewhere)),
         OpenError::DiskFull { .. } => failed.next(format!("free some space:  df -h {dir}")),
         OpenError::DiskTooSmall {
             available_bytes,
@@ -228,12 +235,12 @@ fn explain_store(error: &OpenError, home: &Home) -> CommandError {
             let mib = |bytes: &u64| bytes.div_ceil(1 << 20);
             let (free, needed) = (available_bytes >> 20, mib(needed_bytes));
             CommandError::failed(format!(
-                "the disk of {dir} has {free} MiB free, a node needs {needed} MiB to begin"
+                "the disk of {dir} has {free} MiB free, but a node needs {needed} MiB to start"
             ))
-            .at("that is storage.journal_segment_size and storage.disk_reserve together")
+            .at("that is the sum of storage.journal_segment_size and storage.disk_reserve")
             .next(format!("use a larger disk:  {}", home.elsewhere))
         }
-        OpenError::Setting { .. } => failed.next("see every value:  floe config show"),
+        OpenError::Setting { .. } => failed.next("see the settings:  floe config show"),
         OpenError::Io { .. } => {
             failed.next(format!("use another directory:  {}", home.elsewhere))
         }

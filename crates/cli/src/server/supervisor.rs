@@ -1,9 +1,12 @@
-//! The parent of a node that may be broken on purpose: kills, pauses and restarts it.
+//! Supervises a node that allows fault injection, and kills, pauses and restarts it on request.
 //!
-//! With `chaos = true` the process that was started is this one and the node is its child. Where
-//! it must not matter it does not: signals are passed on, the exit code is the node's, and the
-//! node ends with this process, however that ends. What the child asks for comes as lines on its
-//! stdout. A pause ends here, so nobody else needs to remember it.
+//! With `chaos = true`, the process that the user started is the supervisor, and the node is its child. The
+//! child sends its requests as lines on stdout.
+//!
+//! Invariants:
+//! - The supervisor is transparent: it forwards signals and exits with the node's exit code.
+//! - The node exits whenever the supervisor does.
+//! - The supervisor ends every pause itself, so a pause cannot outlast a failed client.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
@@ -20,20 +23,20 @@ use tokio::time::{Sleep, sleep, timeout};
 use crate::process::Signals;
 use crate::ui::failure::CommandError;
 
-/// A former node may still be in the middle of a write when this one is started.
+/// How long to wait for a previous node process, which may still be writing, to release the data directory.
 const FORMER_LIMIT: Duration = Duration::from_secs(5);
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
-/// Pauses before a restart that nobody asked for: they double while the node does not last.
+/// The backoff before restarting a node that exited unexpectedly. It doubles while the node keeps failing.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_LONGEST: Duration = Duration::from_secs(5);
-/// A node that lived this long is not in a restart loop.
+/// A node that ran for this long is not in a restart loop.
 const LASTING: Duration = Duration::from_secs(10);
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
 
-/// Runs the node of this command line under supervision until it ends for good.
+/// Runs the node as a child process, and restarts it after injected faults until it stops or fails.
 pub(crate) async fn run(data_dir: &Path, env: &Env) -> Result<(), CommandError> {
-    tracing::warn!("chaos is on: any client may break this node");
+    tracing::warn!("chaos is on: any client can inject faults into this node");
     let mut signals = Signals::install()?;
     tokio::select! {
         () = former_is_gone(data_dir, env) => {}
@@ -53,7 +56,7 @@ pub(crate) async fn run(data_dir: &Path, env: &Env) -> Result<(), CommandError> 
                 pause
             }
         };
-        tracing::warn!(?after, "the node ended and is started again");
+        tracing::warn!(?after, "the node exited and will be restarted");
         tokio::select! {
             () = sleep(after) => {}
             () = signals.next() => return Ok(()),
@@ -61,8 +64,8 @@ pub(crate) async fn run(data_dir: &Path, env: &Env) -> Result<(), CommandError> 
     }
 }
 
-/// Waits until nobody holds the data directory. Whoever holds it for longer is no former node
-/// of ours; the node will say so.
+/// Waits a limited time for the data directory's lock to be released. If another process keeps it, the node
+/// reports that when it starts.
 async fn former_is_gone(data_dir: &Path, env: &Env) {
     let is_held = || {
         let lock = env.vfs.lock(data_dir);
@@ -76,17 +79,17 @@ async fn former_is_gone(data_dir: &Path, env: &Env) {
     drop(timeout(FORMER_LIMIT, gone).await);
 }
 
-/// How one life of the node ended.
+/// How one run of the node process ended.
 enum End {
     /// As it should.
     Stopped,
-    /// By SIGKILL; if it had asked for that, it is started again after this time.
+    /// Killed by SIGKILL. If the node requested the kill, `down` is the delay before the restart.
     Killed { down: Option<Duration> },
-    /// By itself, over a disk that was broken on purpose.
+    /// Exited because of an injected disk fault.
     Failed,
 }
 
-/// The node from one start to its end.
+/// One run of the node process, from its start to its exit.
 struct Life {
     process: Child,
     requests: Lines<BufReader<ChildStdout>>,
@@ -96,24 +99,24 @@ struct Life {
     asked: Orders,
 }
 
-/// What was asked of the node, or by it, in one life.
+/// The requests that were made during one run, by the node or by a signal.
 #[derive(Clone, Copy, Debug, Default)]
 struct Orders {
-    /// To be killed and started again after this time.
+    /// The node asked to be killed, and restarted after this time.
     down: Option<Duration>,
-    /// To be started again if it stops by itself.
+    /// The node asked to be restarted if it fails.
     may_fail: bool,
     /// To stop.
     stop: bool,
 }
 
 impl Life {
-    /// Starts the same program with the same arguments. It dies with the thread that starts it,
-    /// which is the first of this process.
+    /// Starts this program again with the same arguments. The child is killed when the spawning thread exits,
+    /// so this must run on the main thread.
     fn begin() -> Result<Self, CommandError> {
         let cannot = |error| CommandError::failed(format!("cannot start the node: {error}"));
         let mut arguments = std::env::args_os();
-        // Not by name: the file may have been replaced since this process began.
+        // Use /proc/self/exe, because an upgrade may have replaced the file at the original path.
         let mut command = Command::new("/proc/self/exe");
         if let Some(name) = arguments.next() {
             command.arg0(name);
@@ -161,7 +164,7 @@ impl Life {
                 () = signals.next() => {
                     if self.asked.stop {
                         // Dropping the child kills it.
-                        return Err(CommandError::failed("stopped at once by a second signal"));
+                        return Err(CommandError::failed("a second signal forced an immediate shutdown"));
                     }
                     self.asked.stop = true;
                     self.resume();
@@ -179,7 +182,7 @@ impl Life {
             Some(SupervisorRequest::Kill { down }) => {
                 self.asked.down = Some(down);
                 if let Err(error) = self.process.start_kill() {
-                    tracing::warn!(%error, "the node is not killed");
+                    tracing::warn!(%error, "cannot kill the node");
                 }
             }
             Some(SupervisorRequest::Pause { length }) => {
@@ -187,7 +190,7 @@ impl Life {
                 self.signal(ProcessSignal::Stop);
             }
             Some(SupervisorRequest::MayFail) => self.asked.may_fail = true,
-            None => tracing::warn!(line, "the node asks for what nobody knows"),
+            None => tracing::warn!(line, "the node sent an unknown request"),
         }
     }
 
@@ -198,10 +201,10 @@ impl Life {
     }
 
     fn signal(&self, signal: ProcessSignal) {
-        // No id: the node has ended, which the next wait tells.
+        // There is no process id if the node has exited, which the next wait reports.
         let sent = self.process.id().map(|id| signal_process(id, signal));
         if let Some(Err(error)) = sent {
-            tracing::warn!(%error, ?signal, "the node is not signalled");
+            tracing::warn!(%error, ?signal, "cannot send a signal to the node");
         }
     }
 }
@@ -214,13 +217,13 @@ fn judge(status: ExitStatus, asked: Orders) -> Result<End, CommandError> {
         // The node has said why.
         (Some(code), _) => Err(CommandError::silent(code)),
         (None, Some(SIGKILL)) if !asked.stop => Ok(End::Killed { down: asked.down }),
-        // It had not begun to listen for the signal that was passed on.
+        // The forwarded signal arrived before the node had installed its handler.
         (None, Some(SIGTERM)) if asked.stop => Ok(End::Stopped),
         (None, signal) => {
             let signal = signal.unwrap_or_default();
-            let what = format!("the node was ended by signal {signal}");
+            let what = format!("the node was terminated by signal {signal}");
             Err(CommandError::failed(what)
-                .at("what was acknowledged is on disk; the next start recovers it"))
+                .at("acknowledged records are on disk and will be recovered at the next start"))
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// Reads what follows a backslash that is already consumed.
+/// Parses an escape sequence whose backslash has already been consumed.
 pub(crate) fn escaped_byte(rest: &mut Peekable<Chars<'_>>) -> Result<u8, String> {
     match rest.next() {
         Some('n') => Ok(b'\n'),
@@ -18,9 +18,11 @@ pub(crate) fn escaped_byte(rest: &mut Peekable<Chars<'_>>) -> Result<u8, String>
             Ok(u8::try_from(high * 16 + low).expect("two hexadecimal digits fit a byte"))
         }
         Some(other) => Err(format!(
-            "unknown escape \\{other}; known are \\n, \\t, \\xNN and \\\\"
+            "unknown escape \\{other}; use \\n, \\t, \\xNN or \\\\"
         )),
-        None => Err("a backslash at the end; write \\\\ for one".to_owned()),
+        None => {
+            Err("the text ends with a backslash; write \\\\ for a literal backslash".to_owned())
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! How a command fails: what happened, where, and what to type next.
+//! The error type of all commands: a message, its context, a suggested next step and an exit code.
 
 use std::fmt::Write as _;
 use std::io;
@@ -9,21 +9,22 @@ use floe_client::FailureDetail;
 /// The exit codes, part of the interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExitStatus {
-    /// Nothing went wrong; only the reader of our output is gone.
+    /// Success. It also applies when the reader of stdout exits early.
     Ok = 0,
     /// It did not work.
     Failed = 1,
-    /// The command line or a line of input is wrong.
+    /// The command line or a line of input is invalid.
     Usage = 2,
     /// What was asked for does not exist.
     NotFound = 3,
     /// The cluster did not answer or did not finish in time.
     Unavailable = 4,
-    /// Some of it worked, or nobody knows.
+    /// The command succeeded partially, or its outcome is unknown.
     Partial = 5,
 }
 
-/// Why a command stops. Shown as up to three lines: what, where, and the next command.
+/// The error of a command. It is printed as up to three lines: the problem, its context, and a suggested next
+/// step.
 #[derive(Debug)]
 pub(crate) struct CommandError {
     status: ExitStatus,
@@ -63,7 +64,7 @@ impl CommandError {
         }
     }
 
-    /// The failure of another process, which has explained itself.
+    /// Passes on the exit code of a child process that has already printed its error.
     pub(crate) fn silent(code: i32) -> Self {
         let status = match code {
             0 => ExitStatus::Ok,
@@ -79,7 +80,7 @@ impl CommandError {
         }
     }
 
-    /// The end of a command that cannot write to stdout. That its reader left is no failure of ours.
+    /// The result of a failed write to stdout. A broken pipe counts as success.
     pub(crate) fn unwritten(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::silent(0),
@@ -93,19 +94,20 @@ impl CommandError {
         self
     }
 
-    /// Adds the last line: what to type next.
+    /// Sets the last line, which suggests what to do next.
     pub(crate) fn next(mut self, next: impl Into<String>) -> Self {
         self.next = Some(next.into());
         self
     }
 
-    /// Adds the last line where there is none yet.
+    /// Sets the suggestion unless there already is one.
     pub(crate) fn or_next(mut self, next: &str) -> Self {
         self.next.get_or_insert_with(|| next.to_owned());
         self
     }
 
-    /// Marks the outcome of a change as unknown, which matters more to the caller than why there was no answer.
+    /// Marks the outcome of a change as unknown. Scripts need that exit code more than the cause of the
+    /// failure.
     pub(crate) fn unknown_if(mut self, is_outcome_unknown: bool) -> Self {
         if is_outcome_unknown {
             self.status = ExitStatus::Partial;
@@ -113,7 +115,7 @@ impl CommandError {
         self
     }
 
-    /// Keeps the hints under another headline.
+    /// Replaces the status and the message, and keeps the context and the suggestion.
     pub(crate) fn replace(mut self, status: ExitStatus, what: impl Into<String>) -> Self {
         self.status = status;
         self.what = Some(what.into());
@@ -130,7 +132,7 @@ impl CommandError {
         ExitCode::from(self.status as u8)
     }
 
-    /// The lines for people; `None` when there is nothing to say.
+    /// The text to print, or `None` for an error that was already reported.
     pub(crate) fn message(&self) -> Option<String> {
         let mut text = format!("error: {}", self.what.as_ref()?);
         for line in [&self.place, &self.next].into_iter().flatten() {
@@ -141,25 +143,24 @@ impl CommandError {
     }
 }
 
-/// What to type after a refusal with these facts, on `topic` where there is one. `here` makes a
-/// command mean the cluster that refused.
+/// The suggested next step for a refused request. `here` holds the connection flags to append to a command.
 pub(crate) fn advice(detail: &FailureDetail, topic: Option<&str>, here: &str) -> Option<String> {
     let topic = topic.unwrap_or("TOPIC");
     match detail {
         FailureDetail::BatchSize { size_bytes, .. } => Some(format!(
-            "send less at once, or raise it:  floe topic alter {topic} --set \
+            "send smaller records, or raise the limit:  floe topic alter {topic} --set \
              max.message.bytes={size_bytes}{here}"
         )),
         FailureDetail::Replication { .. } => {
             Some(format!("see the nodes:  floe cluster nodes{here}"))
         }
         FailureDetail::OffsetRange { .. } => Some(format!(
-            "see what is there:  floe topic describe {topic}{here}"
+            "see the valid offsets:  floe topic describe {topic}{here}"
         )),
         FailureDetail::ProduceInProgress { .. } => {
             Some("try again, or send more slowly".to_owned())
         }
-        // These say all there is to say.
+        // The message itself explains these failures.
         FailureDetail::Batch { .. }
         | FailureDetail::Records { .. }
         | FailureDetail::UnknownSetting { .. }
@@ -201,8 +202,8 @@ mod tests {
             size_bytes: 2_000_000,
             limit_bytes: 1_048_576,
         };
-        let expected = "send less at once, or raise it:  floe topic alter orders --set \
-                        max.message.bytes=2000000 --server db1:9192";
+        let expected = "send smaller records, or raise the limit:  floe topic alter orders --set \
+         max.message.bytes=2000000 --server db1:9192";
         let advised = advice(&detail, Some("orders"), " --server db1:9192");
         assert_eq!(advised.as_deref(), Some(expected));
     }

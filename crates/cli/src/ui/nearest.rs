@@ -1,6 +1,6 @@
-//! The name that somebody probably meant.
+//! Suggests a known name for a mistyped one.
 
-/// The closest of `known` to `typed`, if any is close enough to be worth saying.
+/// The name in `known` that is closest to `typed`, if it is similar enough to suggest.
 pub(crate) fn nearest<'a>(
     typed: &str,
     known: impl IntoIterator<Item = &'a str>,
@@ -11,7 +11,7 @@ pub(crate) fn nearest<'a>(
         .map(|name| (edits(typed, name), name))
         .filter(|&(distance, name)| {
             let contains = typed.len() >= 4 && (name.contains(typed) || typed.contains(name));
-            // Where every character differs nothing was meant.
+            // A name in which every character differs is not a plausible typo.
             let differs = distance >= name.chars().count().max(typed.chars().count());
             (distance <= limit && !differs) || contains
         })

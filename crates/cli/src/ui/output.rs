@@ -1,4 +1,4 @@
-//! Stdout: data only, as a table for people or as JSON for programs.
+//! Writes a command's data to stdout, as a table or as JSON.
 
 use std::io::{self, BufWriter, Write as _};
 use std::os::fd::AsFd as _;
@@ -11,9 +11,9 @@ use tokio::net::unix::pipe;
 use crate::arguments::OutputForm;
 use crate::ui::failure::CommandError;
 
-/// Resolves when whoever read stdout through a pipe is gone; never for a file or a terminal.
+/// Completes when stdout is a pipe whose reader has exited. It never completes for a file or a terminal.
 pub(crate) async fn reader_gone() -> io::Error {
-    // Watched, never written to: so it may stay a blocking one.
+    // This handle is only polled for errors and never written to, so it can stay in blocking mode.
     let watched = io::stdout().as_fd().try_clone_to_owned();
     let watched = watched.and_then(pipe::Sender::from_owned_fd_unchecked);
     if let Ok(pipe) = watched
@@ -24,17 +24,17 @@ pub(crate) async fn reader_gone() -> io::Error {
     std::future::pending().await
 }
 
-/// Buffered stdout. Nothing is written after a failure; the failure ends the command.
+/// Buffered stdout. After a write error, all further output is discarded.
 pub(crate) struct Stdout {
     buffer: BufWriter<io::Stdout>,
-    /// Whether the command has nothing to do without a reader.
+    /// Whether the command should stop when the reader of stdout exits.
     ends_with_reader: bool,
     is_closed: bool,
 }
 
 impl Stdout {
-    /// For a command whose exit code tells something: it goes on when its reader leaves, and only
-    /// prints no more.
+    /// For a command whose exit code matters. If the reader of stdout exits, the command continues without
+    /// output.
     pub(crate) fn new() -> Self {
         Self {
             buffer: BufWriter::with_capacity(64 << 10, io::stdout()),
@@ -43,7 +43,7 @@ impl Stdout {
         }
     }
 
-    /// For a command that prints for as long as somebody reads.
+    /// For a streaming command, which stops when the reader of stdout exits.
     pub(crate) fn stream() -> Self {
         Self {
             ends_with_reader: true,
@@ -129,7 +129,7 @@ impl Stdout {
         self.flush()
     }
 
-    /// Writes a table without borders: columns can be cut and counted by other tools.
+    /// Writes a table without borders, so that tools such as `awk` can split it.
     pub(crate) fn table(
         &mut self,
         header: &[&str],
@@ -137,7 +137,7 @@ impl Stdout {
     ) -> Result<(), CommandError> {
         let mut table = Table::new();
         table.load_style(TableStyle::new());
-        // Nothing is ever cut or wrapped: a value that is not shown in full misleads.
+        // Never truncate or wrap a cell, because a partial value is misleading.
         table.set_content_arrangement(ContentArrangement::Disabled);
         table.set_header(header.to_vec());
         table.add_rows(rows);

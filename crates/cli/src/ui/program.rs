@@ -1,7 +1,7 @@
-//! The name under which this program can be typed.
+//! Rewrites suggested commands so that they can be pasted into the user's shell.
 //!
-//! Texts for people name commands as `floe ...`, behind two spaces or a pipe. Who started the program by its
-//! path, as `scripts/demo` does, may have no `floe` to type: they are shown the path instead.
+//! Messages write commands as `floe ...`, after two spaces or a pipe. If the program was started by a path
+//! and is not on `PATH`, as with `scripts/demo`, that path replaces `floe`.
 
 use std::borrow::Cow;
 use std::env;
@@ -11,12 +11,12 @@ use std::sync::OnceLock;
 
 const NAME: &str = "floe";
 
-/// `text` with commands that can be typed here.
+/// Replaces `floe` in the suggested commands of `text` with [`name`].
 pub(crate) fn typeable(text: &str) -> Cow<'_, str> {
     replace(text, name())
 }
 
-/// The program as it can be typed, in any directory.
+/// The name or path that runs this program from any directory.
 pub(crate) fn name() -> &'static str {
     static FOUND: OnceLock<String> = OnceLock::new();
     FOUND.get_or_init(|| {
@@ -36,7 +36,7 @@ fn replace<'a>(text: &'a str, name: &str) -> Cow<'a, str> {
 }
 
 fn name_of(called: &Path, search: &OsStr) -> String {
-    // Found on the path by the shell.
+    // A bare name means that the shell found the program on `PATH`.
     if called.components().count() < 2 {
         return NAME.to_owned();
     }

@@ -1,4 +1,4 @@
-//! Progress of long work, on stderr and only on a terminal.
+//! Progress bars, which are drawn on stderr only if it is a terminal.
 
 use std::io::{self, IsTerminal as _};
 

@@ -1,25 +1,24 @@
-//! Stderr: everything that is for people. Whether anybody still listens changes no outcome, so a
-//! failure to write is none of the command.
+//! Writes messages for the user to stderr. Write errors are ignored, so they never change a command's result.
 
 use std::fmt::Display;
 use std::io::{self, Write};
 
 use crate::ui::program::typeable;
 
-/// Tells people something, in a line of its own.
+/// Prints a message on a line of its own.
 pub(crate) fn say(text: impl Display) {
     draw(format_args!("{text}\n"));
 }
 
-/// Writes `text`, with commands that can be typed here. Colours and movements of the cursor reach terminals
-/// only.
+/// Writes `text` without a newline, and adapts its suggested commands. ANSI escapes are stripped unless
+/// stderr is a terminal.
 pub(crate) fn draw(text: impl Display) {
-    // In one piece: other processes may write to the same place.
+    // Use a single write, because other processes may share this stderr.
     let text = text.to_string();
     drop(anstream::stderr().write_all(typeable(&text).as_bytes()));
 }
 
-/// Stderr for a library that would panic, or complain there, when it cannot write.
+/// A stderr writer that ignores errors, for libraries that would panic or log on a failed write.
 pub(crate) struct Stderr;
 
 impl Write for Stderr {

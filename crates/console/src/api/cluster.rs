@@ -12,9 +12,9 @@ use crate::documents::{NodeRow, StatusDocument, stopped_without};
 use crate::look::Look;
 use crate::refusal::Refusal;
 
-/// Rows of the short lists on the first page.
+/// The number of topics and groups on the overview page.
 const FIRST_ROWS: usize = 10;
-/// Partitions that are named of those that stop with a node.
+/// The maximum number of partitions listed as becoming unavailable if a node fails.
 const STOPPED_NAMED: usize = 50;
 
 impl Api {
@@ -47,7 +47,7 @@ impl Api {
     pub(super) async fn node(&self, id: &str) -> Result<Document, Refusal> {
         let id: u32 = id
             .parse()
-            .map_err(|_| Refusal::invalid("a node has a number"))?;
+            .map_err(|_| Refusal::invalid("the node id must be a number"))?;
         let look = self.look().await?;
         let node = look.nodes.iter().find(|node| node.id == id);
         let missing = || {
@@ -63,7 +63,7 @@ impl Api {
     }
 }
 
-/// A node, with what others know of it.
+/// A node, with its state as the controller sees it.
 #[derive(Serialize)]
 struct NodeView<'a> {
     #[serde(flatten)]
@@ -73,7 +73,7 @@ struct NodeView<'a> {
     disk_size_bytes: Option<u64>,
     disk_free_bytes: Option<u64>,
     clock_offset_ms: Option<i64>,
-    /// Partitions that stop if it dies now.
+    /// The number of partitions that become unavailable if this node fails now.
     stopped_without: usize,
 }
 

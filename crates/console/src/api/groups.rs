@@ -26,7 +26,7 @@ impl Api {
         match sort.as_str() {
             "" | "lag" => found.sort_by_key(|group| rank(group)),
             "name" => {}
-            _ => return Err(Refusal::invalid("sort is lag or name")),
+            _ => return Err(Refusal::invalid("sort must be lag or name")),
         }
         let page = Page::of(request, &found, |group| group.group.to_string())?;
         let rows: Vec<_> = page
@@ -56,10 +56,9 @@ impl Api {
         let group: GroupDescription = match (admin.describe_group(name).await, seen) {
             (Ok(group), _) => group,
             (Err(error), Some(seen)) if error.is_retriable() => {
-                // Known, but nobody can tell now where it is: that is worth showing.
+                // The group exists but its coordinator is unavailable. Show the group with an unknown lag.
                 let mut view = GroupView::new(seen);
-                view.behind =
-                    GroupLag::unknown(format!("its coordinator does not answer: {error}"));
+                view.behind = GroupLag::unknown(format!("its coordinator is unreachable: {error}"));
                 let document = json!({ "group": null, "behind": view, "history": [] });
                 return Ok(self.document(&look, document));
             }
@@ -96,7 +95,7 @@ impl Api {
     }
 }
 
-/// Groups that are behind by the most time come first, then unknown ones, and unused ones at the end.
+/// The sort key of a group: highest time lag first, then unknown lag, then no lag, and unused groups last.
 pub(super) fn rank(group: &GroupLook) -> (u8, i64, i64) {
     let GroupLag { lag, lag_ms, .. } = &group.behind;
     let (lag, lag_ms) = (lag.unwrap_or(0), lag_ms.unwrap_or(0));
@@ -109,7 +108,7 @@ pub(super) fn rank(group: &GroupLook) -> (u8, i64, i64) {
     (class, -lag_ms, -lag)
 }
 
-/// A group in a list, with how far it is behind.
+/// A row of the group list, including the lag.
 #[derive(Serialize)]
 pub(super) struct GroupView {
     #[serde(flatten)]

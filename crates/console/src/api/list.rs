@@ -5,7 +5,7 @@ use floe_web::Request;
 use crate::query::number;
 use crate::refusal::Refusal;
 
-/// Rows of a list, unless told otherwise, and at most.
+/// The default and maximum number of rows per page.
 const ROWS: usize = 50;
 const ROWS_MAX: usize = 200;
 
@@ -13,7 +13,7 @@ pub(super) fn contains(name: &str, search: &str) -> bool {
     name.to_lowercase().contains(&search.to_lowercase())
 }
 
-/// One page of a list. It goes on behind the last row that was shown, wherever that stands by now.
+/// One page of a list. The next page starts after the last row of this one, even if that row has moved.
 pub(super) struct Page<T> {
     pub(super) rows: Vec<T>,
     pub(super) next: Option<String>,
@@ -30,7 +30,11 @@ impl<T: Copy> Page<T> {
             None => 0,
             Some(after) => {
                 let place = all.iter().position(|row| name(row) == after);
-                let gone = || Refusal::invalid("'after' names no row any more: begin again");
+                let gone = || {
+                    Refusal::invalid(
+                        "the row named by 'after' no longer exists; start from the first page",
+                    )
+                };
                 place.ok_or_else(gone)? + 1
             }
         };

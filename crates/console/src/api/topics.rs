@@ -25,7 +25,7 @@ impl Api {
             "" | "name" => {}
             "rate" => found.sort_by(|a, b| rate(&look, b).total_cmp(&rate(&look, a))),
             "partitions" => found.sort_by_key(|topic| usize::MAX - topic.partitions.len()),
-            _ => return Err(Refusal::invalid("sort is name, rate or partitions")),
+            _ => return Err(Refusal::invalid("sort must be name, rate or partitions")),
         }
         let page = Page::of(request, &found, |topic| topic.name.to_string())?;
         let rows = page.rows.iter().map(|topic| TopicView::new(&look, topic));
@@ -75,7 +75,7 @@ pub(super) fn rate(look: &Look, topic: &TopicInfo) -> f64 {
     look.rates.get(&topic.topic_id).copied().unwrap_or(-1.0)
 }
 
-/// Records that are there now; `None` where an end is not known.
+/// The number of retained records, or `None` if an end offset is unknown.
 fn records(partitions: &[PartitionRow]) -> Option<i64> {
     let kept = partitions
         .iter()
@@ -83,7 +83,7 @@ fn records(partitions: &[PartitionRow]) -> Option<i64> {
     kept.sum()
 }
 
-/// A topic in a list, with what is going on in it.
+/// A row of the topic list, including the record count and the produce rate.
 #[derive(Serialize)]
 pub(super) struct TopicView {
     #[serde(flatten)]

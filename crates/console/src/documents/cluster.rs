@@ -1,4 +1,4 @@
-//! The cluster at a glance, and its nodes.
+//! The documents for the cluster's status and for its nodes.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::diagnosis::SilentNode;
 use super::{Diagnosis, PartitionRow, Summary};
 
-/// For the counters of one node, which may be away.
+/// The timeout for reading one node's counters. The node may be unreachable.
 const STATS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The cluster at a glance.
@@ -18,11 +18,11 @@ pub struct StatusDocument {
     pub cluster_id: String,
     /// Its configured name.
     pub name: String,
-    /// How it is, in a sentence or two.
+    /// The cluster's health in one or two sentences.
     pub summary: String,
-    /// Whether every running node was checked and nothing is missing.
+    /// Whether every running node was checked and the cluster is not degraded.
     pub healthy: bool,
-    /// The node that leads the metadata, if one is alive.
+    /// The controller, which is the leader of the metadata group, if there is one.
     pub controller: Option<u32>,
     /// Number of nodes.
     pub nodes: usize,
@@ -44,19 +44,19 @@ pub struct StatusDocument {
     pub metadata_version: u64,
     /// Findings that something does not work.
     pub errors: usize,
-    /// Findings that the next failure would stop something or lose data.
+    /// The number of warnings: conditions in which the next failure would cause an outage or data loss.
     pub warnings: usize,
     /// Running nodes that could not be checked.
     pub unknown: Vec<SilentNode>,
-    /// Whether something is known to be missing.
+    /// Whether the cluster is known to be degraded.
     #[serde(skip)]
     pub is_degraded: bool,
-    /// `open`, `prepared` or `closed`, where somebody asked: see `docs/security.md`.
+    /// The access phase, if it was requested: `open`, `prepared` or `closed`. See `docs/security.md`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access: Option<&'static str>,
 }
 
-/// How far a cluster has come with users and rules, in a word.
+/// The name of an access phase in JSON and command output.
 #[must_use]
 pub fn access_word(phase: Phase) -> &'static str {
     match phase {
@@ -67,7 +67,7 @@ pub fn access_word(phase: Phase) -> &'static str {
 }
 
 impl StatusDocument {
-    /// Puts together what was asked for apart.
+    /// Combines the results of the separate requests.
     #[must_use]
     pub fn new(
         cluster: &ClusterInfo,
@@ -108,7 +108,8 @@ impl StatusDocument {
         document
     }
 
-    /// Whether nothing is missing. A node may be gone whose replicas others have by now.
+    /// Whether the cluster is fully functional. A failed node does not count once its replicas have been
+    /// replaced.
     fn is_healthy(&self) -> bool {
         self.errors == 0
             && self.controller.is_some()
@@ -138,20 +139,20 @@ pub struct NodeRow {
     pub leaders: u32,
     /// Replicas it has.
     pub replicas: u32,
-    /// Whether its store takes records, if it told.
+    /// The health of its store, if the node reported it.
     pub store: Option<StoreHealth>,
-    /// Synced journal writes since its start, if it told.
+    /// Journal syncs since the node started, if it reported them.
     pub journal_syncs: Option<u64>,
-    /// Bytes written since its start, if it told.
+    /// Bytes written since the node started, if it reported them.
     pub bytes_written: Option<u64>,
-    /// Resident memory, if it told.
+    /// Resident memory, if the node reported it.
     pub rss_bytes: Option<u64>,
-    /// Processor time since its start, if it told.
+    /// CPU time since the node started, if it reported it.
     pub cpu_s: Option<f64>,
 }
 
 impl NodeRow {
-    /// Of what others know of a node, and what it says itself.
+    /// Combines the cluster's view of a node with the node's own counters.
     #[must_use]
     pub fn new(node: NodeInfo, stats: Option<&NodeStats>) -> Self {
         Self {
@@ -171,7 +172,7 @@ impl NodeRow {
         }
     }
 
-    /// Each node with its own counters, where it answers.
+    /// Fetches the counters of each reachable node.
     pub async fn ask(admin: &Admin, nodes: &[NodeInfo]) -> Vec<Self> {
         let admin = admin.clone().timeout(STATS_TIMEOUT);
         let asked = nodes.iter().cloned().map(|node| {

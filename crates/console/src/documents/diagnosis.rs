@@ -1,14 +1,14 @@
-//! What is wrong with the cluster, as its nodes say.
+//! Collects the findings of all nodes for `floe doctor` and the console.
 //!
-//! Every node is asked, since each knows its own disk and clock best; what several of them say of the
-//! cluster is there once.
+//! Every node is queried, because only the node itself knows its disk and clock. A finding that several nodes
+//! report is listed once.
 
 use std::time::Duration;
 
 use floe_client::{Admin, ErrorKind, FindingReport, NodeFindings, NodeInfo, Severity, TlsError};
 use serde::Serialize;
 
-/// For one question to one node, which may be away.
+/// The timeout for one node's findings. The node may be unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What the nodes find wrong.
@@ -20,30 +20,30 @@ pub struct Diagnosis {
     pub warnings: usize,
     /// Worst first.
     pub findings: Vec<FindingRow>,
-    /// Nodes that are there and did not tell.
+    /// Running nodes that could not be checked.
     pub unknown: Vec<SilentNode>,
 }
 
-/// A finding, of whichever nodes.
+/// A finding that one or more nodes reported.
 #[derive(Clone, Debug, Serialize)]
 pub struct FindingRow {
     /// How bad it is.
     pub severity: Severity,
-    /// What kind it is, as a name that never changes.
+    /// The stable name of this kind of finding.
     pub finding: String,
-    /// The node that has it; none where it is the cluster's.
+    /// The affected node, or `None` if the finding concerns the whole cluster.
     pub node: Option<u32>,
-    /// What is wrong, in a sentence without its full stop.
+    /// A description of the problem, without a final period.
     pub what: String,
     /// What helps, as words.
     pub advice: String,
-    /// The command that helps or shows more.
+    /// A command that fixes the problem or shows details.
     pub command: Option<String>,
     /// The nodes that said so.
     pub told_by: Vec<u32>,
 }
 
-/// A node that is there and did not tell.
+/// A running node that could not be checked.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct SilentNode {
     /// The node.
@@ -57,8 +57,8 @@ impl SilentNode {
     #[must_use]
     pub fn what(&self) -> String {
         let why = match self.reason {
-            Reason::OlderBuild => "runs an older build, which cannot tell: update it",
-            Reason::NoAnswer => "does not answer",
+            Reason::OlderBuild => "runs an older build that cannot report findings; upgrade it",
+            Reason::NoAnswer => "was not checked: it is unreachable",
             Reason::Denied => {
                 "was not checked: permission denied; this needs the Describe operation on the cluster"
             }
@@ -75,7 +75,7 @@ impl SilentNode {
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reason {
-    /// Its build does not know the question.
+    /// Its build does not support the request.
     OlderBuild,
     /// It did not answer in time.
     NoAnswer,
@@ -88,8 +88,8 @@ pub enum Reason {
 }
 
 impl Diagnosis {
-    /// Asks all of these nodes at once. `here` is what the commands need at their end to mean this
-    /// cluster.
+    /// Queries all these nodes concurrently. `here` holds the connection flags to append to suggested
+    /// commands.
     pub async fn ask(admin: &Admin, nodes: &[NodeInfo], here: &str) -> Self {
         let admin = admin.clone().timeout(NODE_TIMEOUT);
         let asked = nodes.iter().map(|node| {
@@ -108,7 +108,7 @@ impl Diagnosis {
                 Err(error) if error.kind() == ErrorKind::Incompatible && error.tls().is_none() => {
                     Reason::OlderBuild
                 }
-                // The others say that it is silent.
+                // The other nodes already report this node as unreachable.
                 Ok(_) | Err(_) if !node.alive => continue,
                 Ok(_) => Reason::OtherNode,
                 Err(_) => Reason::NoAnswer,
@@ -142,7 +142,7 @@ impl Diagnosis {
         let somebody_knows = told.iter().any(|one| one.hears_controller);
         let mut findings: Vec<FindingRow> = Vec::new();
         for mut one in told {
-            // To a node that is cut off all others seem to be away.
+            // A node that is cut off sees all others as unreachable, so trust only its findings about itself.
             let knows = one.hears_controller || !somebody_knows;
             let is_explained = |finding: &FindingReport| finding.name == "controller_unreachable";
             if !knows && !one.findings.iter().any(is_explained) {
@@ -173,7 +173,7 @@ impl Diagnosis {
         }
     }
 
-    /// Whether a group lacks replicas, also one that keeps the offsets of consumer groups.
+    /// Whether any Raft group is under-replicated, including the internal offsets partitions.
     #[must_use]
     pub fn lacks_replicas(&self) -> bool {
         self.has(&["at_risk", "replicas_missing"])
@@ -185,7 +185,7 @@ impl Diagnosis {
         rows.any(|row| names.contains(&row.finding.as_str()))
     }
 
-    /// For people: two lines each.
+    /// Formats the findings as text, with two lines for each.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
@@ -203,7 +203,7 @@ impl Diagnosis {
             lines.push(format!("unknown  {}", silent.what()));
         }
         if lines.is_empty() {
-            lines.push("nothing is wrong".to_owned());
+            lines.push("no problems found".to_owned());
         }
         lines
     }
@@ -246,7 +246,7 @@ impl FindingRow {
     }
 }
 
-/// Whether the node answered, and the handshake failed all the same.
+/// Whether the node responded but the TLS handshake failed.
 fn is_refusal(error: &TlsError) -> bool {
     !matches!(error, TlsError::Io(_) | TlsError::Timeout)
 }

@@ -1,4 +1,4 @@
-//! Consumer groups: members, positions, and how far they are behind.
+//! The documents for consumer groups: members, committed offsets and lag.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use floe_client::{
 };
 use serde::Serialize;
 
-/// For one question to one leader, which may be away.
+/// The timeout for fetching timestamps from one leader, which may be unreachable.
 const TIMES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A group in a list.
@@ -36,9 +36,9 @@ pub struct GroupDocument {
     pub assignor: &'static str,
     /// The node that coordinates it.
     pub coordinator: u32,
-    /// Records behind, all partitions together; none while one of them is not known.
+    /// The total lag in records, or `None` if the lag of any partition is unknown.
     pub lag: Option<i64>,
-    /// Age of the oldest unread record; none while that is not known.
+    /// The age of the oldest unread record, if known.
     pub lag_ms: Option<i64>,
     /// Members by id.
     pub members: Vec<MemberRow>,
@@ -51,7 +51,7 @@ pub struct GroupDocument {
 pub struct MemberRow {
     /// Its id.
     pub member_id: String,
-    /// A name that outlives restarts.
+    /// The static membership id, which survives restarts.
     pub instance_id: Option<String>,
     /// Topics it reads.
     pub topics: Vec<String>,
@@ -59,7 +59,7 @@ pub struct MemberRow {
     pub partitions: usize,
 }
 
-/// How far a group is in one partition.
+/// A group's committed offset and lag in one partition.
 #[derive(Clone, Debug, Serialize)]
 pub struct PartitionLag {
     /// Topic name.
@@ -68,7 +68,7 @@ pub struct PartitionLag {
     pub partition: u32,
     /// The next offset to read, if one is committed.
     pub committed_offset: Option<i64>,
-    /// First uncommitted offset of the log, where known.
+    /// The high watermark, if known.
     pub end_offset: Option<i64>,
     /// Records behind, where known.
     pub lag: Option<i64>,
@@ -103,7 +103,8 @@ pub fn phase_name(phase: GroupPhase) -> &'static str {
 }
 
 impl GroupDocument {
-    /// A group, the topics there are, and where partitions end. Ages are added by [`oldest_unread`].
+    /// Builds the document from a group, all topics and their end offsets. [`oldest_unread`] adds the time
+    /// lags.
     #[must_use]
     pub fn new(
         group: &GroupDescription,
@@ -186,7 +187,7 @@ fn partition_lags(
             let info = usize::try_from(key.partition.0).ok();
             let info = info.and_then(|place| topic.partitions.get(place));
             let start = info.and_then(|info| info.log_start_offset);
-            // Nothing committed: everything is still to be read, as far as one can tell.
+            // Without a committed offset, assume that the whole log is unread.
             let position = offset.unwrap_or(0).max(start.map_or(0, |start| start.0));
             let lag = end.map(|end| (end - position).max(0));
             rows.push(PartitionLag {
@@ -204,7 +205,7 @@ fn partition_lags(
     rows
 }
 
-/// Adds the age of the oldest unread record, where the leader of a partition tells when it was made.
+/// Adds the age of each partition's oldest unread record, using timestamps fetched from the leaders.
 pub async fn oldest_unread(
     admin: &Admin,
     nodes: &[NodeInfo],

@@ -3,7 +3,7 @@
 use floe_client::Message;
 use serde::Serialize;
 
-/// A record. Bytes that are no UTF-8 stand as hexadecimal text in the `_hex` fields.
+/// A record. Keys and values that are not valid UTF-8 appear as hexadecimal text in the `_hex` fields.
 #[derive(Clone, Debug, Serialize)]
 pub struct RecordRow<'a> {
     /// Topic name.
@@ -16,12 +16,12 @@ pub struct RecordRow<'a> {
     pub timestamp_ms: i64,
     /// The key, if it is text.
     pub key: Option<&'a str>,
-    /// The key, if it is no text.
+    /// The key in hexadecimal, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_hex: Option<String>,
-    /// The value, if it is text. With neither form the record is a tombstone.
+    /// The value, if it is UTF-8. If this and `value_hex` are both absent, the record is a tombstone.
     pub value: Option<&'a str>,
-    /// The value, if it is no text.
+    /// The value in hexadecimal, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_hex: Option<String>,
     /// Headers, in order.
@@ -38,7 +38,7 @@ pub struct HeaderRow<'a> {
     pub key_hex: Option<String>,
     /// Its value, if it is text.
     pub value: Option<&'a str>,
-    /// Its value, if it is no text.
+    /// Its value in hexadecimal, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_hex: Option<String>,
 }

@@ -1,11 +1,12 @@
-//! How the cluster is, in a sentence or two for people: what is wrong, and what the next failure does.
+//! Summarizes the cluster's health in one or two sentences: the worst problem, and the effect of the next
+//! failure.
 
 use floe_client::{ClusterInfo, NodeId, NodeState, PartitionIndex, Severity, TopicInfo};
 use serde::Serialize;
 
 use super::Diagnosis;
 
-/// Names that a sentence has; of the others only how many there are.
+/// The maximum number of nodes that a sentence names. Further nodes are only counted.
 const NODES_NAMED: usize = 3;
 
 /// How the cluster is.
@@ -30,8 +31,8 @@ pub enum SummaryState {
 }
 
 impl Summary {
-    /// From what the nodes find wrong and where replicas are. `states` tells since when nodes are silent, if
-    /// it is known.
+    /// Builds the summary from the findings and the replica placement. `states` provides how long nodes have
+    /// been unreachable, and may be empty.
     #[must_use]
     pub fn new(
         cluster: &ClusterInfo,
@@ -56,16 +57,18 @@ impl Summary {
                 SummaryState::Warning,
                 "The health of the cluster is unknown.".to_owned(),
             ),
-            None => (SummaryState::Good, "All is well.".to_owned()),
+            None => (SummaryState::Good, "Healthy.".to_owned()),
         };
-        // An incomplete picture supports no prediction.
+        // Do not predict the effect of a failure while some nodes are unchecked.
         if let Some(unchecked) = unchecked {
             let text = format!("{what} {unchecked}");
             return Self { state, text };
         }
         let lonely = cluster.nodes.len() == 1;
         let text = match next_failure(cluster, topics, diagnosis, !silent.is_empty()) {
-            _ if lonely => format!("{what} It is one node: when it stops, all waits for it."),
+            _ if lonely => format!(
+                "{what} The cluster has a single node and is unavailable if that node fails."
+            ),
             Some(next) => format!("{what} {next}"),
             None => what,
         };
@@ -73,7 +76,7 @@ impl Summary {
     }
 }
 
-/// What the death of one more node does, if that is known.
+/// Describes the effect of one more node failure, if it is known.
 fn next_failure(
     cluster: &ClusterInfo,
     topics: &[TopicInfo],
@@ -85,27 +88,29 @@ fn next_failure(
     let (stopped, worst) = stopped.max_by_key(|(stopped, _)| *stopped)?;
     let partitions = match stopped {
         0 => None,
-        1 => Some("one partition stops".to_owned()),
-        many => Some(format!("{many} partitions stop")),
+        1 => Some("one partition becomes unavailable".to_owned()),
+        many => Some(format!("{many} partitions become unavailable")),
     };
     let metadata = diagnosis.findings.iter();
     let metadata_is_short = metadata
         .filter(|finding| finding.finding == "metadata_at_risk")
         .count();
     match partitions {
-        Some(partitions) if is_short => Some(format!("If one more node dies, {partitions}.")),
-        Some(partitions) => Some(format!("If node {worst} dies, {partitions}.")),
+        Some(partitions) if is_short => Some(format!("If one more node fails, {partitions}.")),
+        Some(partitions) => Some(format!("If node {worst} fails, {partitions}.")),
         None if metadata_is_short > 0 => Some(
-            "If one more node dies, topics and groups may not change until it is back.".to_owned(),
+            "If one more node fails, the metadata may lose its quorum, which blocks changes to \
+             topics and groups."
+                .to_owned(),
         ),
         // These concern group coordinators, or topics that the principal may not see.
         None if diagnosis.has(&["at_risk", "few_replicas"]) => None,
-        None if is_short => Some("Another one may die.".to_owned()),
-        None => Some("Any one node may die.".to_owned()),
+        None if is_short => Some("The cluster tolerates the loss of one more node.".to_owned()),
+        None => Some("The cluster tolerates the loss of any one node.".to_owned()),
     }
 }
 
-/// Partitions that work now and would not without `node`: too few of their replicas would be left.
+/// The partitions that are available now but would lose their quorum without `node`.
 pub fn stopped_without(
     topics: &[TopicInfo],
     node: NodeId,
@@ -125,9 +130,9 @@ fn silence(silent: &[NodeId], states: &[NodeState]) -> String {
     let for_ms = for_ms.map(|state| state.silent_ms).max().unwrap_or(0);
     let time = match for_ms / 1000 {
         0 => String::new(),
-        seconds @ 1..120 => format!(" for {seconds} s"),
-        seconds @ 120..7200 => format!(" for {} minutes", seconds / 60),
-        seconds => format!(" for {} hours", seconds / 3600),
+        seconds @ 1..120 => format!(" (last seen {seconds} s ago)"),
+        seconds @ 120..7200 => format!(" (last seen {} minutes ago)", seconds / 60),
+        seconds => format!(" (last seen {} hours ago)", seconds / 3600),
     };
     let names = silent.iter().take(NODES_NAMED).map(NodeId::to_string);
     let mut names: Vec<_> = names.collect();
@@ -135,19 +140,19 @@ fn silence(silent: &[NodeId], states: &[NodeState]) -> String {
         names.push(format!("{} more", silent.len() - NODES_NAMED));
     }
     match names.split_last() {
-        Some((last, [])) => format!("Node {last} has not answered{time}."),
+        Some((last, [])) => format!("Node {last} is unreachable{time}."),
         Some((last, others)) => {
             let others = others.join(", ");
-            format!("Nodes {others} and {last} have not answered{time}.")
+            format!("Nodes {others} and {last} are unreachable{time}.")
         }
         None => String::new(),
     }
 }
 
-/// With a full stop, and with a capital unless it begins with a name.
+/// Adds a final period, and capitalizes the first word unless it could be a name.
 fn sentence(what: &str) -> String {
     let first_word = what.split(' ').next().unwrap_or_default();
-    if !["node", "nodes", "one", "the"].contains(&first_word) {
+    if !["a", "an", "no", "node", "nodes", "one", "the"].contains(&first_word) {
         return format!("{what}.");
     }
     let mut letters = what.chars();
@@ -241,7 +246,7 @@ mod tests {
                 .text
                 .contains("Node 2 was not checked: permission denied")
         );
-        assert!(!summary.text.contains("may die"), "{}", summary.text);
+        assert!(!summary.text.contains("tolerates"), "{}", summary.text);
     }
 
     #[test]
@@ -250,21 +255,21 @@ mod tests {
         let whole = || topic(&[1, 2, 3], &[1, 2, 3]);
         assert_eq!(
             text(&all, whole(), &[]),
-            "All is well. Any one node may die."
+            "Healthy. The cluster tolerates the loss of any one node."
         );
         let few = text(
             &all,
             topic(&[2], &[2]),
-            &[(Severity::Warning, "orders has one copy")],
+            &[(Severity::Warning, "orders has one replica")],
         );
         assert_eq!(
             few,
-            "orders has one copy. If node 2 dies, one partition stops."
+            "orders has one replica. If node 2 fails, one partition becomes unavailable."
         );
         let silent = [(Severity::Warning, "node 2 is silent")];
         assert_eq!(
             text(&[true, false, true], topic(&[1, 2, 3], &[1, 3]), &silent),
-            "Node 2 has not answered. If one more node dies, one partition stops."
+            "Node 2 is unreachable. If one more node fails, one partition becomes unavailable."
         );
         let lost = [(Severity::Error, "orders-0 has no leader")];
         assert_eq!(text(&all, whole(), &lost), "orders-0 has no leader.");

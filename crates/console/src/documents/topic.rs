@@ -47,8 +47,8 @@ fn replication_of(info: &TopicInfo) -> usize {
         .unwrap_or(0)
 }
 
-/// Who leads a partition now. A dead node is named until the others have elected one of them, which
-/// takes a majority.
+/// The partition's leader, if it is reachable. The metadata keeps naming a failed leader until a majority has
+/// elected a new one.
 fn live_leader(info: &PartitionInfo) -> Option<NodeId> {
     info.leader
         .filter(|leader| info.alive_replicas.contains(leader))
@@ -91,7 +91,7 @@ impl PartitionRow {
         }
     }
 
-    /// Replaces offsets by those of a leader, by partition of the same topic.
+    /// Updates the row's offsets with those that the topic's leaders reported.
     pub fn set_offsets(&mut self, starts: &Offsets, ends: &Offsets) {
         let of = |offsets: &Offsets| {
             let offset = offsets.get(&PartitionIndex(self.partition)).copied();
@@ -101,7 +101,7 @@ impl PartitionRow {
         self.high_watermark = of(ends).or(self.high_watermark);
     }
 
-    /// Whether it has a leader and all its replicas.
+    /// Whether the partition has a leader and all its replicas are in sync.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         self.leader.is_some() && self.alive_replicas.len() == self.replicas.len()

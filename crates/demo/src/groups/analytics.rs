@@ -1,4 +1,4 @@
-//! What the planners see: couriers and speed per tile of the city and minute of the story.
+//! The analytics group, which counts couriers and sums their speed per map tile and simulated minute.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ struct Tile {
     east: i64,
 }
 
-/// Speeds are summed in tenths of km/h: whole numbers add up in any order.
+/// Speeds are summed as integer tenths of km/h, so that the sum does not depend on the order.
 #[derive(Debug, Default, PartialEq)]
 struct Cell {
     couriers: BTreeSet<u32>,

@@ -1,4 +1,4 @@
-//! Which positions arrived, and whether once and in order.
+//! Tracks which positions arrived, and counts duplicates and reordered ones.
 
 /// Keeps count per courier. Memory: one bit per position.
 #[derive(Debug, Default)]
@@ -16,7 +16,7 @@ struct Arrivals {
 }
 
 impl Audit {
-    /// Notes one arrival; `true` when it is the first of this position.
+    /// Records an arrival. Returns `true` if this position has not arrived before.
     pub(crate) fn arrived(&mut self, courier: u32, seq: u64) -> bool {
         let courier = courier as usize;
         if courier >= self.couriers.len() {
@@ -47,13 +47,13 @@ impl Audit {
         self.duplicates
     }
 
-    /// First arrivals behind a later position of the same courier.
+    /// Positions that first arrived after a later position of the same courier.
     #[must_use]
     pub(crate) fn out_of_order(&self) -> u64 {
         self.out_of_order
     }
 
-    /// Positions that `other` has and this has not.
+    /// The number of positions that `other` received and this audit did not.
     #[must_use]
     pub(crate) fn missing_of(&self, other: &Self) -> u64 {
         let mut missing = 0;

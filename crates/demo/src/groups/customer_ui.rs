@@ -1,10 +1,10 @@
-//! What the customer's map shows: the last position and the time of arrival per order.
+//! The customer view group, which keeps the last position and estimated arrival time of each order.
 
 use std::collections::BTreeMap;
 
 use crate::{Phase, Position};
 
-/// Metres a second that an arrival time is reckoned with.
+/// The speed assumed for the estimated arrival time, in metres per second.
 const RECKONED_SPEED: f64 = 5.0;
 
 /// Last position and ETA per order.

@@ -1,10 +1,10 @@
-//! What customers are told: "100 m away" and "delivered", each exactly once per order.
+//! The notifications group, which sends "100 m away" and "delivered" exactly once per order.
 
 use std::collections::BTreeMap;
 
 use crate::{Phase, Position};
 
-/// Route left at which the customer is told, metres.
+/// The remaining distance at which the customer is notified, in metres.
 const NEAR_M: f64 = 100.0;
 
 /// Messages sent, with how often.

@@ -1,4 +1,4 @@
-//! The last known place of each courier that the map shows.
+//! The last known position of each courier that the map shows.
 
 use super::streets::Frame;
 use crate::city::Point;
@@ -7,12 +7,12 @@ use crate::{Phase, Position};
 /// Above this many couriers the map shows only every n-th.
 const SHOWN_MAX: u32 = 5_000;
 
-/// Only every how many couriers are shown.
+/// The n for which the map shows only every n-th courier.
 pub(super) fn stride(couriers: u32) -> u32 {
     couriers.div_ceil(SHOWN_MAX).max(1)
 }
 
-/// One place a courier. Written by the reader, read for the browsers.
+/// One position per courier. The map's consumer writes it, and the task that serves browsers reads it.
 #[derive(Debug)]
 pub(crate) struct Places {
     frame: Frame,
@@ -40,7 +40,7 @@ impl Places {
         }
     }
 
-    /// Takes in a position, in the order of the log.
+    /// Updates a courier's position. Positions must arrive in log order.
     pub(super) fn moved(&mut self, position: &Position) {
         if !position.courier.is_multiple_of(self.stride) {
             return;
@@ -61,12 +61,13 @@ impl Places {
         }
     }
 
-    /// Forgets where everybody was: nobody has looked for a while.
+    /// Discards all positions, which become stale while no browser is connected.
     pub(super) fn clear(&mut self) {
         self.couriers.fill(None);
     }
 
-    /// Who moved after `version`, as `[courier, x, y, phase]` in decimetres, and the version to ask with next.
+    /// The couriers that moved after `version`, as `[courier, x, y, phase]` in decimetres, and the current
+    /// version.
     pub(super) fn changed_since(&self, version: u64) -> (Vec<[i64; 4]>, u64) {
         let known = (0..).step_by(self.stride as usize).zip(&self.couriers);
         let known = known.filter_map(|(courier, place)| Some((courier, place.as_ref()?)));

@@ -1,4 +1,4 @@
-//! The one reader behind all browsers. It reads while somebody looks.
+//! The single consumer that feeds all browsers. It runs only while a browser is connected.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::story::TOPIC;
 
 /// Pause before reading anew after an error.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// A courier's last two positions are in the log's last so many intervals.
+/// The consumer starts this many send intervals in the past, to get each courier's last two positions.
 const INTERVALS: f64 = 2.0;
 
 /// Until nobody can look any more.
@@ -34,7 +34,7 @@ pub(super) async fn run(
             is_over = is_over => if is_over { return },
             outcome = read(&env, &client, back_ms, &places) => {
                 if let Err(error) = outcome {
-                    tracing::debug!(%error, "the map's reader begins anew");
+                    tracing::debug!(%error, "the map's consumer is restarting");
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
             }

@@ -1,4 +1,4 @@
-//! The streets as the map draws them: decimetres from the north-western corner.
+//! Converts the streets to map coordinates, which are decimetres from the north-west corner.
 
 use serde::Deserialize;
 use serde_json::json;

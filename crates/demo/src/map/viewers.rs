@@ -1,4 +1,4 @@
-//! The browsers that look at the map. One task tells all of them the same.
+//! The task that broadcasts events to all browsers that show the map.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ pub(super) struct Viewers {
     news: watch::Receiver<Event>,
     is_watched: watch::Sender<bool>,
     viewers: Vec<Viewer>,
-    /// Versions of places and strip that everybody has.
+    /// The versions of the positions and of the latency chart that all browsers have received.
     told: (u64, u64),
 }
 
@@ -60,7 +60,7 @@ impl Viewers {
         }
     }
 
-    /// Runs until the news channel closes. The last news still reaches every viewer.
+    /// Runs until the `news` channel closes. Its last event is still sent to every browser.
     pub(super) async fn run(mut self, mut arriving: mpsc::Receiver<Viewer>) {
         let mut timer = tokio::time::interval(TICK);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -83,7 +83,7 @@ impl Viewers {
         }
     }
 
-    /// A new browser hears all that the others know.
+    /// Sends the complete current state to a newly connected browser.
     fn welcome(&mut self, viewer: Viewer) {
         let (everything, _) = self.changes_since((0, 0));
         let news = self.news.borrow().clone();
@@ -97,7 +97,8 @@ impl Viewers {
         self.note_whether_watched();
     }
 
-    /// A viewer that cannot follow is dropped: the browser connects again and hears everything anew.
+    /// Sends an event to all browsers. One that has fallen behind is dropped; it reconnects and gets the full
+    /// state.
     fn tell(&mut self, event: &Event) {
         self.viewers
             .retain(|viewer| viewer.try_send(event.clone()).is_ok());

@@ -56,7 +56,7 @@ async fn measure(
     Ok((Report::new(&tally, took, costs(&before, &after)), tally))
 }
 
-/// Times are those between asking for a record and having it.
+/// Reads the whole topic. A record's latency is the time that the consumer waited for it.
 async fn read_all(
     connection: &Connection,
     topic: &BenchTopic,

@@ -1,10 +1,9 @@
-//! `floe bench failover`: how long partitions cannot be written while a command breaks something.
+//! `floe bench failover`: measures how long partitions are unavailable after a command causes a failure.
 //!
-//! Every partition gets a record at a steady interval. When the command has ended, one record
-//! goes to each partition at once: the time from the start of the command to that record's
-//! acknowledgement is the partition's time without service. A partition counts as affected when
-//! its leader or leader epoch changed. Afterwards everything is read again: an acknowledged
-//! record that is not there is lost.
+//! The benchmark writes to every partition at a steady interval. When the command ends, it sends a probe
+//! record to each partition. The time from the start of the command to the probe's acknowledgement is that
+//! partition's outage. A partition counts as affected if its leader or leader epoch changed. Finally the
+//! benchmark reads the topic, and counts every acknowledged record that is missing as lost.
 
 mod lane;
 mod verdict;
@@ -27,13 +26,12 @@ use crate::process::real_env;
 use crate::ui::failure::CommandError;
 use crate::ui::progress;
 
-/// How often partitions that are due get their record.
+/// How often the benchmark checks which partitions are due for their next record.
 const TICK: Duration = Duration::from_millis(20);
-/// Steady records per second over all partitions, unless an interval is given: little enough that
-/// two cores with three nodes and this command on them are not busy with it.
+/// The default limit of records per second over all partitions. It is low enough not to saturate a two-core
+/// machine that runs three nodes and the benchmark.
 const RATE_MAX: u64 = 1000;
-/// Producing goes on for this long after every partition was heard of again, so that a later
-/// disturbance shows.
+/// How long producing continues after all partitions have recovered, so that a second outage is noticed.
 const SETTLE: Duration = Duration::from_secs(2);
 
 /// Runs `floe bench failover`.
@@ -86,17 +84,18 @@ impl Run {
         }
     }
 
-    /// Steady producing, the command, and steady producing until all is well again.
+    /// Produces steadily, runs the command, and keeps producing until all partitions have recovered.
     async fn all(&mut self, args: &FailoverArgs) -> Result<(), CommandError> {
         let bar = progress::bar("producing steadily", None);
         let due = self.clock.now() + args.before;
-        // A partition gets as long for its first record as it gets to come back after the command.
+        // The timeout for a partition's first acknowledgement is the same as for its recovery.
         self.produce_until(|lanes, now| {
             now >= due && (lanes.first_unheard().is_none() || now >= due + args.after)
         })
         .await?;
         if let Some(partition) = self.lanes.first_unheard() {
-            let what = format!("partition {partition} took no record before the command");
+            let what =
+                format!("partition {partition} acknowledged no record before the command was run");
             return Err(CommandError::failed(what)
                 .next(format!("floe cluster status{}", args.connect.here())));
         }
@@ -137,7 +136,7 @@ impl Run {
         Ok(())
     }
 
-    /// Sends what is due, then takes acknowledgements for a moment.
+    /// Sends the records that are due, then collects acknowledgements for one tick.
     async fn step(&mut self) -> Result<(), CommandError> {
         self.lanes.send_due(self.interval).await?;
         let pause = tokio::time::sleep(TICK);

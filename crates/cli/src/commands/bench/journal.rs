@@ -1,4 +1,4 @@
-//! `floe bench journal`: the journal of one node alone.
+//! `floe bench journal`: measures the journal on the local disk, without a cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -28,9 +28,9 @@ struct JournalReport {
     p50_ms: f64,
     p99_ms: f64,
     max_ms: f64,
-    /// The 99th percentile of batches acknowledged while no checkpoint was running.
+    /// The 99th percentile of the latency while no checkpoint was running.
     quiet_p99_ms: f64,
-    /// The same while one was.
+    /// The 99th percentile of the latency during checkpoints.
     checkpoint_p99_ms: f64,
     checkpoint_batches: u64,
     cpu_s: f64,
@@ -76,7 +76,7 @@ pub(super) async fn run(args: JournalArgs, stop: &CancellationToken) -> Result<(
     let dir = args.dir.clone().unwrap_or_else(own_dir);
     let measured = measure(&env, &dir, &args, stop).await;
     if is_own && let Err(error) = env.vfs.remove_dir_all(&dir) {
-        say(format_args!("{} is left behind: {error}", dir.display()));
+        say(format_args!("cannot remove {}: {error}", dir.display()));
     }
     let measured = measured?;
     if stop.is_cancelled() {

@@ -1,7 +1,7 @@
-//! `floe bench latency`: the time to the acknowledgement at a fixed rate.
+//! `floe bench latency`: measures produce latency at a fixed rate.
 //!
-//! Each record's time runs from the moment it was due, not from the moment it was sent: a stall
-//! counts for every record that had to wait behind it.
+//! Latency is measured from the time a record was scheduled, not from the time it was sent. This avoids
+//! coordinated omission: a stall counts for every record that it delays.
 
 use std::pin::pin;
 use std::sync::Arc;

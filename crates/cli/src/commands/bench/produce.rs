@@ -1,4 +1,4 @@
-//! `floe bench produce`: as many records as the cluster takes.
+//! `floe bench produce`: measures the maximum produce throughput.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +69,7 @@ pub(super) fn as_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// Sends `records` records, shared out over the producers and over all partitions.
+/// Sends `records` records, distributed evenly over the producers and the partitions.
 pub(super) async fn fill(
     env: &Env,
     producers: Vec<Producer>,
@@ -90,7 +90,7 @@ pub(super) async fn fill(
             next_partition: u32::try_from(place).unwrap_or(0) % topic.partitions,
         };
         let count = records / share + u64::from(place < records % share);
-        // An interrupted run must not write on to a topic that is being deleted.
+        // Abort the task on drop, so that an interrupted run stops writing before its topic is deleted.
         lanes.push(AbortOnDropHandle::new(env.spawn.task(lane.send(count))));
     }
     let mut all = Tally::new();
@@ -145,7 +145,7 @@ impl Lane {
         tally
     }
 
-    /// Hands a record over; while the buffer is full, acknowledgements are counted.
+    /// Enqueues a record, and keeps counting acknowledgements while the producer's buffer is full.
     async fn accept(
         &self,
         record: Record,

@@ -1,4 +1,4 @@
-//! The result of a benchmark: one set of fields for all of them, and what the nodes spent.
+//! The result format that the cluster benchmarks share, including the resource usage of the nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 
-/// For the counters of one node, which may be gone by now.
+/// The timeout for reading one node's counters. The node may have failed during the benchmark.
 const STATS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What was measured.
@@ -30,7 +30,7 @@ pub(super) struct Report {
     nodes: Vec<NodeCost>,
 }
 
-/// What one node spent in the meantime.
+/// The resources that one node used during the benchmark.
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct NodeCost {
     id: u32,
@@ -62,7 +62,7 @@ pub(super) async fn read_counters(connection: &Connection) -> Counters {
         .collect()
 }
 
-/// The differences; a node that restarted in between counts from its start.
+/// The increase of each node's counters. A node that restarted during the benchmark counts from zero.
 pub(super) fn costs(before: &Counters, after: &Counters) -> Vec<NodeCost> {
     let cost = |(&id, now): (&u32, &NodeStats)| {
         let then = before.get(&id).cloned().unwrap_or_default();
@@ -133,7 +133,7 @@ impl Report {
     }
 }
 
-/// Records that failed make a benchmark fail, and the first of them says why.
+/// Fails the benchmark if any record failed, and reports the error of the first one.
 pub(super) fn all_done(tally: &Tally, connection: &Connection) -> Result<(), CommandError> {
     let Some(cause) = &tally.cause else {
         return Ok(());
@@ -142,11 +142,15 @@ pub(super) fn all_done(tally: &Tally, connection: &Connection) -> Result<(), Com
     // The usual advice changes the topic, which does not help when the benchmark's topic is temporary.
     let shown = match cause.kind() {
         ErrorKind::TooLarge => shown.next(
-            "send smaller ones:  --record-size SIZE,  or use a topic that takes them:  --topic TOPIC",
+            "send smaller records:  --record-size SIZE,  or use a topic with a higher limit:  \
+             --topic TOPIC",
         ),
         _ => shown,
     };
-    let what = format!("{} records failed; the first: {cause}", tally.errors);
+    let what = format!(
+        "{} records failed; the first error was: {cause}",
+        tally.errors
+    );
     Err(shown.replace(ExitStatus::Failed, what))
 }
 

@@ -1,4 +1,4 @@
-//! The shell command that a benchmark runs beside its measurement.
+//! Runs the shell command of `--exec` during a benchmark.
 
 use std::os::fd::AsFd as _;
 use std::process::Stdio;
@@ -7,7 +7,7 @@ use tokio::process::Command;
 
 use crate::ui::failure::CommandError;
 
-/// Runs `command` to its end. What it prints goes to stderr, because stdout is for the result.
+/// Runs `command` until it exits. Its output goes to stderr, because stdout is reserved for the result.
 pub(super) async fn run(command: &str) -> Result<(), CommandError> {
     let cannot = |error| CommandError::failed(format!("cannot run '{command}': {error}"));
     let stderr = std::io::stderr().as_fd().try_clone_to_owned();
@@ -19,5 +19,5 @@ pub(super) async fn run(command: &str) -> Result<(), CommandError> {
         return Ok(());
     }
     let what = format!("'{command}' ended with {status}");
-    Err(CommandError::failed(what).next(format!("try it alone:  {command}")))
+    Err(CommandError::failed(what).next(format!("run it separately to see why:  {command}")))
 }

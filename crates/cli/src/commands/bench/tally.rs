@@ -1,14 +1,14 @@
-//! Counts acknowledgements and the time to each.
+//! Counts records and keeps a histogram of their latencies.
 
 use std::time::Duration;
 
 use floe_client::Error;
 use hdrhistogram::Histogram;
 
-/// Longer times count as this long.
+/// Longer latencies are recorded as this value.
 const TIME_MAX_US: u64 = 3_600_000_000;
 
-/// What happened to the records of one or more producers.
+/// The counts and latencies of one or more producers.
 pub(super) struct Tally {
     times_us: Histogram<u64>,
     /// Records acknowledged or read.
@@ -17,7 +17,7 @@ pub(super) struct Tally {
     pub(super) bytes: u64,
     /// Records that failed.
     pub(super) errors: u64,
-    /// Why the first of them did.
+    /// The error of the first failed record.
     pub(super) cause: Option<Error>,
 }
 
@@ -57,7 +57,7 @@ impl Tally {
         added.expect("histograms of equal bounds can be added");
     }
 
-    /// The time within which this part (0 to 1) of all records was done, milliseconds.
+    /// The latency in milliseconds at the quantile `part`, which is between 0 and 1.
     pub(super) fn quantile_ms(&self, part: f64) -> f64 {
         self.times_us.value_at_quantile(part) as f64 / 1000.0
     }

@@ -13,13 +13,13 @@ use crate::ui::stderr::say;
 pub(super) struct BenchTopic {
     pub(super) name: String,
     pub(super) partitions: u32,
-    /// Whether it is new, so that nothing is in it.
+    /// Whether the topic was created for this run, and so is empty.
     pub(super) is_own: bool,
     delete_afterwards: bool,
 }
 
 impl BenchTopic {
-    /// The topic to read: one that is there, or a new one to fill first.
+    /// The topic to read: an existing one, or a new one that must be filled first.
     pub(super) async fn to_read(
         connection: &Connection,
         args: &TopicArgs,
@@ -65,7 +65,7 @@ impl BenchTopic {
             match error.is_outcome_unknown() {
                 true => shown
                     .unknown_if(true)
-                    .at(format!("topic '{name}' may appear yet")),
+                    .at(format!("topic '{name}' may still be created")),
                 false => shown,
             }
         })?;
@@ -78,8 +78,7 @@ impl BenchTopic {
         })
     }
 
-    /// Does `work` on the topic until it is done or `stop`ped. However it ends, a topic that was made
-    /// for this run only is deleted.
+    /// Runs `work` until it finishes or `stop` is cancelled. A temporary topic is deleted in either case.
     pub(super) async fn during<T>(
         &self,
         connection: &Connection,
@@ -102,16 +101,13 @@ impl BenchTopic {
                 .delete_topic(self.name.as_str())
                 .await;
             if let Err(error) = deleted {
-                say(format_args!(
-                    "topic '{}' is left behind: {error}",
-                    self.name
-                ));
+                say(format_args!("cannot delete topic '{}': {error}", self.name));
             }
         }
     }
 }
 
-/// Values that do not compress, cut from one random block.
+/// Generates incompressible record values as slices of one random block.
 #[derive(Clone)]
 pub(super) struct Values {
     block: Bytes,
@@ -138,7 +134,7 @@ impl Values {
 
     /// The next one. Shares the block.
     pub(super) fn take(&mut self) -> Bytes {
-        // A prime step reaches every place of the block.
+        // A step that is prime visits every position in the block.
         self.next = (self.next + 1009) % BLOCK_BYTES;
         self.block.slice(self.next..self.next + self.size_bytes)
     }

@@ -1,4 +1,4 @@
-//! The kinds of faults that can be asked for, and what one fault hits.
+//! The kinds of faults that `--faults` can select.
 
 use std::fmt;
 
@@ -10,17 +10,17 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum FaultKind {
-    /// Processes die as by SIGKILL and are started again
+    /// Kill node processes with SIGKILL and restart them
     Kill,
-    /// Processes stand still as by SIGSTOP
+    /// Pause node processes with SIGSTOP
     Pause,
-    /// Nodes cannot reach others, in both directions or one
+    /// Cut the network between nodes, in one or both directions
     Partition,
-    /// Syncs fail, the disk is full, or it is slow
+    /// Make a disk slow or full, or make its syncs fail
     Disk,
-    /// The wall clock jumps and jumps back
+    /// Shift the wall clock, and later shift it back
     Clock,
-    /// All processes die at once; only when named
+    /// Kill all nodes at once; not included by default
     KillAll,
 }
 

@@ -1,9 +1,11 @@
-//! Breaks nodes, one fault after the other, and finds out whether each took effect.
+//! Injects one fault after another, and verifies that each took effect.
 //!
-//! Invariant: at most a minority of the nodes is hit at once (one, where there is no minority),
-//! and the next fault waits until every node serves again; only `kill-all` hits all. A fault
-//! counts as landed only on evidence: another life of the node, a late answer, calls that the
-//! node itself saw changed. The history has each of them, and every count is made from it.
+//! Invariants:
+//! - A fault affects at most a minority of the nodes, or one node in a cluster of one or two. The only
+//!   exception is `kill-all`.
+//! - The next fault starts only when every node is serving again.
+//! - A fault counts only with evidence: the node restarted, answered late, or reported affected I/O calls.
+//! - Every fault is recorded in the history, and all counts are derived from the history.
 
 mod plan;
 mod rotation;
@@ -26,15 +28,15 @@ use rotation::Rotation;
 
 const LENGTH_MIN: Duration = Duration::from_millis(500);
 const LENGTH_MAX: Duration = Duration::from_secs(3);
-/// Now and then a fault outlasts sessions and the patience of connections.
+/// Occasionally a fault lasts longer than the session and connection timeouts.
 const LENGTH_LONG: Duration = Duration::from_secs(12);
 const GAP_MIN: Duration = Duration::from_millis(300);
 const GAP_MAX: Duration = Duration::from_millis(1_500);
-/// From the start of a killed process to its first answer.
+/// How long a killed node may take to restart and answer.
 const RESTART_LIMIT: Duration = Duration::from_secs(20);
-/// From the end of a fault until every node serves.
+/// How long all nodes may take to serve again after a fault has ended.
 const SETTLE_LIMIT: Duration = Duration::from_secs(30);
-/// A pause begins this long after it is asked for, or earlier.
+/// The longest delay between the request for a pause and its start.
 const PAUSE_LAG: Duration = Duration::from_millis(150);
 
 /// Breaks one cluster.
@@ -44,14 +46,14 @@ pub(super) struct Nemesis {
     rng: Rng,
     book: Book,
     pulse: Pulse,
-    /// What can be done here.
+    /// The kinds of faults that this cluster supports.
     kinds: Rotation,
-    /// Ends the faults before their time.
+    /// Cancelled to stop injecting faults early.
     stop: CancellationToken,
 }
 
 impl Nemesis {
-    /// For the kinds of `wanted` that this cluster can suffer.
+    /// Selects the kinds in `wanted` that this cluster supports, and returns the others as skipped.
     pub(super) fn new(
         nodes: TestedNodes,
         wanted: &[FaultKind],
@@ -83,7 +85,8 @@ impl Nemesis {
         (nemesis, skipped)
     }
 
-    /// Breaks things for `length`. When it is told to stop, it still finds out what the last fault did.
+    /// Injects faults for `length`. After an early stop, it still verifies whether the last fault took
+    /// effect.
     pub(super) async fn run(&mut self, length: Duration) {
         let end = self.clock.now() + length;
         while !self.stop.is_cancelled() {
@@ -102,7 +105,8 @@ impl Nemesis {
                 None => return,
             }
             let Some(kind) = self.kinds.next(&self.rng) else {
-                self.pulse.doing("no fault is possible here");
+                self.pulse
+                    .doing("this cluster supports none of the selected faults");
                 self.wait(end.saturating_sub(self.clock.now())).await;
                 return;
             };
@@ -115,7 +119,7 @@ impl Nemesis {
         }
     }
 
-    /// Waits for `time`, or until it is told to stop.
+    /// Sleeps for `time`, or until the run is stopped.
     async fn wait(&self, time: Duration) {
         let time = tokio::time::sleep(time);
         self.stop.run_until_cancelled(time).await;
@@ -128,7 +132,7 @@ impl Nemesis {
         self.rng.jitter(LENGTH_MIN, most - LENGTH_MIN)
     }
 
-    /// Some faults at one time, from their beginning to their end.
+    /// Injects a set of simultaneous faults, and waits until they have ended.
     async fn strike(&mut self, kind: FaultKind, length: Duration) {
         let Strike { target, faults } = Strike::plan(kind, &self.nodes.all, &self.rng);
         let length_ms = length.as_millis();
@@ -140,7 +144,7 @@ impl Nemesis {
         join_all(injecting).await;
     }
 
-    /// One fault, which the history tells and the screen counts.
+    /// Injects one fault, and records it in the history and the live view.
     async fn inject(&self, kind: FaultKind, fault: Fault, length: Duration) {
         let Fault { target, parts } = fault;
         let action = || Action::Fault {
@@ -159,7 +163,7 @@ impl Nemesis {
         }
     }
 
-    /// Lets a node suffer to the end. Whether there is evidence that it did.
+    /// Applies a fault to a node until it ends. Returns whether there is evidence that it took effect.
     async fn suffer(&self, node: TestedNode, fault: ChaosFault, length: Duration) -> bool {
         let limit = length + RESTART_LIMIT;
         let Some(before) = self.nodes.look(&node, RESTART_LIMIT).await else {
@@ -170,7 +174,7 @@ impl Nemesis {
         }
         match fault {
             ChaosFault::Kill => {
-                // One that does not come back was killed all the same.
+                // The kill also counts if the node does not restart.
                 self.nodes.is_back(&node, &before, limit).await
                     || self.left_trace(&node, &fault, &before).await
             }
@@ -181,7 +185,7 @@ impl Nemesis {
                 answered && self.clock.now() - asked + PAUSE_LAG >= length / 2
             }
             ChaosFault::DiskSyncFails => {
-                // It may be idle: then nothing is synced, and it does not stop.
+                // An idle node performs no sync, so the fault may never stop it.
                 let end = self.clock.now() + length;
                 while self.clock.now() < end && !self.stop.is_cancelled() {
                     if self.left_trace(&node, &fault, &before).await {
@@ -201,7 +205,7 @@ impl Nemesis {
         }
     }
 
-    /// Whether the node saw calls changed, or is gone or in another life.
+    /// Whether the fault had an effect: the node counted affected calls, restarted, or stopped answering.
     async fn left_trace(&self, node: &TestedNode, fault: &ChaosFault, before: &ChaosState) -> bool {
         match self.nodes.look(node, PAUSE_LAG * 10).await {
             Some(now) if now.incarnation == before.incarnation => {

@@ -1,6 +1,6 @@
-//! The nodes of the cluster under test, asked one by one about faults.
+//! Sends fault requests to the individual nodes of the cluster under test.
 //!
-//! Invariant: a node is asked to suffer a fault only after every node said that it allows them.
+//! Invariant: no fault is injected until every node has confirmed that it allows fault injection.
 
 use std::time::Duration;
 
@@ -10,9 +10,9 @@ use tokio::time::timeout;
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
 
-/// For an answer of a node that nothing is wrong with.
+/// The request timeout for a healthy node.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// Between two looks at a node that is to come back.
+/// How often a recovering node is polled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node.
@@ -42,7 +42,7 @@ pub(super) struct TestedNodes {
 }
 
 impl TestedNodes {
-    /// Finds the nodes; refuses when one of them does not allow faults.
+    /// Finds the nodes, and fails if any of them does not allow fault injection.
     pub(super) async fn find(connection: &Connection) -> Result<Self, CommandError> {
         let admin = connection.admin();
         let cluster = admin.cluster().await;
@@ -62,13 +62,13 @@ impl TestedNodes {
         Ok(Self { admin, all })
     }
 
-    /// How a node is, within `limit`.
+    /// The state of a node, or `None` if it does not answer within `limit`.
     pub(super) async fn look(&self, node: &TestedNode, limit: Duration) -> Option<ChaosState> {
         let admin = self.admin.clone().timeout(limit);
         admin.chaos(&node.addr, ChaosRequest::Describe).await.ok()
     }
 
-    /// Makes a node suffer. `false` when it refused or did not answer.
+    /// Injects a fault into a node. Returns `false` if the node refused or did not answer.
     pub(super) async fn inject(
         &self,
         node: &TestedNode,
@@ -84,7 +84,7 @@ impl TestedNodes {
         injected.is_ok()
     }
 
-    /// Ends the faults of all nodes, as far as they answer; what is left ends by itself.
+    /// Ends the faults on all reachable nodes. Faults on other nodes end at their deadlines.
     pub(super) async fn heal(&self) {
         let healing = self.all.iter().map(|node| async {
             let healed = self.admin.chaos(&node.addr, ChaosRequest::Heal).await;
@@ -95,7 +95,7 @@ impl TestedNodes {
         futures::future::join_all(healing).await;
     }
 
-    /// Waits until `node` is in another life than `former` and answers.
+    /// Waits until `node` has restarted since the state `former` was read, and answers again.
     pub(super) async fn is_back(
         &self,
         node: &TestedNode,
@@ -113,7 +113,7 @@ impl TestedNodes {
         timeout(limit, back).await.is_ok()
     }
 
-    /// Waits until all nodes serve and suffer nothing. The nodes that do not after `limit`.
+    /// Waits until all nodes are ready and free of faults. After `limit`, returns the nodes that are not.
     pub(super) async fn settled(&self, limit: Duration) -> Result<(), Vec<NodeId>> {
         let mut unwell: Vec<NodeId> = self.all.iter().map(|node| node.id).collect();
         let settling = async {
@@ -141,8 +141,8 @@ fn refusal(id: NodeId, addr: &str) -> CommandError {
         "refused: node {} does not allow faults (chaos = false)",
         id.0
     ))
-    .at(format!("asked {addr}; every node must allow them"))
-    .next("put this before the sections of its file and restart it:  chaos = true")
+    .at(format!("asked {addr}; every node must allow fault injection"))
+    .next("add this line above the first section of its configuration file, and restart it:  chaos = true")
 }
 
 fn does_not_answer(id: NodeId, addr: &str, error: &Error, connection: &Connection) -> CommandError {
@@ -150,7 +150,7 @@ fn does_not_answer(id: NodeId, addr: &str, error: &Error, connection: &Connectio
     let what = format!("node {} does not answer: {error}", id.0);
     CommandError::new(ExitStatus::Unavailable, what)
         .at(format!(
-            "asked {addr}; faults begin when all nodes are there"
+            "asked {addr}; all nodes must be reachable before faults are injected"
         ))
-        .next(format!("see what is missing:  floe cluster nodes{here}"))
+        .next(format!("check the nodes:  floe cluster nodes{here}"))
 }

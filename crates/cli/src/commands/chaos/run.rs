@@ -1,4 +1,4 @@
-//! One run: setup, faults, healing, the final reading, the verdict.
+//! The phases of a chaos run: setup, fault injection, healing, the final read and the check.
 
 use std::time::Duration;
 
@@ -21,16 +21,16 @@ use crate::connect::connection::Connection;
 use crate::process::{Signals, real_env};
 use crate::ui::failure::{CommandError, ExitStatus};
 
-/// Until every partition has acknowledged something: before the faults, and after them.
+/// How long every partition may take to acknowledge a record, both before and after the faults.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(30);
-/// From the end of the faults until every node serves.
+/// How long all nodes may take to serve again after the last fault.
 const HEAL_LIMIT: Duration = Duration::from_secs(60);
-/// For clients to end what they are in.
+/// How long the clients may take to finish their current operations.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 const DRAIN_LIMIT: Duration = Duration::from_secs(120);
 const SHOW_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Runs everything and judges it.
+/// Runs all phases and checks the history.
 pub(super) async fn run(args: &ChaosArgs) -> Result<Document, CommandError> {
     let mut signals = Signals::install()?;
     let mut env = real_env()?;
@@ -83,7 +83,7 @@ pub(super) async fn run(args: &ChaosArgs) -> Result<Document, CommandError> {
     }
 }
 
-/// Shows what is going on while `work` lasts.
+/// Updates the live view while `work` runs.
 async fn shown<T>(workload: &Workload, work: impl Future<Output = T>) -> T {
     let mut screen = Screen::new();
     let mut ticks = tokio::time::interval(SHOW_INTERVAL);
@@ -135,7 +135,7 @@ fn open_book(
     book.map_err(|error| verdict::cannot_write(ExitStatus::Usage, &history, &error))
 }
 
-/// What is done, one after the other.
+/// The state that the phases of a run share.
 struct Phases<'a> {
     length: Duration,
     workload: &'a Workload,
@@ -144,13 +144,13 @@ struct Phases<'a> {
     /// Ends the faults.
     stop: CancellationToken,
     env: &'a Env,
-    /// What a suggested command needs to mean this cluster.
+    /// The connection flags to append to suggested commands.
     here: String,
 }
 
 impl Phases<'_> {
-    /// Everything up to the final reading. The first signal ends the faults, the second all: what
-    /// was not done or read by then is missing in the history, and the verdict says so.
+    /// Runs all phases up to the final read. The first signal stops the faults, and a second signal stops the
+    /// whole run. The history is then incomplete, and the verdict reports that.
     async fn run(&mut self, signals: &mut Signals) -> Result<(), CommandError> {
         let pulse = &self.workload.pulse;
         pulse.doing("starting clients");
@@ -169,7 +169,7 @@ impl Phases<'_> {
             () = signals.next() => self.stop.cancel(),
         }
         let ending = async {
-            // What the last fault did is found out also when it was cut short.
+            // Verify the effect of the last fault even if it was stopped early.
             if self.stop.is_cancelled() {
                 breaking.await;
             }
@@ -177,21 +177,23 @@ impl Phases<'_> {
         };
         tokio::select! {
             () = ending => {}
-            () = signals.next() => pulse.doing("interrupted; faults that are on end by themselves"),
+            () = signals.next() => pulse.doing("interrupted; active faults end at their deadlines"),
         }
         Ok(())
     }
 
     fn nothing_acked(&self) -> CommandError {
         let (topic, here) = (&self.workload.target.topic, &self.here);
-        let what = format!("topic '{topic}' takes no records, and nothing is broken yet");
+        let what = format!(
+            "topic '{topic}' does not accept records, although no fault has been injected yet"
+        );
         CommandError::new(ExitStatus::Unavailable, what).next(format!(
             "see its partitions:  floe topic describe {topic}{here}"
         ))
     }
 }
 
-/// Heals, lets everything come back, ends the clients and reads all.
+/// Ends the faults, waits for recovery, stops the clients and reads the whole topic.
 async fn finish(workload: &Workload, nodes: &TestedNodes, clients: &mut JoinSet<()>) {
     let (book, pulse) = (&workload.book, &workload.pulse);
     pulse.doing("healing");
@@ -200,7 +202,7 @@ async fn finish(workload: &Workload, nodes: &TestedNodes, clients: &mut JoinSet<
         let unwell = super::fault::list(&unwell);
         let limit_s = HEAL_LIMIT.as_secs();
         book.trouble(format!(
-            "node {unwell} does not serve {limit_s} s after the faults"
+            "node {unwell} is not serving {limit_s} s after the last fault"
         ));
     }
     come_back(book, &[pulse], PROGRESS_LIMIT).await;
@@ -209,8 +211,8 @@ async fn finish(workload: &Workload, nodes: &TestedNodes, clients: &mut JoinSet<
     let ended = async { while clients.join_next().await.is_some() {} };
     drop(tokio::time::timeout(STOP_LIMIT, ended).await);
     clients.abort_all();
-    pulse.doing("reading everything");
+    pulse.doing("reading all records");
     if !workload.drain(DRAIN_LIMIT).await {
-        pulse.doing("not everything could be read");
+        pulse.doing("some records could not be read");
     }
 }

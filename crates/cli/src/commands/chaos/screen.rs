@@ -7,13 +7,13 @@ use floe_jepsen::live::Glance;
 
 use crate::ui::stderr::{draw, say};
 
-/// Between two lines where there is no terminal and nothing new is being done.
+/// How often an unchanged status is printed when stderr is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Screen {
     terminal: bool,
     lines: usize,
-    /// When it was last drawn or written, and how many records were acknowledged then.
+    /// The time of the last update, and the number of acknowledged records at that time.
     last: Option<(Duration, u64)>,
     /// What was being done then.
     doing: String,
@@ -29,7 +29,7 @@ impl Screen {
         }
     }
 
-    /// Shows `glance`, taken at `elapsed`, where there is something to show.
+    /// Displays the status `glance`, taken at `elapsed`, unless the last update is still current.
     pub(super) fn show(&mut self, elapsed: Duration, glance: &Glance) {
         let (at, acked) = self.last.unwrap_or_default();
         let passed = elapsed.saturating_sub(at);

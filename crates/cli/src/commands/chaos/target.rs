@@ -1,4 +1,4 @@
-//! The topic of a run: one that exists and was named, or one made for it.
+//! The topic of a chaos run, which either exists already or is created for the run.
 
 use floe_client::{
     Admin, Error, ErrorKind, Offset, PartitionIndex, Start, TopicInfo, TopicName, TopicPartition,
@@ -11,18 +11,18 @@ use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
 const PARTITIONS: u32 = 4;
-/// Records are there this much longer than the faults last: healing and reading take their time.
+/// How much longer than the fault phase records must be retained, to allow for healing and the final read.
 const RETENTION_MARGIN_MS: u64 = 600_000;
 
-/// What is known of the topic before anything is made.
+/// The name of the topic, and whether it exists before the run.
 pub(super) struct Site {
     name: TopicName,
-    /// Whether it has to be made, for this run only.
+    /// Whether the topic must be created for this run, and deleted afterwards.
     pub(super) is_scratch: bool,
 }
 
 impl Site {
-    /// Looks the topic up; one that would remove what the run is to find again is refused.
+    /// Looks up the topic, and refuses it if its retention could delete records during the run.
     pub(super) async fn find(
         args: &ChaosArgs,
         run: &str,
@@ -39,7 +39,7 @@ impl Site {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 if args.topic.is_some() {
                     say(format_args!(
-                        "there is no topic '{name}': it is made for this run"
+                        "topic '{name}' does not exist, so it is created for this run"
                     ));
                 }
                 true
@@ -49,7 +49,7 @@ impl Site {
         Ok(Self { name, is_scratch })
     }
 
-    /// Makes the topic where there is none, and has the group of the run begin at its end.
+    /// Creates the topic if necessary, and sets the offsets of the run's consumer group to its end.
     pub(super) async fn prepare(
         self,
         run: &str,
@@ -59,10 +59,10 @@ impl Site {
         let target = self.begin(run, &admin).await;
         if let Err(error) = &target
             && self.is_scratch
-            // Then somebody else made it meanwhile.
+            // If it already exists, another client created it and it must not be deleted.
             && error.kind() != ErrorKind::AlreadyExists
         {
-            // It was never used; if it cannot be removed either, the first error says why.
+            // The topic is still empty. If the deletion fails too, only the original error is reported.
             drop(admin.delete_topic(self.name.as_str()).await);
         }
         target.map_err(|error| connection.explain(&error))
@@ -82,7 +82,7 @@ impl Site {
                 .map(|(partition, end)| (partition, end.unwrap_or(Offset::ZERO)))
                 .collect(),
         };
-        // The group begins where the run does, also in a topic with other records.
+        // The group must skip records that the topic held before this run.
         let place = |(partition, begin): (&PartitionIndex, &Offset)| {
             let (topic, partition) = (self.name.clone(), *partition);
             (TopicPartition { topic, partition }, *begin)
@@ -93,7 +93,7 @@ impl Site {
     }
 }
 
-/// What retention removes before it is read would count as lost.
+/// Refuses retention settings that could delete records early, because those would be reported as lost.
 fn check_retention(topic: &TopicInfo, seconds: u64, here: &str) -> Result<(), CommandError> {
     let set = |name| topic.configs.get(name)?.parse::<u64>().ok();
     let needed_ms = (seconds * 1000).saturating_add(RETENTION_MARGIN_MS);
@@ -105,8 +105,8 @@ fn check_retention(topic: &TopicInfo, seconds: u64, here: &str) -> Result<(), Co
         return Ok(());
     };
     let topic = &topic.name;
-    let what = format!("topic '{topic}' removes records that the run is to find again, by {name}");
+    let what = format!("{name} of topic '{topic}' could delete records before they are verified");
     Err(CommandError::usage(what).next(format!(
-        "keep them for a while:  floe topic alter {topic} --set {name}=-1{here}"
+        "remove the limit for this run:  floe topic alter {topic} --set {name}=-1{here}"
     )))
 }

@@ -1,4 +1,4 @@
-//! From a history to a verdict: checks it, writes the page, says it, and leaves with its code.
+//! Checks the history of a run, writes the HTML report, prints the verdict and chooses the exit code.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -58,7 +58,7 @@ fn page_file(args: &ChaosArgs) -> PathBuf {
     args.report.join(PAGE)
 }
 
-/// Makes sure, before anything is started, that what a run leaves can be written.
+/// Verifies that the history and the report can be written, before the run starts.
 pub(super) fn make_room(args: &ChaosArgs) -> Result<(), CommandError> {
     let refuse = |path: &Path, error| cannot_write(ExitStatus::Usage, path, &error);
     std::fs::create_dir_all(&args.report).map_err(|error| refuse(&args.report, error))?;
@@ -69,13 +69,14 @@ pub(super) fn make_room(args: &ChaosArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// A part of the report that cannot be written. `status` says whether that was known in time.
+/// The error for a report file that cannot be written. `status` depends on whether the run has already
+/// happened.
 pub(super) fn cannot_write(status: ExitStatus, path: &Path, error: &io::Error) -> CommandError {
     CommandError::new(status, format!("cannot write {}: {error}", path.display()))
-        .next("choose another place:  floe chaos --report DIR")
+        .next("choose another directory:  floe chaos --report DIR")
 }
 
-/// Judges what was written down, and removes what the run has made unless it is evidence.
+/// Checks the history and cleans up. A temporary topic is kept for inspection if the check fails.
 pub(super) async fn conclude(
     args: &ChaosArgs,
     evidence: &Evidence<'_>,
@@ -84,9 +85,7 @@ pub(super) async fn conclude(
     let is_invalid = matches!(&judged, Ok(document) if document.verdict == Verdict::Invalid);
     if is_invalid && evidence.workload.target.is_scratch {
         let topic = &evidence.workload.target.topic;
-        say(format_args!(
-            "topic '{topic}' is left as it is, to be looked at"
-        ));
+        say(format_args!("topic '{topic}' is kept for inspection"));
     } else {
         clean_up(evidence.workload).await;
     }
@@ -102,7 +101,7 @@ fn judge_run(args: &ChaosArgs, evidence: &Evidence<'_>) -> Result<Document, Comm
     let history = read_history(BufReader::new(history)).map_err(|error| {
         CommandError::new(
             ExitStatus::Partial,
-            format!("the history cannot be judged: {error}"),
+            format!("the history cannot be checked: {error}"),
         )
         .at(path.display().to_string())
     })?;
@@ -130,30 +129,28 @@ impl Document {
     pub(super) fn outcome(&self) -> Result<(), CommandError> {
         match self.verdict {
             Verdict::Valid => Ok(()),
-            Verdict::Invalid => Err(
-                CommandError::failed("the cluster did what it must never do")
-                    .at(format!("{} acknowledged records are lost", self.lost))
-                    .next(format!("see what and when:  {}", self.report)),
-            ),
+            Verdict::Invalid => Err(CommandError::failed("the cluster violated a guarantee")
+                .at(format!("{} acknowledged records are lost", self.lost))
+                .next(format!("see the report:  {}", self.report))),
             Verdict::Unknown => {
                 let doubts: Vec<_> = self.doubts.iter().map(Doubt::to_string).collect();
-                let what = "nothing wrong was found, but the run could not show much";
+                let what = "no violation was found, but the run is inconclusive";
                 Err(CommandError::new(ExitStatus::Partial, what)
                     .at(doubts.join("; "))
-                    .next(format!("see why:  {}", self.report)))
+                    .next(format!("see the report:  {}", self.report)))
             }
         }
     }
 }
 
-/// Removes what the run has made. What cannot be removed is named.
+/// Deletes the group and topic that the run created, and reports any that cannot be deleted.
 pub(super) async fn clean_up(workload: &Workload) {
     let admin = workload.client.admin();
     let group = workload.group();
     let deadline = workload.book.elapsed() + GROUP_LIMIT;
     loop {
         match admin.delete_group(group.as_str()).await {
-            // A member that could not say goodbye is one until its session ends.
+            // A member that could not leave the group remains in it until its session expires.
             Err(error)
                 if error.kind() == ErrorKind::GroupNotEmpty
                     && workload.book.elapsed() < deadline =>
@@ -161,7 +158,7 @@ pub(super) async fn clean_up(workload: &Workload) {
                 tokio::time::sleep(GROUP_PAUSE).await;
             }
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                say(format_args!("group '{group}' is left behind: {error}"));
+                say(format_args!("cannot delete group '{group}': {error}"));
                 break;
             }
             Ok(()) | Err(_) => break,
@@ -171,7 +168,7 @@ pub(super) async fn clean_up(workload: &Workload) {
     if workload.target.is_scratch
         && let Err(error) = admin.delete_topic(topic.as_str()).await
     {
-        say(format_args!("topic '{topic}' is left behind: {error}"));
+        say(format_args!("cannot delete topic '{topic}': {error}"));
     }
 }
 
@@ -193,7 +190,7 @@ fn document(
         if *count == 0 && !is_named {
             skipped.push(SkippedFault {
                 fault: kind.name().to_owned(),
-                reason: "none landed in the time there was".to_owned(),
+                reason: "none took effect during the run".to_owned(),
             });
         }
     }
@@ -219,7 +216,7 @@ fn document(
     }
 }
 
-/// Says it, for people or as JSON.
+/// Prints the verdict as text or JSON.
 pub(super) fn print(args: &ChaosArgs, document: &Document) -> Result<(), CommandError> {
     let mut out = Stdout::new();
     out.document(args.output.output, document, |document| {

@@ -1,9 +1,9 @@
-//! Which records `floe consume` prints of those that it reads.
+//! Selects the records that `floe consume` prints.
 
 use floe_client::Message;
 use regex::bytes::Regex;
 
-/// Everything that was asked for must hold.
+/// A record must satisfy all conditions that are set.
 pub(super) struct Filter {
     pub(super) key: Option<String>,
     pub(super) value: Option<Regex>,
@@ -32,9 +32,9 @@ impl Filter {
 pub(super) fn parse_pattern(text: &str) -> Result<Regex, String> {
     Regex::new(text).map_err(|error| {
         let why = error.to_string();
-        // The library draws where it is over several lines; the last one says what.
+        // The regex error has several lines that mark the position. Only the last line states the reason.
         let why = why.lines().last().unwrap_or_default();
         let why = why.trim_start_matches("error: ");
-        format!("{why}; a \\ before a character takes it as it is")
+        format!("{why}; put \\ before a special character to match it literally")
     })
 }

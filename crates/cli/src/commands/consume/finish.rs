@@ -1,4 +1,4 @@
-//! When `floe consume` has read enough: after N records, or at the ends seen at the start.
+//! Decides when `floe consume` stops: after N records, or at the end offsets that it saw at its start.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ struct Ends {
 }
 
 impl Finish {
-    /// Stops after `number` records and, with `until_end`, at the ends that `source` saw.
+    /// Stops after `number` records. With `until_end`, also stops at the end offsets recorded in `source`.
     pub(super) fn new(source: &Source, number: Option<u64>, until_end: bool) -> Self {
         let ends = until_end.then(|| Ends::new(&source.ends, &source.begins));
         Self {
@@ -27,15 +27,14 @@ impl Finish {
         }
     }
 
-    /// Whether the record lies before the end of its partition. Says also that all before it is
-    /// read.
+    /// Advances the read position past this record, and returns whether the record is before the end offset.
     pub(super) fn wants(&mut self, message: &Message) -> bool {
         self.ends
             .as_mut()
             .is_none_or(|ends| ends.reach(message.partition, message.offset))
     }
 
-    /// Whether records of partitions count that the topic did not have at the start.
+    /// Whether partitions that are added to the topic later should be read too.
     pub(super) fn wants_new_partitions(&self) -> bool {
         self.ends.is_none()
     }
@@ -55,7 +54,7 @@ impl Finish {
         let Some(ends) = &mut self.ends else {
             return false;
         };
-        // Positions also move over records that retention has removed.
+        // A position can advance without a record, because retention may have deleted the records.
         for partition in source.consumer.assignment() {
             if let Some(position) = source.consumer.position(&partition) {
                 ends.advance(partition.partition, position);
@@ -102,7 +101,7 @@ impl Ends {
         }
     }
 
-    /// Notes a record; whether it lies before the end of its partition.
+    /// Advances past `offset`, and returns whether it is before the partition's end offset.
     fn reach(&mut self, index: PartitionIndex, offset: Offset) -> bool {
         let Some(&end) = self.left.get(&index) else {
             return false;

@@ -68,10 +68,12 @@ impl FromStr for Format {
                     Some('h') => Piece::Headers,
                     Some(other) => {
                         return Err(format!(
-                            "unknown %{other}; known are %t %p %o %T %k %v %h and %%"
+                            "unknown placeholder %{other}; use %t %p %o %T %k %v %h or %%"
                         ));
                     }
-                    None => return Err("a % at the end; write %% for one".to_owned()),
+                    None => {
+                        return Err("the format ends with %; write %% for a percent sign".to_owned());
+                    }
                 },
                 plain => {
                     literal.extend_from_slice(plain.encode_utf8(&mut [0; 4]).as_bytes());

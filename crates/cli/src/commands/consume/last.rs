@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use floe_client::{Message, Offset, PartitionIndex};
 
-/// Records in the order of their time, as they will be printed. Those of one partition stay in its order,
-/// also where a producer's clock went back.
+/// The newest records, ordered by timestamp. Records of one partition keep their offset order even if their
+/// timestamps decrease.
 pub(super) struct LastRecords {
     count: usize,
     lines: BTreeMap<(i64, PartitionIndex, Offset), Vec<u8>>,
@@ -22,7 +22,7 @@ impl LastRecords {
         }
     }
 
-    /// Takes a record, and drops the oldest one when there are too many.
+    /// Adds a record, and drops the oldest one if the limit is exceeded.
     pub(super) fn push(&mut self, message: &Message, line: Vec<u8>) {
         let latest_ms = self.latest_ms.entry(message.partition).or_insert(i64::MIN);
         *latest_ms = message.timestamp_ms.max(*latest_ms);

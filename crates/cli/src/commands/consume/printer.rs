@@ -1,4 +1,4 @@
-//! Records on stdout, by format or as JSON lines.
+//! Prints records to stdout, with `--format` or as JSON lines.
 
 use floe_client::Message;
 use floe_console::documents::RecordRow;
@@ -16,7 +16,7 @@ pub(super) struct Printer {
     format: Format,
     null: Vec<u8>,
     line: Vec<u8>,
-    /// Keeps what would be printed, where only the end of it is wanted.
+    /// With `--last`, holds the output back until the topic has been read.
     last: Option<LastRecords>,
     out: Stdout,
 }
@@ -33,7 +33,7 @@ impl Printer {
         }
     }
 
-    /// Prints one; it may wait in a buffer until [`Printer::flush`].
+    /// Prints one record. The output may stay buffered until [`Printer::flush`].
     pub(super) fn print(&mut self, message: &Message) -> Result<(), CommandError> {
         self.line.clear();
         match self.form {
@@ -67,13 +67,13 @@ impl Printer {
         Ok(())
     }
 
-    /// Prints what was kept until all was read.
+    /// Prints the records that `--last` held back.
     pub(super) fn finish(&mut self) -> Result<(), CommandError> {
         let kept = self.last.iter_mut().flat_map(LastRecords::take);
         kept.into_iter().try_for_each(|line| self.out.bytes(&line))
     }
 
-    /// Hands everything over to the reader of stdout.
+    /// Flushes the buffered output to stdout.
     pub(super) fn flush(&mut self) -> Result<(), CommandError> {
         self.out.flush()
     }

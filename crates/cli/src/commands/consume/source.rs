@@ -1,4 +1,4 @@
-//! Where records come from: a reader of all partitions, or a member of a group.
+//! The consumer behind `floe consume`, which is either standalone or a member of a group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
@@ -13,20 +13,22 @@ use crate::connect::connection::Connection;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
-/// An open consumer and what was true when it began.
+/// An open consumer, and the topic's offsets at the time it was opened.
 pub(super) struct Source {
     pub(super) consumer: Consumer,
     pub(super) is_member: bool,
-    /// Whether all partitions are wanted, also those to come.
+    /// Whether all partitions are read, including any that are added later.
     pub(super) is_whole: bool,
-    /// End of every partition at the start.
+    /// The end offset of each partition when the command started.
     pub(super) ends: BTreeMap<PartitionIndex, Offset>,
-    /// Where a reader begins; empty for a member, which begins where its group is.
+    /// The start offsets of a standalone consumer. Empty for a group member, which starts at the committed
+    /// offsets.
     pub(super) begins: BTreeMap<PartitionIndex, Offset>,
-    /// Records below are not asked for: a partition that ends before the wanted offset is read
-    /// from its end.
+    /// The offset given with `--offset`. A partition that is still shorter is read from its end, and its
+    /// records below this offset are skipped.
     first_wanted: Offset,
-    /// Partitions to which that applies; a member's others go on where their group was.
+    /// The partitions to which `first_wanted` applies. A group member resumes the others at their committed
+    /// offsets.
     short: BTreeSet<PartitionIndex>,
     /// Partitions that gave a record.
     read: BTreeSet<PartitionIndex>,
@@ -48,7 +50,9 @@ impl Source {
             Err(error) => {
                 let shown = connection.explain_topic(&error, &args.topic).await;
                 Err(match error.kind() {
-                    ErrorKind::InvalidInput => shown.or_next("what it takes:  floe consume --help"),
+                    ErrorKind::InvalidInput => {
+                        shown.or_next("see the options:  floe consume --help")
+                    }
                     _ => shown,
                 })
             }
@@ -94,7 +98,7 @@ impl Source {
         let mut begins = find_offsets(connection, topic, place).await?;
         starts.retain(|index, _| ends.contains_key(index));
         begins.retain(|index, _| ends.contains_key(index));
-        // Offsets have no gaps, so this many records at the end of each partition are enough.
+        // Offsets have no gaps, so it is enough to read the last N offsets of each partition.
         let enough = args.last.filter(|_| !args.filter().is_set()).map(i64::from);
         let mut builder = connection.client.reader();
         for (index, begin) in &mut begins {
@@ -121,7 +125,7 @@ impl Source {
         })
     }
 
-    /// Lets a reader without a group have the partitions, too, that the topic did not have before.
+    /// Assigns newly added partitions of the topic to a standalone consumer.
     pub(super) async fn follow(&mut self, topic: &str, timeout: Duration) {
         // An error is ignored, since the next call asks again.
         let Ok(info) = self
@@ -150,8 +154,8 @@ impl Source {
         }
     }
 
-    /// Commits what was printed. What is passed over, because it lies before the wanted offset, is left
-    /// to the next reader of the group.
+    /// Commits the offsets of printed records. Records that were skipped because they are below `--offset`
+    /// stay uncommitted, so the group's next consumer receives them.
     pub(super) async fn commit(&mut self) -> Result<(), floe_client::Error> {
         let (mut offsets, mut is_all_printed) = (Vec::new(), true);
         for partition in self.consumer.assignment() {
@@ -160,7 +164,8 @@ impl Source {
             };
             let index = partition.partition;
             let end = self.ends.get(&index);
-            // Nothing was read yet, and nobody noticed that the log ends before the wanted offset.
+            // The position is still the requested offset, which is beyond the log end and must not be
+            // committed.
             let is_beyond = !self.read.contains(&index)
                 && position == self.first_wanted
                 && end.is_some_and(|&end| end < position);
@@ -175,26 +180,26 @@ impl Source {
         }
     }
 
-    /// Notes a record, and says whether it lies before what was asked for.
+    /// Marks the record's partition as read, and returns whether the record is below `--offset`.
     pub(super) fn skips(&mut self, message: &Message) -> bool {
         self.read.insert(message.partition);
         message.offset < self.first_wanted && self.short.contains(&message.partition)
     }
 
-    /// Leaves a record and all behind it to the next reader of the group: what is committed must not
-    /// pass what was not printed.
+    /// Rewinds to this record and pauses its partition, so that a commit cannot include records that were not
+    /// printed.
     pub(super) fn leave(&mut self, message: &Message) {
         let place = TopicPartition {
             topic: (*message.topic).clone(),
             partition: message.partition,
         };
-        // Taken away in the meantime: then nothing more is committed of it here.
+        // The seek fails only if the partition was revoked, and then this member no longer commits it.
         drop(self.consumer.seek(&place, message.offset));
         self.consumer.pause(&[place]);
     }
 
-    /// Lets a member go on at the end of a partition that ends before the wanted offset, as a reader
-    /// does from the start; `false` if that is not what `error` is about.
+    /// Handles the out-of-range error of a group member whose `--offset` is beyond the log end, by seeking to
+    /// the log end. Returns `false` for any other error.
     pub(super) fn goes_on(&mut self, error: &floe_client::Error) -> bool {
         let begins_there = self.is_member && error.offset() == Some(self.first_wanted);
         let (Some(topic), Some(partition)) = (error.topic(), error.partition()) else {
@@ -209,17 +214,17 @@ impl Source {
             partition,
         };
         self.short.insert(partition);
-        // Taken away in the meantime: then another member reads it.
+        // The seek fails only if the partition was revoked, and then another member reads it.
         drop(self.consumer.seek(&place, end));
         true
     }
 
-    /// Whether a member owns nothing, so that there is nothing to commit.
+    /// Whether no partition is assigned, so that there is nothing to commit.
     pub(super) fn is_untouched(&self) -> bool {
         self.consumer.assignment().is_empty()
     }
 
-    /// Whether a member's topic is there, under whatever id.
+    /// Checks that a group member's topic name still exists, even if the topic was recreated.
     pub(super) async fn find_topic(
         &self,
         topic: &str,
@@ -234,7 +239,7 @@ impl Source {
         }
     }
 
-    /// What the group has committed, by partition; `None` when nobody can say now.
+    /// The group's committed offsets by partition, or `None` if they cannot be fetched now.
     pub(super) async fn committed(&self) -> Option<BTreeMap<PartitionIndex, Offset>> {
         let group = self.group.as_deref()?;
         let stored = self.admin.group_offsets(group).await.ok()?;
@@ -248,14 +253,14 @@ impl Source {
         )
     }
 
-    /// Tells people why nothing happens.
+    /// Tells the user what the command is waiting for.
     pub(super) fn say_what_is_awaited(&self, topic: &str) {
-        // A member may go on in some partitions where its group was.
+        // A group member may have resumed some partitions at their committed offsets.
         let is_short = self.short.len() == self.ends.len();
         if let Some(end) = end_before(self.first_wanted, &self.ends).filter(|_| is_short) {
             let wanted = self.first_wanted;
             say(format_args!(
-                "waiting for offset {wanted} of '{topic}': the log ends at {end}; ctrl-c stops"
+                "waiting for offset {wanted} of '{topic}': the log ends at {end}; press Ctrl-C to stop"
             ));
             return;
         }
@@ -264,15 +269,17 @@ impl Source {
         }
         let partitions = self.ends.len();
         match self.is_member && self.consumer.assignment().is_empty() {
-            true => say("waiting for partitions: other members of the group have them all"),
+            true => say(
+                "waiting for partitions: all of them are assigned to other members of the group",
+            ),
             false => say(format_args!(
-                "waiting for records of '{topic}' ({partitions} partitions); ctrl-c stops"
+                "waiting for records of '{topic}' ({partitions} partitions); press Ctrl-C to stop"
             )),
         }
     }
 }
 
-/// Where the longest partition ends, if that is before `wanted`.
+/// The highest end offset of all partitions, if it is below `wanted`.
 fn end_before(wanted: Offset, ends: &BTreeMap<PartitionIndex, Offset>) -> Option<Offset> {
     ends.values().max().copied().filter(|&end| end < wanted)
 }

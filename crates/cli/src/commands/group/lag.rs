@@ -1,4 +1,4 @@
-//! `floe group describe`: members, committed offsets, and how far they are behind.
+//! `floe group describe`: shows a group's members, committed offsets and lag.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::{self, IsTerminal as _};
@@ -17,15 +17,15 @@ use crate::ui::program::quoted;
 use crate::ui::stderr::say;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-/// Moves to the first cell of a terminal and clears everything behind.
+/// The ANSI sequence that moves the cursor to the top left and clears the screen.
 const CLEAR: &[u8] = b"\x1b[H\x1b[J";
 
 /// Arguments of `floe group describe`.
 #[derive(Args, Debug)]
 pub(crate) struct DescribeArgs {
-    /// The group
+    /// Name of the consumer group
     group: String,
-    /// Show it again every second, with how its lag changes, until Ctrl-C
+    /// Refresh every second and show the change in lag, until Ctrl-C
     #[arg(long)]
     watch: bool,
     #[command(flatten)]
@@ -54,8 +54,7 @@ pub(super) async fn describe(args: DescribeArgs) -> Result<(), CommandError> {
     out.flush()
 }
 
-/// Shows the group again and again. Where the cluster does not answer for a while, as when a node dies, that
-/// is said and asked again.
+/// Shows the group repeatedly. If the cluster becomes unavailable, prints the error and keeps trying.
 async fn watch(connection: &Connection, args: &DescribeArgs) -> Result<(), CommandError> {
     let mut out = Stdout::stream();
     let mut ticks = tokio::time::interval(WATCH_INTERVAL);
@@ -84,7 +83,9 @@ async fn watch(connection: &Connection, args: &DescribeArgs) -> Result<(), Comma
                     .zip(lag_before)
                     .map(|(now, before)| now - before)
                 {
-                    out.line(&format!("lag changed  by {change:+} since the last look"))?;
+                    out.line(&format!(
+                        "lag changed  by {change:+} since the last refresh"
+                    ))?;
                 }
                 print(&document, &mut out)?;
             }
@@ -111,7 +112,7 @@ async fn ask(connection: &Connection, group: &str) -> Result<GroupDocument, Comm
     Ok(document)
 }
 
-/// Where the topics end that the group reads or has read.
+/// The end offsets of the topics that the group is assigned or has committed offsets for.
 async fn ends(
     connection: &Connection,
     group: &GroupDescription,
@@ -140,12 +141,12 @@ async fn ends(
 fn print(document: &GroupDocument, out: &mut Stdout) -> Result<(), CommandError> {
     let shown = |figure: Option<i64>| figure.map_or_else(|| "-".to_owned(), |o| o.to_string());
     out.line(&format!("group        {}", document.group))?;
-    out.line(&format!("phase        {}", document.phase))?;
+    out.line(&format!("state        {}", document.phase))?;
     out.line(&format!("generation   {}", document.generation))?;
     out.line(&format!("coordinator  node {}", document.coordinator))?;
     out.line(&format!("members      {}", document.members.len()))?;
     out.line(&format!("lag          {}", shown(document.lag)))?;
-    out.line(&format!("behind       {}", age(document.lag_ms)))?;
+    out.line(&format!("time lag     {}", age(document.lag_ms)))?;
     if document.partitions.is_empty() {
         return Ok(());
     }
@@ -168,7 +169,7 @@ fn print(document: &GroupDocument, out: &mut Stdout) -> Result<(), CommandError>
         "END",
         "LAG",
         "MEMBER",
-        "BEHIND",
+        "TIME LAG",
     ];
     out.table(&header, rows)?;
     for row in document.partitions.iter().filter(|row| row.beyond_end) {

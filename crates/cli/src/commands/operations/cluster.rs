@@ -18,20 +18,20 @@ use crate::ui::stderr::say;
 /// Subcommands of `floe cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// The cluster at a glance
+    /// Show a summary of the cluster's health
     Status(StatusArgs),
-    /// Nodes with their addresses and counters
+    /// List the nodes with their addresses and counters
     Nodes(StatusArgs),
-    /// Partitions with their leaders and replicas
+    /// List the partitions with their leaders and replicas
     Partitions(PartitionsArgs),
-    /// Move leadership to the preferred replicas, or to one node
+    /// Transfer leadership to the preferred replicas, or to one node
     Elect(elect::ElectArgs),
-    /// Let new features begin once all nodes are updated
+    /// Raise the feature level after all nodes have been upgraded
     Upgrade(upgrade::UpgradeArgs),
-    /// Even out replicas and leaders over racks, disks and nodes, once
+    /// Rebalance replicas and leaders across racks, disks and nodes
     ///
-    /// For a new node to get its share, or after nodes left. The command waits; the work goes on
-    /// without it.
+    /// Run this after adding or removing nodes; it is a one-time operation. The command waits for completion,
+    /// but the reassignment continues if the command is interrupted.
     Balance(balance::BalanceArgs),
 }
 
@@ -47,10 +47,10 @@ pub(crate) struct StatusArgs {
 /// Arguments of `floe cluster partitions`.
 #[derive(Args, Debug)]
 pub(crate) struct PartitionsArgs {
-    /// Only of this topic
+    /// List only the partitions of this topic
     #[arg(long)]
     topic: Option<String>,
-    /// Only those without a leader or with a replica that is not in sync
+    /// List only partitions that have no leader or are under-replicated
     #[arg(long)]
     unhealthy: bool,
     #[command(flatten)]
@@ -129,17 +129,17 @@ fn status_cells(document: &StatusDocument, here: &str) -> Vec<(&'static str, Str
     trouble(
         &document.stores_full,
         "disk full",
-        "free some space; produce goes on by itself",
+        "free some space; writes resume automatically",
     );
     trouble(
         &document.stores_failed,
         "disk failed",
-        "see its log, mend the disk, restart the node",
+        "check the node's log, repair the disk, and restart the node",
     );
     cells.extend(document.unknown.iter().map(|node| ("unknown", node.what())));
     match document.access {
         Some("open") => {
-            let open = format!("open to whoever reaches it:  floe access status{here}");
+            let open = format!("open, no authentication required:  floe access status{here}");
             cells.push(("access", open));
         }
         Some(state) => cells.push(("access", state.to_owned())),

@@ -1,4 +1,4 @@
-//! `floe doctor`: what is wrong with the cluster, worst first, and what to type next.
+//! `floe doctor`: lists the cluster's problems by severity, each with advice.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
         }
     }
     out.flush()?;
-    // What was printed says it all.
+    // The findings are already printed, so the error only sets the exit code.
     match (diagnosis.errors, diagnosis.unknown.len()) {
         (0, 0) => Ok(()),
         (0, _) => Err(CommandError::silent(ExitStatus::Partial as i32)),

@@ -1,4 +1,4 @@
-//! `floe log`: looks into the data directory of a stopped node.
+//! `floe log`: inspects and repairs the data directory of a stopped node.
 
 mod survive;
 
@@ -24,23 +24,27 @@ use crate::ui::stderr::say;
 /// Subcommands of `floe log`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LogCommand {
-    /// Print the entries of the log
+    /// Print the log entries
     Dump(DumpArgs),
-    /// Check every checksum and every link between files; changes nothing
+    /// Verify all checksums and the consistency of the files, without changing anything
     Verify(DirArgs),
-    /// Cut damaged groups to what can be read. Only for the last replica: others are replaced
-    /// from their peers
+    /// Truncate damaged Raft groups to their readable entries
+    ///
+    /// Use this only for the last remaining replica. If healthy replicas exist, the node restores the damaged
+    /// one from them.
     Repair(RepairArgs),
-    /// Go on from this disk alone. Only when most of the others are lost for ever
+    /// Recover a cluster from this one disk
+    ///
+    /// Use this only after a majority of the disks is permanently lost.
     Survive(survive::SurviveArgs),
 }
 
 /// Arguments of `floe log repair`.
 #[derive(Args, Debug)]
 pub(crate) struct RepairArgs {
-    /// The data directory
+    /// Data directory of the stopped node
     dir: PathBuf,
-    /// Agree to lose every record behind the damage
+    /// Confirm that all records after the damage are discarded
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]
@@ -50,7 +54,7 @@ pub(crate) struct RepairArgs {
 /// Arguments of `floe log verify`.
 #[derive(Args, Debug)]
 pub(crate) struct DirArgs {
-    /// The data directory
+    /// Data directory of the stopped node
     dir: PathBuf,
     #[command(flatten)]
     output: OutputArgs,
@@ -59,9 +63,9 @@ pub(crate) struct DirArgs {
 /// Arguments of `floe log dump`.
 #[derive(Args, Debug)]
 pub(crate) struct DumpArgs {
-    /// The data directory
+    /// Data directory of the stopped node
     dir: PathBuf,
-    /// Only this Raft group
+    /// Print only this Raft group
     #[arg(long, value_name = "ID")]
     group: Option<u64>,
     #[command(flatten)]
@@ -86,7 +90,7 @@ struct EntryRow {
 struct VerifyDocument {
     node_id: u32,
     cluster_id: Option<String>,
-    /// What the journal as a whole lacks.
+    /// Damage to the journal that is not limited to one Raft group.
     journal_damage: Option<String>,
     damaged: usize,
     groups: Vec<RaftGroupRow>,
@@ -111,7 +115,7 @@ struct RepairRow {
     repaired: bool,
 }
 
-/// Runs `floe log`. Reading is blocking work on files, and nothing else runs meanwhile.
+/// Runs `floe log`. The file reads block, which is acceptable because no other task runs.
 pub(crate) async fn run(command: LogCommand) -> Result<(), CommandError> {
     match command {
         LogCommand::Dump(args) => dump(&args),
@@ -125,10 +129,10 @@ async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     let dir = args.dir.display();
     if !args.accept_loss {
         return Err(
-            CommandError::usage("a repair loses every record behind the damage")
-                .at("a replica with healthy peers is replaced from them and needs none")
+            CommandError::usage("a repair discards every record after the damage")
+                .at("no repair is needed if healthy replicas exist: the node restores the data from them")
                 .next(format!(
-                    "then, to accept the loss:  floe log repair {dir} --accept-loss"
+                    "to accept the loss:  floe log repair {dir} --accept-loss"
                 )),
         );
     }
@@ -163,7 +167,7 @@ async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
     match rows.iter().filter(|row| !row.repaired).count() {
         0 => Ok(()),
         left => Err(CommandError::failed(format!(
-            "{left} groups are beyond repair"
+            "{left} groups cannot be repaired"
         ))),
     }
 }
@@ -177,17 +181,17 @@ fn explain(error: &OpenError, dir: &Path) -> CommandError {
         OpenError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound => {
             CommandError::new(
                 ExitStatus::NotFound,
-                format!("{} holds no data of a node", dir.display()),
+                format!("{} is not the data directory of a node", dir.display()),
             )
-            .at("it is the storage.data_dir of a node")
-            .next("see yours:  floe config show")
+            .at("pass the directory that the node has as storage.data_dir")
+            .next("see the node's settings:  floe config show")
         }
         OpenError::InUse { .. } => {
-            CommandError::failed(error.to_string()).at("stop the node that has it open")
+            CommandError::failed(error.to_string()).at("stop the node that uses it")
         }
         OpenError::NewerFormat { .. } => CommandError::failed(error.to_string())
             .at("it was written by a newer release; nothing was changed")
-            .next("see yours:  floe --version"),
+            .next("check this program's version:  floe --version"),
         OpenError::Damaged { .. } => begin_empty(CommandError::failed(error.to_string()), dir),
         _ => CommandError::failed(error.to_string()),
     }
@@ -201,7 +205,7 @@ fn dump(args: &DumpArgs) -> Result<(), CommandError> {
         Some(group) => {
             let what = format!("group {group} is not in {}", args.dir.display());
             return Err(CommandError::new(ExitStatus::NotFound, what).next(format!(
-                "all groups:  floe log verify {}",
+                "list the Raft groups:  floe log verify {}",
                 args.dir.display()
             )));
         }
@@ -239,7 +243,7 @@ fn dump(args: &DumpArgs) -> Result<(), CommandError> {
         .next(format!("see what to do:  floe log verify {dir}")))
 }
 
-/// Entries on stdout as they are read: a log can be larger than memory.
+/// Prints entries as they are read, because a log can be larger than memory.
 struct DumpPrinter {
     form: OutputForm,
     out: Stdout,
@@ -363,23 +367,25 @@ fn verify(args: &DirArgs) -> Result<(), CommandError> {
     }
     out.flush()?;
     if let Some(damage) = &document.journal_damage {
-        let what = format!("the journal is damaged, a node does not start on it: {damage}");
+        let what = format!("the journal is damaged, so the node cannot start: {damage}");
         let dir = args.dir.display();
         return Err(CommandError::failed(what)
             .at(format!(
-                "a node of a cluster begins empty and gets its data from the others:  mv {dir} {dir}.damaged"
+                "in a cluster, start the node empty so that it restores its data from the other \
+                 replicas:  mv {dir} {dir}.damaged"
             ))
             .next(format!(
-                "one that is alone keeps the rest:  floe log repair {dir} --accept-loss"
+                "on a single node, keep the readable data:  floe log repair {dir} --accept-loss"
             )));
     }
     match document.damaged {
         0 => Ok(()),
         damaged => Err(
             CommandError::failed(format!("{damaged} groups are damaged"))
-                .at("replicas on other nodes replace them when the node runs")
+                .at("when the node runs, it restores them from the replicas on other nodes")
                 .next(format!(
-                    "without others, to keep what can be read:  floe log repair {} --accept-loss",
+                    "if there are no other replicas, keep the readable data:  floe log repair {} \
+                     --accept-loss",
                     args.dir.display()
                 )),
         ),

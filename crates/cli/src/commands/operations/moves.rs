@@ -1,6 +1,7 @@
-//! Orders that move copies: what would move, and how far it is.
+//! Starts, previews and follows replica reassignments for `floe node` and `floe cluster balance`.
 //!
-//! The cluster carries an order out by itself. The command only watches, and may be interrupted.
+//! The controller carries out a reassignment. The command only reports progress, so it can be interrupted
+//! safely.
 
 use std::time::Duration;
 
@@ -18,25 +19,25 @@ use crate::ui::output::Stdout;
 use crate::ui::progress;
 use crate::ui::stderr::say;
 
-/// Between two looks at an order under way.
+/// How often the progress of a reassignment is polled.
 const LOOK: Duration = Duration::from_secs(1);
-/// Without a terminal a line tells the progress.
+/// When stderr is not a terminal, a progress line is printed once per this many polls.
 const LOOKS_PER_LINE: u64 = 5;
-/// Looks for which a balance waits until the new preferred leaders have taken over.
+/// How many polls a balance waits for the new preferred leaders to take over.
 const LEADER_LOOKS_MAX: u32 = 10;
-/// What a node is taken to send or receive while it serves clients, bytes a second.
+/// The assumed recovery rate of a node that also serves clients, in bytes per second.
 const COPY_RATE: u64 = 64 << 20;
-/// Moves that finish in a second, however small they are: each takes several commits, and few run at once.
+/// The assumed rate of replica moves of any size. Each move takes several commits, and few run concurrently.
 const MOVES_PER_S: u64 = 4;
 
-/// An order, in the words of its command.
+/// A reassignment request, and the messages that describe it.
 pub(crate) struct Order {
     pub(crate) what: MoveOrder,
-    /// As in "cannot ...".
+    /// The action, worded to follow "cannot".
     pub(crate) aim: String,
-    /// What to say at the end.
+    /// The message to print on completion.
     pub(crate) done: String,
-    /// The command that takes it back.
+    /// The command that cancels the reassignment.
     pub(crate) cancel: String,
 }
 
@@ -60,7 +61,7 @@ struct MoveRow {
     bytes: u64,
 }
 
-/// Tells what an order would move.
+/// Prints the replica moves that a reassignment would cause.
 pub(crate) async fn show(
     connection: &Connection,
     order: &Order,
@@ -80,14 +81,14 @@ pub(crate) async fn show(
     match output.output {
         OutputForm::Json => out.json(&document)?,
         OutputForm::Table => {
-            let header = ["COPY", "FROM", "TO", "SIZE"];
+            let header = ["REPLICA", "FROM", "TO", "SIZE"];
             out.table(&header, document.moves.iter().map(MoveRow::cells))?;
         }
     }
     out.flush()
 }
 
-/// Gives an order and looks on until it is carried out.
+/// Starts a reassignment and waits until it is complete.
 pub(crate) async fn carry_out(
     connection: &Connection,
     order: &Order,
@@ -103,14 +104,14 @@ pub(crate) async fn carry_out(
     say(summary(&plan));
     let left = |what: &str| {
         CommandError::new(ExitStatus::Partial, what)
-            .at("the cluster goes on with it")
-            .next(format!("take it back:  {}", order.cancel))
+            .at("the reassignment continues in the cluster")
+            .next(format!("cancel it:  {}", order.cancel))
     };
     let mut signals = Signals::install()?;
     tokio::select! {
         waited = wait(connection, order, plan.bytes) => waited?,
-        () = signals.next() => return Err(left("not waited for the end")),
-        () = patience(connect.timeout) => return Err(left("not finished in time")),
+        () = signals.next() => return Err(left("interrupted before the reassignment finished")),
+        () = patience(connect.timeout) => return Err(left("the reassignment did not finish in time")),
     }
     say(&order.done);
     let mut out = Stdout::new();
@@ -120,7 +121,7 @@ pub(crate) async fn carry_out(
     out.flush()
 }
 
-/// Takes an order back.
+/// Cancels a reassignment.
 pub(crate) async fn take_back(
     connection: &Connection,
     what: MoveOrder,
@@ -146,7 +147,7 @@ async fn patience(limit: Option<Duration>) {
     }
 }
 
-/// Shows how far an order is until nothing is left of it.
+/// Shows the progress of a reassignment until it is complete.
 async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), CommandError> {
     let bar = progress::bar("copied bytes", Some(bytes));
     let mut said = String::new();
@@ -165,13 +166,13 @@ async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), 
                 }
                 bar.set_length(bytes.max(plan.bytes));
                 bar.set_position(bytes.saturating_sub(plan.bytes));
-                // The bar shows bytes only, and stands still once they are copied.
+                // The bar shows only bytes, so it no longer moves once all data is copied.
                 if (bar.is_hidden() || plan.bytes == 0) && look.is_multiple_of(LOOKS_PER_LINE) {
                     bar.suspend(|| say(remaining(order.what, &plan, &nodes)));
                 }
                 let waits = plan.stuck.first().map(|stuck| {
                     format!(
-                        "{} waits on node {}: {}",
+                        "{} is blocked on node {}: {}",
                         name(&stuck.copy),
                         stuck.node,
                         stuck.why
@@ -183,7 +184,7 @@ async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), 
                 }
                 said = waits;
             }
-            // It may have been removed since the look above.
+            // The node may have been removed since its state was read above.
             Err(error) if error.kind() == floe_client::ErrorKind::InvalidInput => {}
             Err(error) => return Err(connection.explain(&error)),
         }
@@ -193,10 +194,10 @@ async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), 
     Ok(())
 }
 
-/// What an order is still waiting for.
+/// Describes what a reassignment is still waiting for.
 fn remaining(what: MoveOrder, plan: &MovePlan, nodes: &[NodeState]) -> String {
     if plan.moves_total > 0 {
-        return format!("left: {}", summary(plan));
+        return format!("remaining: {}", summary(plan));
     }
     let is_meant =
         |one: &&NodeState| matches!(what, MoveOrder::Node { node, .. } if node == one.node);
@@ -231,8 +232,8 @@ async fn wait_for_leaders(connection: &Connection) {
     }
 }
 
-/// Whether the order about a node is carried out. An order about no node is over when it has no moves left,
-/// which is not checked here.
+/// Whether a drain or removal is complete. Always `false` for a balance, which the caller checks by its
+/// remaining moves.
 fn is_over(what: MoveOrder, nodes: &[NodeState]) -> Result<bool, CommandError> {
     let MoveOrder::Node { node, order } = what else {
         return Ok(false);
@@ -241,7 +242,7 @@ fn is_over(what: MoveOrder, nodes: &[NodeState]) -> Result<bool, CommandError> {
         return Ok(true);
     };
     if state.order != order {
-        let what = format!("somebody else decided otherwise about node {node}");
+        let what = format!("another request cancelled or changed the operation on node {node}");
         return Err(CommandError::new(ExitStatus::Partial, what));
     }
     let is_drained = state.copies == 0 && !state.votes;
@@ -271,12 +272,15 @@ fn refuse_stuck(
             failed.at(format!("and {} more: {}", total - 1, others.join(", ")))
         }
     };
-    Err(failed.next(format!("all nodes:  floe node list{}", connection.here())))
+    Err(failed.next(format!(
+        "list the nodes:  floe node list{}",
+        connection.here()
+    )))
 }
 
 fn summary(plan: &MovePlan) -> String {
     match plan.moves_total {
-        0 => "nothing has to move".to_owned(),
+        0 => "no replica needs to move".to_owned(),
         moves => format!(
             "{moves} moves, {}, about {}",
             HumanBytes(plan.bytes),

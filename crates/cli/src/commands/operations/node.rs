@@ -1,4 +1,4 @@
-//! `floe node`: nodes that come and go.
+//! `floe node`: lists, drains and decommissions nodes.
 
 use std::time::Duration;
 
@@ -16,18 +16,21 @@ use crate::ui::output::Stdout;
 /// Subcommands of `floe node`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
-    /// State, build, disk and clock of each node, and what it has
+    /// List the nodes with their state, build, disk usage, clock offset and replica count
+    ///
+    /// The replica count includes the internal partitions that store the offsets of consumer groups.
     #[command(visible_alias = "ls")]
     List(ListArgs),
-    /// Move everything off a node, which stays in the cluster
+    /// Move all leaders and replicas off a node, but keep it in the cluster
     ///
-    /// Its leaders go first, then its copies, and it gets no new ones. To restart a node takes no drain.
-    /// The command waits; the work goes on without it.
+    /// Leaders move first, then replicas, and the node receives no new replicas. A restart does not require a
+    /// drain. The command waits for completion, but the drain continues if the command is interrupted.
     Drain(DrainArgs),
-    /// Move everything off a node and forget it, also a dead one
+    /// Decommission a node: move its replicas away and remove it from the cluster
     ///
-    /// Its disk may not return. The number may: a node with that node.id and an empty disk is a new node.
-    /// To replace a dead node, start it with its node.id and an empty disk instead.
+    /// This also works for a failed node. Do not start a node on the old disk again. The id can be reused: a
+    /// node with that node.id and an empty disk joins as a new node. To replace a failed node, do not remove
+    /// it; start a node with its node.id and an empty disk.
     Remove(RemoveArgs),
 }
 
@@ -43,13 +46,13 @@ pub(crate) struct ListArgs {
 /// Arguments of `floe node drain`.
 #[derive(Args, Debug)]
 pub(crate) struct DrainArgs {
-    /// The node
+    /// ID of the node
     #[arg(value_name = "NODE")]
     node: u32,
-    /// Keep the node: what is on its way elsewhere comes back
+    /// Cancel the drain; replicas that are still being moved stay on this node
     #[arg(long, conflicts_with = "dry_run")]
     cancel: bool,
-    /// Only tell what would move
+    /// Show the planned replica moves without starting them
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -61,10 +64,10 @@ pub(crate) struct DrainArgs {
 /// Arguments of `floe node remove`.
 #[derive(Args, Debug)]
 pub(crate) struct RemoveArgs {
-    /// The node
+    /// ID of the node
     #[arg(value_name = "NODE")]
     node: u32,
-    /// Only tell what would move
+    /// Show the planned replica moves without starting them
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -78,6 +81,9 @@ pub(crate) struct RemoveArgs {
 struct NodeRow {
     id: u32,
     state: String,
+    /// The state for the table. `state` keeps the word `silent`, which scripts may match.
+    #[serde(skip)]
+    shown_state: String,
     alive: bool,
     silent_s: u64,
     order: NodeOrder,
@@ -114,7 +120,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
     };
     let rows: Vec<_> = nodes.into_iter().map(row).collect();
     let header = [
-        "NODE", "STATE", "BUILD", "DISK", "CLOCK", "LEADERS", "COPIES", "VOTE", "RACK", "KAFKA",
+        "NODE", "STATE", "BUILD", "DISK", "CLOCK", "LEADERS", "REPLICAS", "VOTER", "RACK", "KAFKA",
     ];
     Stdout::new().rows(args.output.output, &rows, &header, NodeRow::cells)
 }
@@ -129,7 +135,7 @@ async fn drain(args: DrainArgs) -> Result<(), CommandError> {
         order,
     };
     if args.cancel {
-        let done = format!("node {node} keeps what it has");
+        let done = format!("the drain is cancelled; node {node} keeps its remaining replicas");
         return moves::take_back(&connection, order(NodeOrder::Stay), &args.output, &done).await;
     }
     let order = Order {
@@ -154,7 +160,7 @@ async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
             order: NodeOrder::Remove,
         },
         aim: format!("remove node {node}"),
-        done: format!("node {node} is removed; its disk may not return"),
+        done: format!("node {node} is removed; do not start a node on its disk again"),
         cancel: format!("floe node drain {node} --cancel{}", connection.here()),
     };
     match args.dry_run {
@@ -170,7 +176,7 @@ async fn check_node(connection: &Connection, node: u32) -> Result<(), CommandErr
         return Ok(());
     }
     let what = format!("the cluster has no node {node}");
-    let next = format!("all nodes:  floe node list{}", connection.here());
+    let next = format!("list the nodes:  floe node list{}", connection.here());
     Err(CommandError::new(ExitStatus::NotFound, what).next(next))
 }
 
@@ -178,7 +184,8 @@ impl NodeRow {
     fn new(node: NodeState, kafka_addr: Option<String>) -> Self {
         Self {
             id: node.node.0,
-            state: state_of(&node),
+            state: state_of(&node, "silent"),
+            shown_state: state_of(&node, "unreachable"),
             alive: node.alive,
             silent_s: node.silent_ms / 1000,
             order: node.order,
@@ -206,7 +213,7 @@ impl NodeRow {
             .map(|ms| format!("{:+.1}s", ms as f64 / 1000.0));
         vec![
             self.id.to_string(),
-            self.state.clone(),
+            self.shown_state.clone(),
             text(&self.build),
             text(&disk),
             text(&clock),
@@ -219,7 +226,7 @@ impl NodeRow {
     }
 }
 
-fn state_of(node: &NodeState) -> String {
+fn state_of(node: &NodeState, unreachable: &str) -> String {
     let order = match (node.order, node.copies) {
         (NodeOrder::Stay, _) => None,
         (NodeOrder::Drain, 0) => Some("drained"),
@@ -228,7 +235,7 @@ fn state_of(node: &NodeState) -> String {
     };
     let silent = (!node.alive).then(|| {
         let silence = Duration::from_millis(node.silent_ms);
-        format!("silent for {}", HumanDuration(silence))
+        format!("{unreachable} for {}", HumanDuration(silence))
     });
     match (silent, order) {
         (None, None) => "ok".to_owned(),
@@ -261,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_node_says_what_becomes_of_it() {
-        let state = |order, copies, silent_ms| state_of(&node(order, copies, silent_ms));
+        let state = |order, copies, silent_ms| state_of(&node(order, copies, silent_ms), "silent");
         assert_eq!(state(NodeOrder::Stay, 3, 0), "ok");
         assert_eq!(state(NodeOrder::Drain, 3, 0), "draining");
         assert_eq!(state(NodeOrder::Drain, 0, 0), "drained");

@@ -1,4 +1,4 @@
-//! The records of stdin, as bytes, read on a thread of their own and handed over in bounded chunks.
+//! Reads the records of stdin on a separate thread, and passes them on in bounded chunks.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
@@ -9,27 +9,26 @@ use tokio::sync::mpsc;
 use crate::ui::escape::unescape;
 use crate::ui::failure::CommandError;
 
-/// Lines that wait at most, in chunks of what one read of stdin gave.
+/// The capacity of the queue, in chunks. A chunk holds the lines from one read of stdin.
 const CHUNKS_MAX: usize = 16;
-/// Lines of one chunk at most.
+/// The maximum number of lines in a chunk.
 const CHUNK_LINES_MAX: usize = 1024;
-/// Bytes of one chunk at most, but for its last line.
+/// The maximum size of a chunk, not counting its last line.
 const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 /// What ends a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum RecordEnd {
-    /// The end of a line of text: `\n`, or `\r\n` as Windows writes it. A byte order mark before the first
-    /// line is not part of it.
+    /// A line ending, `\n` or `\r\n`. A byte order mark before the first line is removed.
     Line,
-    /// These bytes, of which there is at least one. All others are the record's.
+    /// This non-empty byte sequence. All other bytes belong to the record.
     Bytes(Vec<u8>),
     /// The end of stdin.
     Input,
 }
 
 impl RecordEnd {
-    /// Reads it as people write it.
+    /// Parses the value of `--separator`, which may contain escapes.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let bytes = unescape(text)?;
         Ok(match bytes.is_empty() {
@@ -47,10 +46,10 @@ impl RecordEnd {
     }
 }
 
-/// Records in order, without what ends them. An error is the last item.
+/// The records in input order, without their separators. An error is always the last item.
 pub(super) type Lines = mpsc::Receiver<Result<Vec<Bytes>, CommandError>>;
 
-/// `line` and no other, instead of stdin.
+/// An input that consists of only `line`, used instead of stdin.
 pub(super) fn only(line: Bytes) -> Lines {
     let (sender, lines) = mpsc::channel(1);
     sender
@@ -59,7 +58,7 @@ pub(super) fn only(line: Bytes) -> Lines {
     lines
 }
 
-/// Starts reading. The thread ends with stdin or when the receiver is gone.
+/// Starts the reader thread, which exits at the end of stdin or when the receiver is dropped.
 pub(super) fn read_stdin(env: &Env, ending: RecordEnd, line_bytes_max: usize) -> Lines {
     let (sender, lines) = mpsc::channel(CHUNKS_MAX);
     let spawn = env.spawn.clone();
@@ -73,7 +72,7 @@ pub(super) fn read_stdin(env: &Env, ending: RecordEnd, line_bytes_max: usize) ->
                 }
             }
         });
-        // Only a runtime that shuts down refuses the work, and then nobody reads the lines.
+        // This fails only while the runtime shuts down, when the lines are no longer needed.
         drop(reading.await);
     }));
     lines
@@ -84,7 +83,7 @@ struct LineReader<R> {
     ending: RecordEnd,
     line_bytes_max: usize,
     lines_read: u64,
-    /// Found behind lines that go first.
+    /// An error that is reported after the lines that preceded it.
     fault: Option<CommandError>,
 }
 
@@ -99,7 +98,8 @@ impl<R: Read> LineReader<R> {
         }
     }
 
-    /// The next record; `None` at the end. What follows the last ending is a record, unless it is empty.
+    /// The next record, or `None` at the end of the input. Non-empty data after the last separator is a
+    /// record too.
     fn next_line(&mut self) -> Result<Option<Bytes>, CommandError> {
         let ending = self.ending.bytes();
         let mut line = Vec::new();
@@ -112,7 +112,7 @@ impl<R: Read> LineReader<R> {
             };
             let bytes =
                 read.map_err(|error| CommandError::failed(format!("cannot read stdin: {error}")))?;
-            // The last byte of an ending may also stand alone.
+            // The separator's last byte can also occur inside a record, so check for the whole separator.
             let goes_on = line.last() == ending.last() && !line.ends_with(ending);
             if bytes == 0 || !goes_on {
                 break;
@@ -140,7 +140,8 @@ impl<R: Read> LineReader<R> {
         }
     }
 
-    /// At least one line, and what is there without waiting; `None` at the end.
+    /// Waits for one line, and adds the lines that are already buffered. Returns `None` at the end of the
+    /// input.
     fn next_chunk(&mut self) -> Option<Result<Vec<Bytes>, CommandError>> {
         if let Some(fault) = self.fault.take() {
             return Some(Err(fault));
@@ -168,7 +169,7 @@ impl<R: Read> LineReader<R> {
         (!chunk.is_empty()).then_some(Ok(chunk))
     }
 
-    /// Whether a whole record is there already.
+    /// Whether a complete record is already buffered.
     fn has_another(&self) -> bool {
         let ending = self.ending.bytes();
         let mut places = self.input.buffer().windows(ending.len().max(1));
@@ -176,12 +177,12 @@ impl<R: Read> LineReader<R> {
     }
 }
 
-/// Takes the byte order mark away that some editors put before UTF-8. Other encodings are refused: each of
-/// their lines would be cut in the middle of a character.
+/// Removes a UTF-8 byte order mark. UTF-16 input is refused, because splitting it at newline bytes would cut
+/// characters in half.
 fn remove_mark(line: &mut Vec<u8>) -> Result<(), CommandError> {
     if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
         return Err(CommandError::usage("stdin is UTF-16, not UTF-8")
-            .at("if it is no text, say what ends a record:  --separator SEP")
+            .at("if the input is binary, specify the record separator:  --separator SEP")
             .next("convert it:  iconv -f UTF-16 -t UTF-8 FILE | floe produce TOPIC"));
     }
     if line.starts_with(b"\xef\xbb\xbf") {

@@ -1,27 +1,27 @@
-//! How `floe produce` makes a record of a line.
+//! Builds a record from a line of text input and the options of `floe produce`.
 
 use bytes::Bytes;
 use floe_client::{Header, PartitionIndex, Record};
 
 use crate::ui::escape::unescape;
 
-/// What a record has besides its line.
+/// The options that apply to every record.
 #[derive(Debug, Default)]
 pub(super) struct Template {
     /// Of every record.
     pub(super) key: Option<Bytes>,
-    /// Stands in each line between key and value.
+    /// The separator between key and value in each line.
     pub(super) key_separator: Option<Separator>,
-    /// The line is a key, and there is no value.
+    /// Whether each line is the key of a record with a null value.
     pub(super) is_tombstone: bool,
     /// Of every record.
     pub(super) headers: Vec<Header>,
-    /// Where every record goes, whatever its key.
+    /// The partition of every record, regardless of its key.
     pub(super) partition: Option<PartitionIndex>,
 }
 
 impl Template {
-    /// The record of `line`; `None` when its separator is not there.
+    /// Builds the record for `line`. Returns `None` if the line lacks the key separator.
     pub(super) fn record(&self, line: Bytes) -> Option<Record> {
         let (key, value) = match &self.key_separator {
             Some(separator) => {
@@ -46,7 +46,7 @@ impl Template {
 pub(super) struct Separator(Vec<u8>);
 
 impl Separator {
-    /// Reads it as people write it.
+    /// Parses the value of `--key-separator`, which may contain escapes.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         match unescape(text)? {
             empty if empty.is_empty() => Err("must not be empty".to_owned()),
@@ -54,7 +54,7 @@ impl Separator {
         }
     }
 
-    /// Key and value of `line`; `None` when the separator is not there.
+    /// Splits `line` into key and value. Returns `None` if it lacks the separator.
     fn split(&self, line: &Bytes) -> Option<(Bytes, Bytes)> {
         let width = self.0.len();
         let place = line.windows(width).position(|window| window == self.0)?;

@@ -1,4 +1,4 @@
-//! `floe access`: whether logins are needed and rules hold.
+//! `floe access`: shows and controls whether the cluster requires authentication and enforces ACLs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead as _, IsTerminal as _};
@@ -24,15 +24,16 @@ const CONNECT: &str = "Connect";
 /// Subcommands of `floe access`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessCommand {
-    /// How far the cluster has come, and who would be refused if it were closed
+    /// Show whether authentication is required, and which requests would be denied if it were
     Status(StatusArgs),
-    /// Serve only users who log in, and hold them to the rules
+    /// Require authentication and enforce ACLs
     ///
-    /// Shows who will be cut off, and asks. Log in as a superuser. `floe access open` takes it back.
+    /// The command lists the clients that will be denied, and asks for confirmation. It must be run as a
+    /// superuser. `floe access open` reverts the change.
     Close(CloseArgs),
-    /// Refuse nobody any more; users and rules stay
+    /// Stop requiring authentication and enforcing ACLs; users and ACLs are kept
     Open(OpenArgs),
-    /// Say what counts where there is no rule
+    /// Set the default permission for resources that have no ACL
     Set(SetArgs),
 }
 
@@ -48,7 +49,7 @@ pub(crate) struct StatusArgs {
 /// Arguments of `floe access close`.
 #[derive(Args, Debug)]
 pub(crate) struct CloseArgs {
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -65,23 +66,23 @@ pub(crate) struct OpenArgs {
 /// Arguments of `floe access set`.
 #[derive(Args, Debug)]
 pub(crate) struct SetArgs {
-    /// Whether every user may do everything with topics, groups and the cluster that no rule is about
-    #[arg(long, value_enum, value_name = "WHAT")]
+    /// Whether authenticated users may access a resource that no ACL matches
+    #[arg(long, value_enum, value_name = "PERMISSION")]
     without_rules: WithoutRules,
     #[command(flatten)]
     connect: ConnectArgs,
 }
 
-/// What counts where no rule is about something.
+/// The default permission for a resource that no ACL matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum WithoutRules {
-    /// Every user may
+    /// Allow all authenticated users
     Allow,
-    /// Only superusers may
+    /// Allow only superusers
     Deny,
 }
 
-/// Who may do what, at a glance.
+/// The output of `floe access status`.
 #[derive(Serialize)]
 struct AccessDocument {
     state: &'static str,
@@ -90,7 +91,7 @@ struct AccessDocument {
     without_rules: &'static str,
     /// Nodes that accept any connection to their peer port as a node.
     unguarded_nodes: Vec<u32>,
-    /// What a closed cluster would have refused.
+    /// The requests that would have been denied if ACLs were enforced.
     would_refuse: Vec<RefusalRow>,
     /// Nodes that did not tell.
     silent_nodes: Vec<u32>,
@@ -146,7 +147,7 @@ async fn close(args: CloseArgs) -> Result<(), CommandError> {
     let document = ask(&connection).await?;
     let here = connection.here();
     if document.state == "closed" {
-        say("the cluster is closed already");
+        say("the cluster is already closed");
         return Ok(());
     }
     if args.yes {
@@ -164,30 +165,33 @@ async fn close(args: CloseArgs) -> Result<(), CommandError> {
                 ..
             } = row;
             say(format_args!(
-                "will be refused: {who}, {operation} on {resource} ({count} times so far)"
+                "will be denied: {who}, {operation} on {resource} ({count} times so far)"
             ));
         }
         if !io::stdin().is_terminal() {
             return Err(CommandError::usage(
-                "closing a cluster wants an answer, and nobody can give one here",
+                "closing the cluster needs confirmation, but stdin is not a terminal",
             )
             .next(format!("floe access close --yes{here}")));
         }
-        draw("close the cluster? [y/N] ");
+        draw("require authentication and enforce ACLs? [y/N] ");
         let mut answer = String::new();
         let read = io::stdin().lock().read_line(&mut answer);
         if read.is_err() || !matches!(answer.trim(), "y" | "Y" | "yes") {
-            return Err(CommandError::failed("the cluster was left as it is"));
+            return Err(CommandError::failed(
+                "cancelled; the cluster was not changed",
+            ));
         }
     }
     change(&connection, vec![AccessEdit::SetClosed { is_closed: true }]).await?;
     say(format_args!(
-        "the cluster is closed; take it back:  floe access open{here}"
+        "the cluster is closed: it requires authentication and enforces ACLs. To revert:  floe \
+         access open{here}"
     ));
     Ok(())
 }
 
-/// Asks every live node, since each knows only what it let through itself.
+/// Queries every reachable node, because each node records only the requests that it served itself.
 async fn ask(connection: &Connection) -> Result<AccessDocument, CommandError> {
     let admin = connection.admin();
     let question = AccessQuestion::default();
@@ -260,12 +264,17 @@ impl AccessDocument {
             nodes.join(", ")
         };
         let mut lines = vec![match self.state {
-            "open" => "open: everybody may do everything. Make the first superuser on the machine of a node:  floe user create NAME --superuser --local DATA_DIR".to_owned(),
+            "open" => "open: every client has full access. Create the first superuser on a node's \
+             machine:  floe user create NAME --superuser --local DATA_DIR"
+                .to_owned(),
             "prepared" => {
-                format!("prepared: nothing is refused yet; close it:  floe access close{here}")
+                format!(
+                    "prepared: clients can authenticate, but anonymous clients are still accepted \
+                 and ACLs are not enforced. To enforce them:  floe access close{here}"
+                )
             }
             _ => format!(
-                "closed: only users are served, as far as rules allow:  floe acl list{here}"
+                "closed: clients must authenticate, and ACLs are enforced:  floe acl list{here}"
             ),
         }];
         if !self.superusers.is_empty() {
@@ -275,20 +284,23 @@ impl AccessDocument {
                 self.users
             ));
             lines.push(match self.without_rules {
-                "allow" => "where there is no rule every user may do everything".to_owned(),
-                _ => "where there is no rule only superusers may do anything".to_owned(),
+                "allow" => {
+                    "resources without an ACL are accessible to every authenticated user".to_owned()
+                }
+                _ => "resources without an ACL are accessible only to superusers".to_owned(),
             });
         }
         if !self.unguarded_nodes.is_empty() {
             lines.push(format!(
-                "whoever reaches the port for nodes of node {} passes for a node; before the cluster can be closed it needs tls.cert, tls.key and tls.ca, or tls.peer = 'off'",
+                "the peer port of node {} does not authenticate other nodes; before you close \
+                 the cluster, set tls.cert, tls.key and tls.ca, or tls.peer = 'off'",
                 numbers(&self.unguarded_nodes)
             ));
         }
         lines.extend(self.plaintext_warning());
         if !self.silent_nodes.is_empty() {
             lines.push(format!(
-                "node {} did not tell what it let through",
+                "node {} did not report which requests would be denied",
                 numbers(&self.silent_nodes)
             ));
         }
@@ -312,7 +324,7 @@ impl AccessDocument {
         if self.would_refuse.is_empty() {
             return Ok(());
         }
-        out.line("what a closed cluster would have refused:")?;
+        out.line("requests that would have been denied if the cluster were closed:")?;
         let cells = self.would_refuse.iter().map(|row| {
             vec![
                 row.who.clone(),
@@ -322,6 +334,9 @@ impl AccessDocument {
                 row.last.clone().unwrap_or_else(|| "-".to_owned()),
             ]
         });
-        out.table(&["WHO", "OPERATION", "ON", "TIMES", "LAST"], cells)
+        out.table(
+            &["PRINCIPAL", "OPERATION", "RESOURCE", "COUNT", "LAST"],
+            cells,
+        )
     }
 }

@@ -1,4 +1,4 @@
-//! `floe acl`: rules, with the words of Kafka's.
+//! `floe acl`: adds, removes and lists ACLs, using Kafka's names for operations and resources.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -20,19 +20,19 @@ use crate::ui::stderr::say;
 /// Subcommands of `floe acl`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
-    /// Add rules
+    /// Add ACLs
     ///
-    /// A user may do what some rule allows and none denies; superusers may do everything. Rules count once the
-    /// cluster is closed.
+    /// An operation is permitted if an ACL allows it and no ACL denies it. Superusers bypass ACLs. ACLs are
+    /// enforced only after `floe access close`.
     #[command(
         after_help = "Examples:\n  floe acl add --allow billing --producer --topic invoices\n  \
                             floe acl add --allow reports --consumer --topic-prefix orders. --group reports"
     )]
     Add(RuleArgs),
-    /// Remove rules, named as they were added
+    /// Remove ACLs; pass the same options that added them
     #[command(visible_alias = "rm")]
     Remove(RuleArgs),
-    /// All rules, or those about a user or a resource
+    /// List all ACLs, or those that apply to a user, topic or group
     #[command(visible_alias = "ls")]
     List(ListArgs),
 }
@@ -44,41 +44,41 @@ pub(crate) enum AclCommand {
 #[command(group = ArgGroup::new("resources").required(true).multiple(true)
     .args(["topic", "topic_prefix", "group", "group_prefix", "cluster", "transactional_id"]))]
 pub(crate) struct RuleArgs {
-    /// Allow it to this user; '*' is every user; can be repeated
+    /// Allow the operations for this user; '*' matches all users; can be repeated
     #[arg(long, value_name = "USER")]
     allow: Vec<String>,
-    /// Deny it to this user, whatever other rules allow; '*' is every user; can be repeated
+    /// Deny the operations to this user, overriding any allow; '*' matches all users; can be repeated
     #[arg(long, value_name = "USER")]
     deny: Vec<String>,
-    /// What: all, read, write, create, delete, alter, describe, cluster-action, describe-configs,
-    /// alter-configs, idempotent-write; with commas
-    #[arg(long, value_delimiter = ',', value_name = "WHAT,...")]
+    /// Comma-separated operations: all, read, write, create, delete, alter, describe, cluster-action,
+    /// describe-configs, alter-configs, idempotent-write
+    #[arg(long, value_delimiter = ',', value_name = "OPERATION,...")]
     operation: Vec<String>,
-    /// What writing into topics takes
+    /// The operations that a producer needs: write, describe and create on the topics
     #[arg(long)]
     producer: bool,
-    /// What reading topics in groups takes
+    /// The operations that a consumer needs: read and describe on the topics, and read on the groups
     #[arg(long)]
     consumer: bool,
-    /// With this topic; '*' is every topic; can be repeated
+    /// Apply to this topic; '*' matches all topics; can be repeated
     #[arg(long, value_name = "NAME")]
     topic: Vec<String>,
-    /// With topics whose names begin so; can be repeated
+    /// Apply to topics with this name prefix; can be repeated
     #[arg(long, value_name = "PREFIX")]
     topic_prefix: Vec<String>,
-    /// With this consumer group; '*' is every group; can be repeated
+    /// Apply to this consumer group; '*' matches all groups; can be repeated
     #[arg(long, value_name = "NAME")]
     group: Vec<String>,
-    /// With groups whose names begin so; can be repeated
+    /// Apply to consumer groups with this name prefix; can be repeated
     #[arg(long, value_name = "PREFIX")]
     group_prefix: Vec<String>,
-    /// With the cluster as a whole
+    /// Apply to the cluster resource
     #[arg(long)]
     cluster: bool,
-    /// With this transactional id; '*' is every one; can be repeated
+    /// Apply to this transactional id; '*' matches all ids; can be repeated
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
-    /// Only for connections from this IP address
+    /// Apply only to connections from this IP address
     #[arg(long, value_name = "IP")]
     from: Option<IpAddr>,
     #[command(flatten)]
@@ -88,13 +88,13 @@ pub(crate) struct RuleArgs {
 /// Arguments of `floe acl list`.
 #[derive(Args, Debug)]
 pub(crate) struct ListArgs {
-    /// Only rules that count for this user
+    /// List only ACLs that apply to this user
     #[arg(long, value_name = "USER")]
     of: Option<String>,
-    /// Only rules that count for this topic
+    /// List only ACLs that apply to this topic
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
-    /// Only rules that count for this consumer group
+    /// List only ACLs that apply to this consumer group
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
     #[command(flatten)]
@@ -142,16 +142,17 @@ async fn edit(args: RuleArgs, edit: fn(Rule) -> AccessEdit) -> Result<(), Comman
                 name,
                 ..
             } = RuleRow::new(unknown);
-            let what =
-                format!("no rule says: {permission} {user} {operation} on {resource} {name}");
-            return Err(CommandError::new(ExitStatus::NotFound, what)
-                .next(format!("all rules:  floe acl list{}", connection.here())));
+            let what = format!("no such ACL: {permission} {user} {operation} on {resource} {name}");
+            return Err(CommandError::new(ExitStatus::NotFound, what).next(format!(
+                "list the ACLs:  floe acl list{}",
+                connection.here()
+            )));
         }
     }
     let count = rules.len();
     change(&connection, rules.into_iter().map(edit).collect()).await?;
     let plural = if count == 1 { "" } else { "s" };
-    say(format_args!("{count} rule{plural} changed"));
+    say(format_args!("{count} ACL{plural} changed"));
     Ok(())
 }
 
@@ -161,7 +162,7 @@ fn check_wildcards(rules: &[Rule]) -> Result<(), CommandError> {
     for rule in rules {
         rule.check_wildcard().map_err(|error| {
             CommandError::usage(error.to_string())
-                .next("all topics:  --topic '*',  or those with a prefix:  --topic-prefix orders")
+                .next("match all topics:  --topic '*',  or match a prefix:  --topic-prefix orders")
         })?;
         if let NamePattern::Exactly(name) | NamePattern::Prefix(name) = &rule.name
             && name.contains('*')
@@ -186,7 +187,7 @@ impl RuleArgs {
         };
         let mut rules = Vec::new();
         for user in users {
-            // As rules are written elsewhere.
+            // Accept Kafka's principal syntax too.
             let user = match user.strip_prefix("User:").unwrap_or(user) {
                 "*" => None,
                 name => Some(user_name(name)?),
@@ -216,7 +217,7 @@ impl RuleArgs {
         let mut subjects = Vec::new();
         for (kind, name) in self.resources() {
             let mut wanted = operations.clone();
-            // Names of Kafka's own shortcuts, and what they mean there.
+            // These shortcuts expand to the same operations as in Kafka's ACL tool.
             match kind {
                 ResourceKind::Topic if self.producer => {
                     wanted.extend([Some(Write), Some(Describe), Some(Create)]);
@@ -239,11 +240,13 @@ impl RuleArgs {
         }
         let has = |wanted| subjects.iter().any(|(kind, _, _)| *kind == wanted);
         if self.consumer && !(has(ResourceKind::Topic) && has(ResourceKind::Group)) {
-            return Err(CommandError::usage("who reads needs a topic and a group")
-                .next("floe acl add --allow USER --consumer --topic NAME --group NAME"));
+            return Err(
+                CommandError::usage("--consumer requires both a topic and a group")
+                    .next("floe acl add --allow USER --consumer --topic NAME --group NAME"),
+            );
         }
         match subjects.is_empty() {
-            true => Err(CommandError::usage("a producer writes into topics")
+            true => Err(CommandError::usage("--producer requires a topic")
                 .next("floe acl add --allow USER --producer --topic NAME")),
             false => Ok(subjects),
         }
@@ -284,7 +287,7 @@ impl RuleArgs {
     }
 }
 
-/// An operation by Kafka's name, however it is written; `None` is all of them.
+/// Parses a Kafka operation name, ignoring case, hyphens and underscores. `None` means all operations.
 fn operation_of(word: &str) -> Result<Option<Operation>, CommandError> {
     let plain = |text: &str| text.replace(['-', '_'], "").to_lowercase();
     if plain(word) == "all" {
@@ -294,12 +297,12 @@ fn operation_of(word: &str) -> Result<Option<Operation>, CommandError> {
         .into_iter()
         .find(|one| plain(one.name()) == plain(word));
     found.map(Some).ok_or_else(|| {
-        CommandError::usage(format!("'{word}' is nothing that a rule can allow"))
-            .next("what is:  floe acl add --help")
+        CommandError::usage(format!("unknown ACL operation '{word}'"))
+            .next("see the operations:  floe acl add --help")
     })
 }
 
-/// The flag of `floe acl add` for a resource as a refusal names it.
+/// Converts a resource from a denial message into the matching flag of `floe acl add`.
 pub(crate) fn flag_of(resource: &str) -> String {
     let name = resource
         .split_once('\'')
@@ -343,10 +346,17 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
     let rows: Vec<_> = rules.iter().map(RuleRow::new).collect();
     if rows.is_empty() {
         say(format_args!(
-            "no such rules; add some:  floe acl add --help"
+            "no ACLs found; to add one:  floe acl add --help"
         ));
     }
-    let header = ["USER", "RULE", "OPERATION", "ON", "NAME", "FROM"];
+    let header = [
+        "USER",
+        "PERMISSION",
+        "OPERATION",
+        "RESOURCE",
+        "NAME",
+        "HOST",
+    ];
     Stdout::new().rows(args.output.output, &rows, &header, |row| {
         let name = match row.pattern {
             "prefixed" => format!("{}...", row.name),

@@ -1,7 +1,7 @@
-//! `floe cert`: an authority, and the certificates that it signs for nodes and clients.
+//! `floe cert`: creates a certificate authority (CA), and issues certificates for nodes and clients.
 //!
-//! All files are in one directory. A certificate is renewed by the command that made it; nodes take the new
-//! one up while they run.
+//! All files are in one directory. Running a command again renews its certificate, and nodes reload renewed
+//! files without a restart.
 
 use std::fs;
 use std::io;
@@ -20,28 +20,29 @@ use crate::ui::program::quoted;
 use crate::ui::stderr::say;
 use crate::whole_file::replace;
 
-/// Names by which a node is reached from its own machine.
+/// The host names under which a node is reachable from its own machine.
 const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Subcommands of `floe cert`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertCommand {
-    /// Make the authority that signs all others, once for a cluster
+    /// Create the cluster's certificate authority (CA)
     ///
-    /// Whoever has its key, ca.key, can pass for any node: keep it off the nodes.
+    /// Anyone who has the CA's key, ca.key, can impersonate any node. Do not store it on the nodes.
     Ca(CaArgs),
-    /// Make or renew the certificate of a node, and print the settings for its file
+    /// Issue or renew a node certificate, and print the matching TLS settings
     Node(NodeArgs),
-    /// Make or renew the certificate of a client
+    /// Issue or renew a client certificate
     ///
-    /// Clients need none. A node that has tls.ca refuses one that is wrong.
+    /// Client certificates are optional. A node that has tls.ca rejects a client whose certificate is
+    /// invalid.
     Client(ClientArgs),
 }
 
 /// Where the files are.
 #[derive(Args, Debug)]
 struct Place {
-    /// The directory with the authority, where new files are put
+    /// Directory that holds the CA and receives the new files
     #[arg(long, default_value = "floe-certs", value_name = "DIR")]
     dir: PathBuf,
 }
@@ -49,10 +50,10 @@ struct Place {
 /// Arguments of `floe cert ca`.
 #[derive(Args, Debug)]
 pub(crate) struct CaArgs {
-    /// Name of the authority
+    /// Name of the CA
     #[arg(long, default_value = "Floe", value_name = "NAME")]
     name: String,
-    /// For how long it is good
+    /// Validity period in days
     #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
     days: u32,
     #[command(flatten)]
@@ -62,7 +63,7 @@ pub(crate) struct CaArgs {
 /// Arguments of `floe cert node`.
 #[derive(Args, Debug)]
 pub(crate) struct NodeArgs {
-    /// The node's configuration file, which tells its number, cluster and hosts
+    /// The node's configuration file, which provides the node id, the cluster name and the host names
     #[arg(
         short = 'c',
         long,
@@ -71,16 +72,17 @@ pub(crate) struct NodeArgs {
         value_name = "FILE"
     )]
     config: Option<PathBuf>,
-    /// Number of the node, or of several that share the certificate [default: node.id of the file]
+    /// ID of the node, or of several nodes that share the certificate [default: node.id from the file]
     #[arg(long, value_delimiter = ',', value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(i32::MAX)))]
     id: Vec<u32>,
-    /// Name of the cluster [default: cluster.name of the file]
+    /// Name of the cluster [default: cluster.name from the file]
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Names and addresses where clients reach it, besides those in the file and localhost
+    /// Additional host names and IP addresses of the node; those in the file and localhost are always
+    /// included
     #[arg(long, value_delimiter = ',', value_name = "HOST")]
     host: Vec<String>,
-    /// For how long it is good
+    /// Validity period in days
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
     days: u32,
     #[command(flatten)]
@@ -92,7 +94,7 @@ pub(crate) struct NodeArgs {
 pub(crate) struct ClientArgs {
     /// Name of the client: letters, digits, '.', '_' and '-'
     name: String,
-    /// For how long it is good
+    /// Validity period in days
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
     days: u32,
     #[command(flatten)]
@@ -114,15 +116,18 @@ fn make_authority(args: &CaArgs) -> Result<(), CommandError> {
         .iter()
         .any(|name| dir.join(name).exists())
     {
-        let what = format!("there is an authority in {} already", dir.display());
+        let what = format!("a CA already exists in {}", dir.display());
         return Err(CommandError::failed(what)
-            .at("with another, what this one has signed would be worth nothing")
-            .next(format!("use it:  floe cert node{}", args.place.flag())));
+            .at("replacing it would invalidate all certificates that it has issued")
+            .next(format!(
+                "issue a certificate with it:  floe cert node{}",
+                args.place.flag()
+            )));
     }
     let issued = Authority::make(&args.name, validity(args.days)?).map_err(|e| refused(&e))?;
     write_pair(dir, "ca", &issued)?;
     say(format_args!(
-        "next, for each node:  floe cert node --config FILE{}",
+        "next, issue a certificate for each node:  floe cert node --config FILE{}",
         args.place.flag()
     ));
     Ok(())
@@ -149,7 +154,7 @@ fn sign_node(args: &NodeArgs) -> Result<(), CommandError> {
     write_pair(dir, &name, &issued.map_err(|e| refused(&e))?)?;
     let (numbers, hosts) = (numbers.join(", "), hosts.join(", "));
     say(format_args!(
-        "for node {numbers} of cluster '{cluster}', reached at {hosts}"
+        "the certificate is for node {numbers} of cluster '{cluster}', with the hosts {hosts}"
     ));
     let path = |file: &str| -> Result<String, CommandError> {
         let path = std::path::absolute(dir.join(file));
@@ -167,9 +172,9 @@ fn sign_node(args: &NodeArgs) -> Result<(), CommandError> {
 fn sign_client(args: &ClientArgs) -> Result<(), CommandError> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if args.name.is_empty() || !args.name.chars().all(is_plain) {
-        let what = format!("'{}' is no name for a client", args.name);
+        let what = format!("'{}' is not a valid client name", args.name);
         return Err(CommandError::usage(what)
-            .at("letters, digits, '.', '_' and '-' are")
+            .at("a name may contain only letters, digits, '.', '_' and '-'")
             .next("floe cert client NAME"));
     }
     let issued = authority(&args.place)?.sign_client(&args.name, validity(args.days)?);
@@ -186,7 +191,7 @@ impl Place {
     }
 }
 
-/// Where clients are told to connect, and what was named.
+/// The hosts for a node certificate: those from `--host`, the advertised ones, and the local ones.
 fn hosts(settings: &Settings, named: &[String]) -> Vec<String> {
     let told = [
         [&keys::KAFKA_ADVERTISED, &keys::KAFKA],
@@ -223,8 +228,8 @@ fn authority(place: &Place) -> Result<Authority, CommandError> {
             };
             let what = format!("cannot read {}: {error}", path.display());
             CommandError::new(status, what)
-                .at("an authority signs the certificates of nodes and clients")
-                .next(format!("make one:  floe cert ca{}", place.flag()))
+                .at("a CA is needed to issue node and client certificates")
+                .next(format!("create one:  floe cert ca{}", place.flag()))
         })
     };
     let (certificate, key) = (read("ca.pem")?, read("ca.key")?);
@@ -233,17 +238,17 @@ fn authority(place: &Place) -> Result<Authority, CommandError> {
             "ca.pem and ca.key in {}: {error}",
             place.dir.display()
         ))
-        .next("name the directory of the authority:  --dir DIR")
+        .next("specify the CA's directory:  --dir DIR")
     })
 }
 
 fn refused(error: &IssueError) -> CommandError {
-    CommandError::usage(error.to_string()).next("see what is needed:  floe cert --help")
+    CommandError::usage(error.to_string()).next("see the options:  floe cert --help")
 }
 
 fn write_pair(dir: &Path, name: &str, issued: &IssuedCertificate) -> Result<(), CommandError> {
     fs::create_dir_all(dir).map_err(|error| cannot_write(dir, &error))?;
-    // A node that looks between the two finds a pair that does not fit, and looks again.
+    // A node that reloads between the two writes sees a mismatched pair, and retries later.
     for (end, bytes, mode) in [
         ("key", issued.key.as_bytes(), 0o600),
         ("pem", issued.certificate.as_bytes(), 0o644),
@@ -254,7 +259,7 @@ fn write_pair(dir: &Path, name: &str, issued: &IssuedCertificate) -> Result<(), 
     let pair = dir.join(name);
     let (pair, ends_on) = (pair.display(), &issued.ends_on);
     say(format_args!(
-        "made {pair}.pem and {pair}.key, good until {ends_on}"
+        "wrote {pair}.pem and {pair}.key, valid until {ends_on}"
     ));
     Ok(())
 }

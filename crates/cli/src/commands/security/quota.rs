@@ -1,4 +1,4 @@
-//! `floe quota`: how much clients may take of each node. Names and levels are Kafka's.
+//! `floe quota`: manages per-node client quotas, with Kafka's quota names and precedence.
 
 use std::net::IpAddr;
 
@@ -18,17 +18,18 @@ use crate::ui::stderr::say;
 /// Subcommands of `floe quota`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// Limit clients
-    #[command(after_help = "Quotas, each for one node:\n  \
-        producer_byte_rate        bytes a second that are written\n  \
-        consumer_byte_rate        bytes a second that are read\n  \
-        request_percentage        time on a processor, in percent of one\n  \
-        connection_creation_rate  new connections a second, for addresses only")]
+    /// Set quotas for a user, client id or IP address
+    #[command(
+        after_help = "Quotas, each enforced per node:\n  producer_byte_rate        bytes produced per second\n  \
+     consumer_byte_rate        bytes consumed per second\n  request_percentage        CPU time, \
+     in percent of one core\n  connection_creation_rate  new connections per second; for IP \
+     addresses only"
+    )]
     Set(SetArgs),
-    /// Take limits away
+    /// Remove quotas
     #[command(visible_alias = "rm")]
     Remove(RemoveArgs),
-    /// All quotas
+    /// List quotas
     #[command(visible_alias = "ls")]
     List(ListArgs),
 }
@@ -37,13 +38,13 @@ pub(crate) enum QuotaCommand {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = true)]
 struct EntityArgs {
-    /// This user, or 'default' for every other
+    /// Apply to this user; 'default' applies to all users without their own quota
     #[arg(long, value_name = "USER")]
     for_user: Option<String>,
-    /// Clients that call themselves so, or 'default' for all others
+    /// Apply to clients with this client id; 'default' applies to all ids without their own quota
     #[arg(long, value_name = "ID")]
     for_client_id: Option<String>,
-    /// This IP address, or 'default' for every other
+    /// Apply to this IP address; 'default' applies to all addresses without their own quota
     #[arg(long, value_name = "IP", conflicts_with_all = ["for_user", "for_client_id"])]
     for_address: Option<String>,
 }
@@ -51,7 +52,7 @@ struct EntityArgs {
 /// Arguments of `floe quota set`.
 #[derive(Args, Debug)]
 pub(crate) struct SetArgs {
-    /// What, and how much of it
+    /// Quotas and their limits, such as producer_byte_rate=1048576
     #[arg(required = true, value_name = "QUOTA=NUMBER")]
     limits: Vec<String>,
     #[command(flatten)]
@@ -63,7 +64,7 @@ pub(crate) struct SetArgs {
 /// Arguments of `floe quota remove`.
 #[derive(Args, Debug)]
 pub(crate) struct RemoveArgs {
-    /// Which [default: all]
+    /// Quotas to remove [default: all]
     #[arg(value_name = "QUOTA")]
     quotas: Vec<String>,
     #[command(flatten)]
@@ -104,15 +105,17 @@ async fn set(args: SetArgs) -> Result<(), CommandError> {
     let edit = |pair: &String| {
         let (name, number) = pair.split_once('=').ok_or_else(|| {
             CommandError::usage(format!("'{pair}': expected QUOTA=NUMBER"))
-                .next("all quotas:  floe quota set --help")
+                .next("see the quotas:  floe quota set --help")
         })?;
         let rate = number
             .parse()
             .ok()
             .and_then(QuotaRate::new)
             .ok_or_else(|| {
-                CommandError::usage(format!("'{number}' is no limit: it is a number above 0"))
-                    .next("take a limit away:  floe quota remove --help")
+                CommandError::usage(format!(
+                    "invalid limit '{number}': expected a number above 0"
+                ))
+                .next("to remove a limit:  floe quota remove --help")
             })?;
         Ok(AccessEdit::SetQuota {
             entity: entity.clone(),
@@ -156,7 +159,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
     let report = report.map_err(|error| connection.explain(&error))?;
     let rows: Vec<_> = report.quotas.iter().map(QuotaRow::new).collect();
     if rows.is_empty() {
-        say("no quotas: clients take what they can. Set one:  floe quota set --help");
+        say("no quotas are set, so clients are not throttled. To set one:  floe quota set --help");
     }
     let header = ["USER", "CLIENT ID", "ADDRESS", "QUOTA", "LIMIT"];
     Stdout::new().rows(args.output.output, &rows, &header, |row| {
@@ -187,8 +190,8 @@ impl EntityArgs {
             Some("default") => Ok(QuotaEntity::Address(None)),
             Some(text) => {
                 let address: IpAddr = text.parse().map_err(|_| {
-                    CommandError::usage(format!("'{text}' is no IP address"))
-                        .next("for every other address:  --for-address default")
+                    CommandError::usage(format!("'{text}' is not an IP address"))
+                        .next("for all addresses without their own quota:  --for-address default")
                 })?;
                 Ok(QuotaEntity::Address(Some(address.to_canonical())))
             }
@@ -199,8 +202,8 @@ impl EntityArgs {
 fn key_of(name: &str) -> Result<QuotaKey, CommandError> {
     let found = QuotaKey::ALL.into_iter().find(|key| key.name() == name);
     found.ok_or_else(|| {
-        CommandError::usage(format!("there is no quota '{name}'"))
-            .next("all quotas:  floe quota set --help")
+        CommandError::usage(format!("unknown quota '{name}'"))
+            .next("see the quotas:  floe quota set --help")
     })
 }
 

@@ -1,4 +1,4 @@
-//! `floe user`: who can log in.
+//! `floe user`: manages the users that can authenticate.
 
 use clap::{Args, Subcommand};
 use floe_access::Secret;
@@ -22,23 +22,24 @@ use crate::ui::stderr::say;
 /// Subcommands of `floe user`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
-    /// Make a user, with a password that is printed once
+    /// Create a user; a generated password is printed only once
     ///
-    /// The first one is a superuser and made on the machine of a node: --superuser --local DATA_DIR.
+    /// The first user must be a superuser and be created on a node's machine: --superuser --local DATA_DIR.
     Create(CreateArgs),
-    /// Give a user a new password
+    /// Change a user's password
     ///
-    /// Users can change their own password. Existing connections stay open, so that it can be rolled out.
+    /// Users can change their own password. Existing connections stay open, so that the new password can be
+    /// rolled out.
     Passwd(PasswdArgs),
     /// Grant or revoke superuser status
     ///
     /// Pass --superuser or --no-superuser. For compatibility with existing scripts, passing neither
     /// revokes the status and prints a warning.
     Alter(AlterArgs),
-    /// Delete a user, end all of its sessions, and remove the ACLs that allow it something
+    /// Delete a user, end all of its sessions, and remove the ACLs that grant it access
     #[command(visible_alias = "rm")]
     Delete(DeleteArgs),
-    /// All users
+    /// List users
     #[command(visible_alias = "ls")]
     List(ListArgs),
 }
@@ -46,9 +47,9 @@ pub(crate) enum UserCommand {
 /// Arguments of `floe user create`.
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {
-    /// The name, with any characters
+    /// Name of the user; any characters are allowed
     name: String,
-    /// Let the user do everything
+    /// Make the user a superuser, who bypasses all ACLs
     #[arg(long)]
     superuser: bool,
     #[command(flatten)]
@@ -62,7 +63,7 @@ pub(crate) struct CreateArgs {
 /// Arguments of `floe user passwd`.
 #[derive(Args, Debug)]
 pub(crate) struct PasswdArgs {
-    /// The user
+    /// Name of the user
     name: String,
     #[command(flatten)]
     password: PasswordArgs,
@@ -75,7 +76,7 @@ pub(crate) struct PasswdArgs {
 /// Where a new password is from.
 #[derive(Args, Debug)]
 struct PasswordArgs {
-    /// File with the new password, or - for stdin [default: a random one, which is printed]
+    /// File that contains the new password, or - for stdin [default: generate a password and print it]
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<PathBuf>,
 }
@@ -83,7 +84,7 @@ struct PasswordArgs {
 /// Arguments of `floe user alter`.
 #[derive(Args, Debug)]
 pub(crate) struct AlterArgs {
-    /// The user
+    /// Name of the user
     name: String,
     /// Make the user a superuser, who bypasses all ACLs
     #[arg(long)]
@@ -98,9 +99,9 @@ pub(crate) struct AlterArgs {
 /// Arguments of `floe user delete`.
 #[derive(Args, Debug)]
 pub(crate) struct DeleteArgs {
-    /// The user
+    /// Name of the user
     name: String,
-    /// Succeed when there is no such user
+    /// Succeed if the user does not exist
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
@@ -120,7 +121,7 @@ pub(crate) struct ListArgs {
 struct MadeUser {
     user: String,
     superuser: bool,
-    /// Only where it was made up here.
+    /// Present only if this command generated the password.
     #[serde(skip_serializing_if = "Option::is_none")]
     password: Option<String>,
 }
@@ -151,8 +152,8 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
     if find(&before, &args.name).is_some() {
         let here = connection.here();
         return Err(
-            CommandError::failed(format!("user '{name}' exists already")).next(format!(
-                "give a new password:  floe user passwd {name}{here}"
+            CommandError::failed(format!("user '{name}' already exists")).next(format!(
+                "change the password:  floe user passwd {name}{here}"
             )),
         );
     }
@@ -166,7 +167,8 @@ async fn create(args: CreateArgs) -> Result<(), CommandError> {
     change(&connection, edits).await?;
     if before.phase == Phase::Open && args.superuser {
         say(format_args!(
-            "nothing is refused yet. Who would be refused in a closed cluster:  floe access status{}",
+            "authentication is not required yet. See which requests would be denied:  floe \
+             access status{}",
             connection.here()
         ));
     }
@@ -243,10 +245,11 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
     let rows: Vec<_> = report.users.iter().map(row).collect();
     if rows.is_empty() {
         say(
-            "no users: everybody may do everything. Make the first on the machine of a node:  floe user create NAME --superuser --local DATA_DIR",
+            "no users exist, and every client has full access. Create the first user on a node's \
+             machine:  floe user create NAME --superuser --local DATA_DIR",
         );
     }
-    let header = ["USER", "SUPERUSER", "LOGS IN BY"];
+    let header = ["USER", "SUPERUSER", "MECHANISMS"];
     Stdout::new().rows(args.output.output, &rows, &header, |row| {
         let superuser = if row.superuser { "yes" } else { "no" };
         vec![
@@ -258,7 +261,7 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
 }
 
 impl PasswordArgs {
-    /// The new password; as text where nobody knows it yet.
+    /// The new password, and its text to print if it was generated.
     fn get(&self) -> Result<(Secret, Option<String>), CommandError> {
         match &self.new_password_file {
             Some(file) => Ok((read_password(file)?, None)),
@@ -299,19 +302,20 @@ async fn password_edits(
     edits.await.map_err(|error| connection.explain(&error))
 }
 
-/// A name, before anything is sent.
+/// Validates a user name before any request is sent.
 pub(crate) fn user_name(name: &str) -> Result<UserName, CommandError> {
-    UserName::new(name)
-        .map_err(|fault| CommandError::usage(fault.to_string()).next("all users:  floe user list"))
+    UserName::new(name).map_err(|fault| {
+        CommandError::usage(fault.to_string()).next("list the users:  floe user list")
+    })
 }
 
-/// Users, and how far the cluster has come with them.
+/// Fetches all users and the cluster's access phase.
 async fn access(connection: &Connection) -> Result<AccessReport, CommandError> {
     let report = connection.admin().access(AccessQuestion::default()).await;
     report.map_err(|error| connection.explain(&error))
 }
 
-/// The same with only one user.
+/// Fetches one user and the cluster's access phase.
 async fn access_of(connection: &Connection, name: &UserName) -> Result<AccessReport, CommandError> {
     let report = connection.admin().access_of(name).await;
     report.map_err(|error| connection.explain(&error))
@@ -343,11 +347,14 @@ async fn existing_in(
     let names = all.users.iter().map(|user| user.name.as_str());
     Err(match nearest(name, names) {
         Some(meant) => missing.at(format!("did you mean '{meant}'?")),
-        None => missing.next(format!("all users:  floe user list{}", connection.here())),
+        None => missing.next(format!(
+            "list the users:  floe user list{}",
+            connection.here()
+        )),
     })
 }
 
-/// Makes changes, all or none.
+/// Applies the edits atomically.
 pub(crate) async fn change(
     connection: &Connection,
     edits: Vec<AccessEdit>,

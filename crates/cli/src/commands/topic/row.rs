@@ -5,7 +5,7 @@ use floe_console::documents::{PartitionRow, TopicDocument, TopicRow};
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 
-/// Names of the cells of a topic in a list.
+/// The column headings of the topic list.
 pub(super) const TOPIC_HEADER: [&str; 5] = [
     "TOPIC",
     "PARTITIONS",
@@ -25,14 +25,14 @@ pub(super) fn topic_cells(row: &TopicRow) -> Vec<String> {
     ]
 }
 
-/// Names of the cells of a partition.
+/// The column headings of a partition table.
 pub(crate) const PARTITION_HEADER: [&str; 8] = [
     "TOPIC",
     "PARTITION",
     "LEADER",
     "EPOCH",
     "REPLICAS",
-    "ALIVE",
+    "IN SYNC",
     "START",
     "END",
 ];

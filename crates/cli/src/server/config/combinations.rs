@@ -1,4 +1,4 @@
-//! Refuses settings that are valid one by one and cannot work together.
+//! Refuses combinations of settings that are valid individually but cannot work together.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -9,7 +9,7 @@ use super::layers::Source;
 use super::value::{has_placeholder, show_ms, split_address};
 use crate::ui::failure::CommandError;
 
-/// Each listener, and what others are told of it.
+/// Each listen address with its advertised address.
 const LISTENERS: [(&Key, &Key); 4] = [
     (&keys::CLIENT, &keys::CLIENT_ADVERTISED),
     (&keys::PEER, &keys::PEER_ADVERTISED),
@@ -17,7 +17,7 @@ const LISTENERS: [(&Key, &Key); 4] = [
     (&keys::HTTP, &keys::HTTP_ADVERTISED),
 ];
 
-/// Signs of life, and the silence that ends a life. One sign may be late or lost.
+/// Each heartbeat interval with its timeout. The timeout must allow for one late or lost heartbeat.
 const SILENCES: [(&Key, &Key); 3] = [
     (&keys::BEAT_INTERVAL, &keys::SUSPECT_AFTER),
     (&keys::BEAT_INTERVAL, &keys::FENCE_AFTER),
@@ -39,32 +39,35 @@ pub(super) fn check(settings: &Settings) -> Result<(), CommandError> {
     refuse_list_or_placeholder(settings)
 }
 
-/// A wildcard means "here": nobody else could connect to it.
+/// Refuses to advertise a wildcard address, because clients cannot connect to it.
 fn refuse_wildcard(settings: &Settings, listen: &Key, told: &Key) -> Result<(), CommandError> {
     let (addr, advertised) = (settings.text(listen), settings.text(told));
     for (key, addr) in [(listen, addr), (told, advertised)] {
         let must_be_real = key == told || advertised.is_empty();
         if must_be_real && split_address(addr).is_some_and(|(host, _)| is_wildcard(host)) {
             let what = format!(
-                "{} = '{addr}' is a wildcard that nobody can connect to",
+                "{} = '{addr}' is a wildcard address, which cannot be advertised",
                 key.path
             );
             return Err(CommandError::usage(what)
-                .at(format!("others need a real address in {}", told.path))
+                .at(format!(
+                    "set {} to an address that clients and nodes can reach",
+                    told.path
+                ))
                 .next(settings.args.serve_with(told.path, "HOST:PORT")));
         }
     }
     Ok(())
 }
 
-/// Port 0 lets the system choose where to listen. Nobody can connect to it.
+/// Refuses to advertise port 0. It is only meaningful for a listener, where the system assigns a port.
 fn refuse_no_port(settings: &Settings, told: &Key) -> Result<(), CommandError> {
     let setting = settings.setting(told);
     if !matches!(split_address(&setting.text), Some((_, 0))) {
         return Ok(());
     }
     let what = format!(
-        "{} = '{}' has port 0, which nobody can connect to",
+        "{} = '{}' has port 0, which cannot be advertised",
         told.path, setting.text
     );
     Err(CommandError::usage(what)
@@ -74,7 +77,7 @@ fn refuse_no_port(settings: &Settings, told: &Key) -> Result<(), CommandError> {
 
 fn is_wildcard(host: &str) -> bool {
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    // The system reads `0`, `0x0` and `000.0.0.0` as addresses, too.
+    // The resolver also accepts `0`, `0x0` and `000.0.0.0` as the wildcard address.
     let is_zero = |part: &str| part.starts_with('0') && part.trim_matches(['0', 'x']).is_empty();
     let is_unspecified = |ip: IpAddr| ip.to_canonical().is_unspecified();
     host == "*" || host.split('.').all(is_zero) || host.parse().is_ok_and(is_unspecified)
@@ -96,7 +99,7 @@ fn refuse_shared_ports(settings: &Settings) -> Result<(), CommandError> {
         if let Some((other, ..)) = other {
             let setting = settings.setting(key);
             let what = format!(
-                "{} = '{}' has the port of {}",
+                "{} = '{}' uses the same port as {}",
                 key.path, setting.text, other.path
             );
             return Err(CommandError::usage(what)
@@ -123,7 +126,7 @@ fn refuse_short_silences(settings: &Settings) -> Result<(), CommandError> {
             let least = show_ms(least_ms);
             return Err(CommandError::usage(what)
                 .at(format!(
-                    "set by {}; valid is twice the interval or more: {least}",
+                    "set by {}; it must be at least twice the interval: {least}",
                     setting.source
                 ))
                 .next(settings.args.serve_with(silence.path, &least)));
@@ -132,7 +135,7 @@ fn refuse_short_silences(settings: &Settings) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// Bounds that no session timeout meets.
+/// Refuses a minimum session timeout that exceeds the maximum.
 fn refuse_no_session(settings: &Settings) -> Result<(), CommandError> {
     let (min, max) = (&keys::SESSION_TIMEOUT_MIN, &keys::SESSION_TIMEOUT_MAX);
     if settings.number(min) <= settings.number(max) {
@@ -176,27 +179,27 @@ fn refuse_unnamed_data_dir(settings: &Settings) -> Result<(), CommandError> {
     let names_cluster = [&keys::CLUSTER_SEEDS, &keys::CLUSTER_NAME]
         .into_iter()
         .find(|key| is_set(key) && !settings.setting(key).text.is_empty());
-    // A node id in the file implies a cluster. An id from a flag or the environment says nothing of a truncated file.
+    // A node id in the file implies a cluster. An id from a flag or the environment is no sign of truncation.
     let is_numbered = matches!(settings.setting(&keys::NODE_ID).source, Source::File(..));
     let names_cluster = names_cluster.or(is_numbered.then_some(&keys::NODE_ID));
     let Some(key) = names_cluster.filter(|_| !is_set(&keys::DATA_DIR)) else {
         return Ok(());
     };
-    let what = "storage.data_dir is not set: a node of a cluster must say where its data is";
+    let what = "storage.data_dir is not set, but it is required for a node of a cluster";
     let source = &settings.setting(key).source;
     let place = format!("{} is set by {source}", key.path);
     Err(match source {
         Source::File(..) => CommandError::usage(what)
-            .at(format!("{place}; is the file cut off?"))
-            .next("add where it is, by default ./floe-data, under [storage]:  data_dir = \"DIR\""),
+            .at(format!("{place}; the file may be truncated"))
+            .next("add it under [storage] (the default was ./floe-data):  data_dir = \"DIR\""),
         Source::Default | Source::Env(_) | Source::Flag => CommandError::usage(what)
             .at(place)
             .next(settings.args.serve_elsewhere()),
     })
 }
 
-/// Only shells know what `~` means; to the system it is the name of a directory like any other. One
-/// that is there may hold a node's data.
+/// Refuses an unexpanded `~`, which would create a directory of that name. An existing directory is accepted,
+/// because it may hold a node's data.
 fn refuse_tilde(settings: &Settings) -> Result<(), CommandError> {
     let setting = settings.setting(&keys::DATA_DIR);
     let dir = settings.text(&keys::DATA_DIR);
@@ -204,7 +207,9 @@ fn refuse_tilde(settings: &Settings) -> Result<(), CommandError> {
         return Ok(());
     }
     let path = keys::DATA_DIR.path;
-    let what = format!("{path} = '{dir}' would be a directory named '~' here, not your home");
+    let what = format!(
+        "{path} = '{dir}' would create a directory named '~'; Floe does not expand it to the home directory"
+    );
     let meant = match (dir.strip_prefix("~/"), std::env::var("HOME")) {
         (Some(rest), Ok(home)) => format!("{home}/{rest}"),
         _ => "/DIR".to_owned(),

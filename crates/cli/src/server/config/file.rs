@@ -1,5 +1,5 @@
-//! Reads a configuration file into `section.key` texts, each with its line. A key without a
-//! section stands before all of them.
+//! Parses a configuration file into `section.key` values with their line numbers. Keys without a section must
+//! come before the first section.
 
 use toml::de::{DeTable, DeValue};
 
@@ -11,7 +11,7 @@ use crate::ui::nearest::nearest;
 pub(crate) struct FileEntry {
     /// `section.key`, known to exist.
     pub(crate) path: &'static str,
-    /// The value as text, as one would give it in the environment.
+    /// The value as text, in the same form as in an environment variable.
     pub(crate) text: String,
     /// Counted from 1.
     pub(crate) line: usize,
@@ -28,7 +28,7 @@ pub(crate) struct FileFault {
     pub(crate) meant: Option<&'static str>,
 }
 
-/// Reads all keys of `text`; stops at the first that is unknown or has no scalar or list value.
+/// Parses all keys. Fails at the first key that is unknown, or whose value is neither a scalar nor a list.
 pub(crate) fn read(text: &str) -> Result<Vec<FileEntry>, FileFault> {
     let line_at = |offset: usize| 1 + text[..offset.min(text.len())].matches('\n').count();
     let fault = |offset: usize, what: String, meant| FileFault {
@@ -84,17 +84,17 @@ pub(crate) fn read(text: &str) -> Result<Vec<FileEntry>, FileFault> {
             });
         }
     }
-    // Nobody writes a heading last; a file that was cut off may end with one.
+    // A section heading on the last line is a sign that the file was truncated.
     let whole = text.trim_end();
     let last = whole.lines().next_back().unwrap_or_default();
     if last.trim_start().starts_with('[') {
-        let what = "a section without keys ends the file: is it cut off?";
+        let what = "the file ends with a section that has no keys; it may be truncated";
         return Err(fault(whole.len(), what.to_owned(), None));
     }
     Ok(entries)
 }
 
-/// The key that `path` probably means: a near one, or the same name in another section.
+/// The key that the user probably meant: the same name in another section, or a similar path.
 pub(crate) fn nearest_key(path: &str) -> Option<&'static str> {
     let name = path.rsplit('.').next().unwrap_or(path);
     let elsewhere = KEYS.iter().find(|key| key.name() == name);
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn a_file_that_ends_with_a_heading_is_refused_as_cut_off() {
         let cut = read("[node]\nid = 1\n\n[cluster]\n").unwrap_err();
-        assert!(cut.what.contains("cut off"), "{cut:?}");
+        assert!(cut.what.contains("truncated"), "{cut:?}");
         assert_eq!(cut.line, 4);
         assert!(read("[node]\n[cluster]\nname = \"x\"\n").is_ok());
         assert!(read("[node]\nid = 1\n[limits]\n# tail_memory = \"1 GiB\"\n").is_ok());

@@ -1,7 +1,7 @@
-//! The first superuser, for installers without a shell: a file with `NAME:PASSWORD`.
+//! Reads the first superuser from a file with `NAME:PASSWORD`, for unattended installations.
 //!
-//! It counts once, when the cluster never had a user. So a file that is missing or wrong by then is no reason not
-//! to start: whoever installs may have removed it.
+//! The file applies only while the cluster has never had a user. An installer may remove it afterwards, so a
+//! missing or invalid file prevents only the node's first start.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::connect::target::warn_if_open;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
-/// What makes the first superuser, if one is configured.
+/// The edits that create the first superuser, if one is configured.
 pub(crate) fn first_user(settings: &Settings, env: &Env) -> Result<Vec<AccessEdit>, CommandError> {
     let Some(path) = settings.optional(&keys::FIRST_USER_FILE) else {
         return Ok(Vec::new());
@@ -35,11 +35,11 @@ pub(crate) fn first_user(settings: &Settings, env: &Env) -> Result<Vec<AccessEdi
             Ok(edits)
         }
         Err(what) if is_new => Err(CommandError::usage(what)
-            .at("access.first_user_file has one line: NAME:PASSWORD")
-            .next("make the first superuser later instead:  floe user create --help")),
+            .at("access.first_user_file must contain one line: NAME:PASSWORD")
+            .next("or create the first superuser after the start:  floe user create --help")),
         Err(what) => {
             say(format_args!(
-                "warning: {what}; it counts only until there is a user"
+                "warning: {what}; the file is needed only until the first user exists"
             ));
             Ok(Vec::new())
         }
@@ -55,7 +55,7 @@ fn read(path: &Path) -> Result<(UserName, Secret), String> {
             let name = UserName::new(name).map_err(|fault| format!("{shown}: {fault}"))?;
             Ok((name, Secret::new(password)))
         }
-        _ => Err(format!("{shown} has no name with a password behind a ':'")),
+        _ => Err(format!("{shown} does not have the form NAME:PASSWORD")),
     }
 }
 

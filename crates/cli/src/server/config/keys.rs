@@ -5,7 +5,7 @@ use super::value::Kind;
 /// One key.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Key {
-    /// `section.key`, or `key` where it stands before all sections.
+    /// `section.key`, or only `key` for a top-level key.
     pub(crate) path: &'static str,
     /// What it holds.
     pub(crate) kind: Kind,
@@ -66,151 +66,176 @@ macro_rules! keys {
 
 keys! {
     NODE_ID = "node.id", Kind::Integer(1, i32::MAX as u64), "1",
-        "The node's place in the cluster. It never changes for a data directory.";
+        "The node's unique id in the cluster. It cannot be changed for an existing data directory.";
     NODE_RACK = "node.rack", Kind::OptionalText, "",
-        "Failure domain. Replicas of a partition are spread over racks.";
+        "The node's failure domain. The replicas of a partition are spread across racks.";
     CLUSTER_NAME = "cluster.name", Kind::Text, "floe",
-        "Keeps clusters apart that share a network. Equal on all nodes.";
+        "The name of the cluster. It must be the same on all nodes, and keeps nodes from joining \
+         the wrong cluster.";
     CLUSTER_SEEDS = "cluster.seeds", Kind::Seeds, "",
-        "The founding nodes with their peer listeners, equal on all of them. A node that is not \
-         among them joins. Empty: a cluster of this node alone.";
+        "The nodes that form the new cluster, with their peer addresses. All of them must have \
+         the same list. A node that is not in the list joins the cluster. If empty, the node \
+         forms a single-node cluster.";
     UPGRADE = "cluster.upgrade", Kind::Choice(&["auto", "manual"]), "auto",
-        "When new features begin after an update of all nodes: a day later by themselves, or only \
-         with `floe cluster upgrade`. Until then every node can go back. manual on any node counts.";
+        "When the feature level rises after all nodes are upgraded: `auto` raises it a day \
+         later, and `manual` only with `floe cluster upgrade`. Until then, any node can be \
+         downgraded. If one node is set to `manual`, that applies to the whole cluster.";
     CLIENT = "listeners.client", Kind::Address, "127.0.0.1:9192",
-        "Where native clients connect.";
+        "The listen address for native clients, including the `floe` command.";
     CLIENT_ADVERTISED = "listeners.client_advertised", Kind::OptionalAddress, "",
-        "What clients are told to connect to. Empty: the listen address. Needed when that is a \
-         wildcard such as 0.0.0.0.";
+        "The address advertised to native clients. If empty, the listen address is used. \
+         Required if the listen address is a wildcard such as 0.0.0.0.";
     PEER = "listeners.peer", Kind::Address, "127.0.0.1:9292",
-        "Where other nodes connect.";
+        "The listen address for other nodes.";
     PEER_ADVERTISED = "listeners.peer_advertised", Kind::OptionalAddress, "",
-        "What other nodes are told to connect to. Empty: the listen address. Needed when that is a wildcard such as 0.0.0.0.";
+        "The address advertised to other nodes. If empty, the listen address is used. Required \
+         if the listen address is a wildcard such as 0.0.0.0.";
     KAFKA = "listeners.kafka", Kind::OptionalAddress, "127.0.0.1:9092",
-        "Where Kafka clients connect. Empty: nowhere.";
+        "The listen address for Kafka clients. If empty, the Kafka listener is disabled.";
     KAFKA_ADVERTISED = "listeners.kafka_advertised", Kind::OptionalAddress, "",
-        "What Kafka clients are told to connect to. Empty: the listen address. Needed when that is \
-         a wildcard such as 0.0.0.0.";
+        "The address advertised to Kafka clients. If empty, the listen address is used. Required \
+         if the listen address is a wildcard such as 0.0.0.0.";
     HTTP = "listeners.http", Kind::OptionalAddress, "127.0.0.1:9392",
-        "Where browsers find the console, and programs its API, /livez, /readyz, /stopz and /metrics. \
-         Empty: nowhere.";
+        "The listen address for the web console, its API, /livez, /readyz, /stopz and /metrics. \
+         If empty, the HTTP listener is disabled.";
     HTTP_ADVERTISED = "listeners.http_advertised", Kind::OptionalAddress, "",
-        "What others are told of it. Empty: the listen address. Needed when that is a wildcard such as 0.0.0.0.";
+        "The advertised HTTP address. If empty, the listen address is used. Required if the \
+         listen address is a wildcard such as 0.0.0.0.";
     HTTP_RECORDS = "http.records", Kind::Bool, "false",
-        "Whether the console shows records. Whoever reaches listeners.http can read them then.";
+        "Whether the console shows records. Unless the cluster requires authentication, anyone \
+         who can reach listeners.http can then read them.";
     HTTP_CHANGES = "http.changes", Kind::Bool, "false",
-        "Whether the console changes topics, groups and records. Whoever reaches listeners.http can \
-         then, too.";
+        "Whether the console can change topics, groups and records. Unless the cluster requires \
+         authentication, anyone who can reach listeners.http can then make these changes.";
     HTTP_HOSTS = "http.hosts", Kind::OptionalText, "",
-        "Names under which browsers may open the console, separated by commas. IP addresses, \
-         localhost and the host of listeners.http_advertised need not be there.";
+        "A comma-separated list of host names under which browsers may open the console. IP \
+         addresses, localhost and the host of listeners.http_advertised are always allowed.";
     TLS_CERT = "tls.cert", Kind::OptionalText, "",
-        "The node's certificate: a PEM file, with those between it and its authority behind it. Files that \
-         are renewed are used within 10 seconds. `floe cert` makes them.";
+        "A PEM file with the node's certificate, followed by any intermediate certificates. \
+         Renewed files are reloaded within 10 seconds. `floe cert` can issue certificates.";
     TLS_KEY = "tls.key", Kind::OptionalText, "",
-        "Its private key, a PEM file without a password.";
+        "A PEM file with the unencrypted private key of tls.cert.";
     TLS_CA = "tls.ca", Kind::OptionalText, "",
-        "Who signs the certificates of others: a PEM file. Clients need none, but a wrong one is refused.";
+        "A PEM file with the CA that verifies the certificates of clients and other nodes. \
+         Client certificates are optional, but an invalid one is rejected.";
     TLS_PEER_CERT = "tls.peer_cert", Kind::OptionalText, "",
-        "What other nodes are shown instead of tls.cert, where that one is signed for servers only.";
+        "The certificate that is presented to other nodes instead of tls.cert. Use it if \
+         tls.cert is valid only for server authentication.";
     TLS_PEER_KEY = "tls.peer_key", Kind::OptionalText, "",
-        "Its private key.";
+        "The private key of tls.peer_cert.";
     TLS_PEER_CA = "tls.peer_ca", Kind::OptionalText, "",
-        "Who signs the certificates of the nodes, if not tls.ca.";
+        "The CA that verifies the certificates of other nodes. If empty, tls.ca is used.";
     TLS_PRINCIPAL = "tls.principal", Kind::Text, "DEFAULT",
-        "The user whom a client's certificate stands for: CN, the common name, or rules as in Kafka's \
-         ssl.principal.mapping.rules. DEFAULT is the whole name, as Java writes it.";
+        "How a client certificate maps to a user name: `CN` for the common name, or rules in the \
+         syntax of Kafka's ssl.principal.mapping.rules. `DEFAULT` uses the whole distinguished \
+         name, in Java's format.";
     TLS_KAFKA = "tls.kafka", Kind::Choice(TLS_MODES), "auto",
-        "TLS for Kafka clients. optional serves those without it on the same port; auto is optional with a \
-         certificate, and required once the cluster is closed; without one it is off.";
+        "TLS for Kafka clients. `optional` accepts TLS and plaintext on the same port. `auto` \
+         means `off` without a certificate; with one, it means `optional` until the cluster \
+         requires authentication, and `required` from then on.";
     TLS_CLIENT = "tls.client", Kind::Choice(TLS_MODES), "auto",
-        "The same for native clients.";
+        "TLS for native clients. The values have the same meaning as for tls.kafka.";
     TLS_HTTP = "tls.http", Kind::Choice(TLS_MODES), "auto",
-        "The same for browsers, health checks and metrics; auto stays optional, since probes speak plain HTTP.";
+        "TLS for the console, health checks and metrics. The values have the same meaning as for \
+         tls.kafka, except that `auto` never becomes `required`, because probes use plain HTTP.";
     TLS_PEER = "tls.peer", Kind::Choice(TLS_MODES), "auto",
-        "The same among nodes, each of which must show a certificate that names it; auto needs tls.ca, too.";
+        "Mutual TLS between nodes. Each node must present a certificate that identifies it. The \
+         values have the same meaning as for tls.kafka, except that `auto` also needs tls.ca, \
+         and that `optional` also becomes `required` when the cluster requires authentication.";
     ACCESS_CLOSED = "access.closed", Kind::Bool, "false",
-        "Whether a new cluster is closed from its first moment: nothing without a login. Set it on all nodes that \
-         found it. It neither closes nor opens one that exists; `floe access` does.";
+        "Whether a new cluster requires authentication and enforces ACLs from the start. Set it \
+         on all seed nodes. It has no effect on an existing cluster; use `floe access` for that.";
     FIRST_USER_FILE = "access.first_user_file", Kind::OptionalText, "",
-        "A file with NAME:PASSWORD of the first superuser. It counts once, if the cluster never had a user.";
+        "A file that contains NAME:PASSWORD of the first superuser. It is used only if the \
+         cluster has never had a user.";
     SESSION_LIFETIME = "access.session_lifetime", Kind::Time(0, 365 * DAY), "0ms",
-        "How long the login of a client counts. Then it has to log in again, which clients do by themselves. 0: for ever. \
-         Kafka's connections.max.reauth.ms.";
+        "How long a session lasts before the client must authenticate again, which clients do \
+         automatically. 0 means no limit. This corresponds to Kafka's connections.max.reauth.ms.";
     DATA_DIR = "storage.data_dir", Kind::Text, "./floe-data",
-        "Where the node keeps everything. Relative to the working directory. Must be set where \
-         cluster.name or cluster.seeds is, and in a file that sets node.id.";
+        "The directory for all of the node's data. A relative path starts at the working \
+         directory. It is required if cluster.name or cluster.seeds is set, or if the \
+         configuration file sets node.id.";
     JOURNAL_SIZE = "storage.journal_size", Kind::Bytes(64 * MIB, TIB), "1 GiB",
-        "All journal segments together; at least four are used.";
+        "The total size of the write-ahead journal. The journal always has at least four segments.";
     JOURNAL_SEGMENT_SIZE = "storage.journal_segment_size", Kind::Bytes(16 * MIB, GIB), "64 MiB",
-        "One journal segment; a multiple of 4 KiB. The largest record batch must fit.";
+        "The size of one journal segment. It must be a multiple of 4 KiB, and large enough for \
+         the largest record batch.";
     PARTITION_SEGMENT_SIZE = "storage.partition_segment_size", Kind::Bytes(64 * KIB, 2 * GIB),
-        "128 MiB", "A segment of a partition is closed at this size.";
+        "128 MiB", "A partition starts a new segment when the current one reaches this size.";
     PARTITION_SEGMENT_AGE = "storage.partition_segment_age", Kind::Time(SECOND, 365 * DAY), "7d",
-        "A segment of a partition is closed when its records span this time.";
+        "A partition starts a new segment when the records of the current one span this much time.";
     CHECKPOINT_INTERVAL = "storage.checkpoint_interval", Kind::Time(100, 3600 * SECOND), "30s",
-        "Longest time that committed records stay out of synced partition segments.";
+        "The longest time before committed records are copied from the journal to partition \
+         segments and synced.";
     DISK_RESERVE = "storage.disk_reserve", Kind::Bytes(0, TIB), "256 MiB",
-        "Below this much free disk space produce is refused until there is space again.";
+        "Produce requests are refused while the disk has less free space than this.";
     TAIL_MEMORY = "limits.tail_memory", Kind::Bytes(MIB, TIB), "256 MiB",
-        "Records in memory at most, all partitions together; of those on disk a quarter of it stays.";
+        "The memory limit for the recent records of all partitions. Up to a quarter of it caches \
+         records that are already on disk.";
     UNCOMMITTED = "limits.uncommitted_per_partition", Kind::Bytes(MIB, 64 * GIB), "8 MiB",
-        "Accepted but not yet committed bytes of one partition. Further batches wait.";
+        "The limit for one partition's accepted but uncommitted bytes. Further batches wait.";
     PRODUCE_MEMORY = "limits.produce_memory", Kind::Bytes(16 * MIB, TIB), "64 MiB",
-        "Produce requests in progress on this node. Further requests wait until they time out.";
+        "The memory limit for produce requests in progress on this node. Further requests wait \
+         for memory until they time out.";
     CONNECTIONS_PER_ADDRESS = "limits.connections_per_address", Kind::Integer(0, 1_000_000), "0",
-        "Open connections of Kafka clients from one address; more are closed at once. 0: any number.";
+        "The maximum number of Kafka connections from one IP address. Further connections are \
+         closed immediately. 0 means no limit.";
     AUTO_CREATE = "topics.auto_create", Kind::OptionalBool, "",
-        "Whether asking for an unknown topic creates it. Empty: for Kafka clients, as on Kafka, and not \
-         for native ones. floe dev creates it for both.";
+        "Whether a request for an unknown topic creates it. If empty, topics are created for \
+         Kafka clients, as in Kafka, but not for native clients. `floe dev` sets it to true.";
     DEFAULT_PARTITIONS = "topics.default_partitions", Kind::Integer(1, 10_000), "1",
-        "Partitions of a topic that is created that way.";
+        "The number of partitions of an automatically created topic.";
     RETENTION_CHECK = "topics.retention_check", Kind::Time(100, DAY), "30s",
-        "How often retention looks for records, offsets and unused groups to remove.";
+        "How often the node checks for expired records, offsets and consumer groups.";
     OFFSETS_RETENTION = "groups.offsets_retention", Kind::Time(SECOND, 3650 * DAY), "7d",
-        "How long the offsets of a group are kept after its last member left; without members, \
-         after they were committed.";
+        "How long a group's offsets are kept after its last member has left. For a group that \
+         has no members, the time counts from the commit.";
     INITIAL_REBALANCE_DELAY = "groups.initial_rebalance_delay", Kind::Time(0, 60 * SECOND), "3s",
-        "How long an empty group of Kafka clients waits for more members. floe dev does not wait.";
+        "How long the first rebalance of an empty Kafka consumer group waits for more members. \
+         `floe dev` sets it to 0.";
     SESSION_TIMEOUT_MIN = "groups.session_timeout_min", Kind::Time(1, 86_400 * SECOND), "6s",
-        "The shortest session timeout (session.timeout.ms) that a Kafka client may ask for. Kafka's \
-         group.min.session.timeout.ms.";
+        "The shortest session.timeout.ms that a Kafka consumer may request. This corresponds to \
+         Kafka's group.min.session.timeout.ms.";
     SESSION_TIMEOUT_MAX = "groups.session_timeout_max", Kind::Time(1, 86_400 * SECOND), "30m",
-        "The longest one. Kafka's group.max.session.timeout.ms.";
+        "The longest session.timeout.ms that a Kafka consumer may request. This corresponds to \
+         Kafka's group.max.session.timeout.ms.";
     CONSUMER_HEARTBEAT = "groups.consumer_heartbeat_interval", Kind::Time(100, 60 * SECOND), "5s",
-        "How often Kafka consumers heartbeat in a group whose partitions the broker assigns \
+        "The heartbeat interval of Kafka consumers that use broker-side assignment \
          (group.protocol=consumer).";
     CONSUMER_SESSION = "groups.consumer_session_timeout", Kind::Time(SECOND, 1800 * SECOND), "45s",
-        "Silence after which such a consumer is out. At least two heartbeat intervals.";
+        "A consumer with group.protocol=consumer is removed from its group after this time \
+         without a heartbeat. It must be at least twice the heartbeat interval.";
     BEAT_INTERVAL = "raft.beat_interval", Kind::Time(10, 10 * SECOND), "150ms",
-        "Time between two signs of life of a node.";
+        "The interval between the heartbeats that nodes send to each other.";
     SUSPECT_AFTER = "raft.suspect_after", Kind::Time(50, 60 * SECOND), "500ms",
-        "Silence after which a node counts as gone and its partitions elect new leaders. At least \
-         two beat intervals.";
+        "A node is considered failed after this time without a heartbeat, and its partitions \
+         elect new leaders. It must be at least twice raft.beat_interval.";
     FENCE_AFTER = "raft.fence_after", Kind::Time(50, 60 * SECOND), "600ms",
-        "Time without a majority after which a leader stops serving. At least two beat intervals.";
+        "A leader stops serving after this time without contact with a majority. It must be at \
+         least twice raft.beat_interval.";
 }
 
-/// Stands alone: it is about the node as a whole, and easy to find in a file.
+/// A top-level key, because it affects the whole node and should be easy to spot in a file.
 pub(crate) const CHAOS: Key = Key {
     short_env: Some("FLOE_CHAOS"),
     ..Key::new(
         "chaos",
         Kind::Bool,
         "false",
-        "Whether any client may make this node suffer faults, as `floe chaos` does: the process \
-         killed and paused, connections cut, a broken disk, a wrong clock. Never in production.",
+        "Whether clients may inject faults into this node, as `floe chaos` does: killing and \
+         pausing the process, cutting connections, failing the disk and shifting the clock. \
+         Never enable it in production.",
     )
 };
 
-/// Its short variable is what people know from other tools.
+/// It can also be set with `FLOE_LOG`, by analogy with `RUST_LOG`.
 pub(crate) const LOG_LEVEL: Key = Key {
     short_env: Some("FLOE_LOG"),
     ..Key::new(
         "log.level",
         Kind::LogFilter,
         "info",
-        "What is logged on stderr: human-readable on a terminal, JSON otherwise.",
+        "The log level. Logs go to stderr, as text on a terminal and as JSON otherwise.",
     )
 };
 

@@ -1,5 +1,5 @@
-//! Puts the layers together: flag > environment > file > default, remembering where each value
-//! is from.
+//! Merges the defaults, the file, the environment and the flags, in rising precedence, and records the source
+//! of each value.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -54,7 +54,7 @@ pub(crate) struct Settings {
     by_path: BTreeMap<&'static str, Setting>,
     /// What they were read by.
     pub(crate) args: SettingArgs,
-    /// Environment variables that set nothing and look as if they should, each with the right one.
+    /// Environment variables that look like misspelt settings, each with the key that was probably meant.
     misspelt: Vec<(String, &'static Key)>,
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn load(args: &SettingArgs) -> Result<Settings, CommandError> {
         let text = text.map_err(|error| unreadable(path, &error, of_env))?;
         settings.add_file(path, &text)?;
     }
-    // A name that is no text names no key, and is refused like any other of that form.
+    // A variable name that is not UTF-8 is converted lossily, and then refused as an unknown key.
     settings
         .add_env(std::env::vars_os().map(|(name, text)| (name.to_string_lossy().into(), text)))?;
     settings.add_flags(args)?;
@@ -103,7 +103,7 @@ impl Settings {
         let value = key.kind.parse(&text).map_err(|fault| {
             CommandError::usage(format!("{} = '{text}': {fault}", key.path))
                 .at(format!("set by {source}"))
-                .next("all keys:  floe config show")
+                .next("list the keys:  floe config show")
         })?;
         let setting = Setting {
             text,
@@ -122,10 +122,10 @@ impl Settings {
         // A file with only comments may be a template. It counts as truncated only if it is blank or lacks
         // the final newline.
         if entries.is_empty() && (text.trim().is_empty() || !text.ends_with('\n')) {
-            let what = format!("{} sets nothing: is it cut off?", path.display());
+            let what = format!("{} sets nothing; it may be truncated", path.display());
             return Err(CommandError::usage(what)
-                .at("a node that needs no settings needs no file")
-                .next("all keys:  floe config show"));
+                .at("to use only the defaults, start the node without a file")
+                .next("list the keys:  floe config show"));
         }
         for entry in entries {
             let key = find(entry.path).expect("the file reader gives known keys only");
@@ -146,7 +146,7 @@ impl Settings {
             } else if name.starts_with("FLOE_") && name.contains("__") {
                 let Some(key) = KEYS.iter().find(|key| key.env_name() == name) else {
                     let path = name["FLOE_".len()..].replacen("__", ".", 1).to_lowercase();
-                    let what = format!("environment variable {name} names no key");
+                    let what = format!("environment variable {name} does not match any key");
                     return Err(unknown(what, nearest_key(&path)));
                 };
                 long.push((key, name, text));
@@ -158,7 +158,7 @@ impl Settings {
             let text = text.into_string().map_err(|text| {
                 let text = text.to_string_lossy();
                 let what = format!("environment variable {name} is not UTF-8 text: '{text}'");
-                CommandError::usage(what).next("all keys:  floe config show")
+                CommandError::usage(what).next("list the keys:  floe config show")
             })?;
             self.put(key, text, Source::Env(name))?;
         }
@@ -188,12 +188,12 @@ impl Settings {
         let misspelt = self.misspelt.iter().map(|(name, key)| {
             let right = key.env_name();
             format!(
-                "warning: environment variable {name} sets nothing; {} is set by {right}",
+                "warning: environment variable {name} has no effect; {} is set by {right}",
                 key.path
             )
         });
-        // A cluster may have been founded with such a name, so it is not refused. The replacement in a rule of
-        // tls.principal uses `$` legitimately.
+        // Only warn, because an existing cluster may have such a name. tls.principal is exempt, because its
+        // rules use `$` in replacements.
         let unexpanded = self.iter().filter(|(key, setting)| {
             key.path != TLS_PRINCIPAL.path && has_placeholder(&setting.text)
         });
@@ -237,7 +237,7 @@ impl Settings {
         }
     }
 
-    /// A switch that may be left to the node.
+    /// A boolean setting, or `None` if it is empty.
     pub(crate) fn optional_flag(&self, key: &Key) -> Option<bool> {
         match self.by_path[key.path].value {
             Value::Bool(flag) => Some(flag),
@@ -262,7 +262,7 @@ impl Settings {
     }
 }
 
-/// The failure for a file that cannot be read. To go on without it would start another node, alone.
+/// The error for an unreadable file. Continuing without it would start a different, single-node cluster.
 fn unreadable(path: &Path, error: &std::io::Error, of_env: bool) -> CommandError {
     let status = match error.kind() {
         std::io::ErrorKind::NotFound => ExitStatus::NotFound,
@@ -270,10 +270,10 @@ fn unreadable(path: &Path, error: &std::io::Error, of_env: bool) -> CommandError
     };
     let failed = CommandError::new(status, format!("cannot read {}: {error}", path.display()));
     match of_env {
-        true => failed.at("the environment variable FLOE_CONFIG names it").next(
-            "name the right one:  export FLOE_CONFIG=FILE  (for a node without a file:  unset FLOE_CONFIG)",
+        true => failed.at("the path comes from the environment variable FLOE_CONFIG").next(
+            "correct the path:  export FLOE_CONFIG=FILE  (or, to run without a file:  unset FLOE_CONFIG)",
         ),
-        false => failed.next("name the right one:  floe serve --config FILE"),
+        false => failed.next("correct the path:  floe serve --config FILE"),
     }
 }
 
@@ -288,7 +288,7 @@ fn unknown(what: String, meant: Option<&str>) -> CommandError {
         Some(meant) => error.at(format!("did you mean '{meant}'?")),
         None => error,
     };
-    error.next("all keys:  floe config show")
+    error.next("list the keys:  floe config show")
 }
 
 #[cfg(test)]

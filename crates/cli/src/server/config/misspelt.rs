@@ -1,12 +1,12 @@
-//! Environment variables that look like settings and are none, such as `FLOE_STORAGE_DATA_DIR`.
+//! Detects environment variables that look like misspelt settings, such as `FLOE_STORAGE_DATA_DIR`.
 //!
-//! Others may make variables of that form: an orchestrator has `FLOE_SERVICE_HOST` for a service named
-//! floe. So these are warned of and not refused.
+//! They cause a warning and not an error, because other software sets similar names. For example, Kubernetes
+//! sets `FLOE_SERVICE_HOST` for a service named floe.
 
 use super::keys::{KEYS, Key};
 use crate::ui::nearest::nearest;
 
-/// Shorter names are near to too many words.
+/// Shorter names would be similar to too many unrelated words.
 const NAME_LEN_MIN: usize = 4;
 
 /// The key that the variable `name` was probably meant to set.

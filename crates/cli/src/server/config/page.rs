@@ -7,25 +7,28 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated: floe reference config > docs/configuration.md -->
 
-A node reads its configuration once, when it starts. A command-line flag wins over an environment
-variable, that over the file (`floe serve --config FILE`, TOML), that over the default. Sizes and
-times carry their unit: `\"512 MiB\"`, `\"30s\"`. An unknown key is refused. Without a file, `floe serve`
-is a cluster of one node in `./floe-data`.
+A node reads its configuration once, at startup. Command-line flags take precedence over environment
+variables, which take precedence over the TOML file (`floe serve --config FILE`) and the defaults. Sizes
+and durations are written with a unit, such as `\"512 MiB\"` or `\"30s\"`. An unknown key is an error.
+Without a file, `floe serve` runs a single-node cluster in `./floe-data`.
 
-- `floe config show` prints every value and where it is from; `floe serve --check` checks and exits.
-- Any key can be set with `--set section.key=value` or with its environment variable,
-  `FLOE_SECTION__KEY`; `log.level` also with `FLOE_LOG`. A list is separated by commas there.
+- `floe config show` prints every value and its source. `floe serve --check` validates the configuration
+  and exits.
+- Any key can be set with `--set section.key=value` or with the environment variable `FLOE_SECTION__KEY`.
+  In both forms, list items are separated by commas. `log.level` can also be set with `FLOE_LOG`.
 
 ";
 
 const CLOCKS: &str = "\
 ## Clocks
 
-Records and offsets get older by the clocks of the nodes.
+The retention of records and offsets depends on the nodes' clocks.
 
-- With three or more nodes, the time of most of them counts. A node whose clock is 10 seconds off uses theirs and logs it once.
-- With two that differ, deletions go by the earlier time.
-- When a clock jumps by more than an hour, nothing that was there before gets older by the jump while the process runs.
+- With three or more nodes, the cluster uses the time of the majority. A node whose clock is 10 seconds
+  off uses the majority's time instead, and logs this once.
+- If the clocks of a two-node cluster differ, retention uses the earlier time.
+- If a clock jumps by more than an hour, the jump does not count towards the age of existing data until
+  the process restarts.
 
 ";
 
@@ -61,7 +64,7 @@ pub(crate) fn page() -> String {
         if section != Some(key.section()) {
             section = Some(key.section());
             let title = match key.section() {
-                "" => "Before all sections".to_owned(),
+                "" => "Top-level keys".to_owned(),
                 section => format!("[{section}]"),
             };
             let head = format!("## {title}\n\n| key | value | default | meaning |\n");

@@ -1,4 +1,4 @@
-//! `floe config show`: every key, its value, and where the value is from.
+//! `floe config show`: prints every key with its effective value and its source.
 
 use clap::Args;
 use serde::Serialize;

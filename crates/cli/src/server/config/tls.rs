@@ -1,4 +1,4 @@
-//! Turns the settings of TLS into what the ports of a node use, and refuses those that cannot work.
+//! Builds the TLS configuration of a node's ports from its settings, and refuses invalid combinations.
 
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -16,7 +16,7 @@ use super::keys::{self, Key};
 use super::value::split_address;
 use crate::ui::failure::CommandError;
 
-/// The ports for clients: what says whether they have TLS, and where clients are told to connect.
+/// Each client-facing port, with the key of its TLS mode and the keys of its advertised and listen addresses.
 const CLIENT_PORTS: [(Port, &Key, [&Key; 2]); 3] = [
     (
         Port::Kafka,
@@ -35,13 +35,13 @@ const CLIENT_PORTS: [(Port, &Key, [&Key; 2]); 3] = [
     ),
 ];
 
-/// TLS as it is configured, and what whoever starts the node should know of it.
+/// The loaded TLS configuration, and the warnings to show at startup.
 pub(crate) struct ConfiguredTls {
     pub(crate) tls: NodeTls,
     pub(crate) warnings: Vec<String>,
 }
 
-/// Reads the settings and the files; nothing where all ports are without TLS.
+/// Loads the certificates and keys. Returns `None` if no port uses TLS.
 pub(crate) fn node_tls(
     settings: &Settings,
     env: &Env,
@@ -82,7 +82,7 @@ fn client_ports(settings: &Settings) -> Result<Option<ClientPorts>, CommandError
     let principals = PrincipalRules::parse(&rules.text).map_err(|fault| {
         CommandError::usage(format!("{}: {fault}", keys::TLS_PRINCIPAL.path))
             .at(format!("set by {}", rules.source))
-            .next("see every value:  floe config show")
+            .next("see the settings:  floe config show")
     })?;
     Ok(files
         .filter(|_| !ports.is_empty())
@@ -101,7 +101,7 @@ fn peer_port(settings: &Settings) -> Result<Option<PeerPort>, CommandError> {
     };
     let ca = settings.optional(&keys::TLS_PEER_CA);
     let ca = ca.or_else(|| settings.optional(&keys::TLS_CA));
-    // Nodes know each other by their certificates only.
+    // Peer TLS needs a CA, because nodes authenticate each other only by certificate.
     let files = files.zip(ca).map(|(files, ca)| TlsFiles {
         ca: Some(ca.into()),
         ..files
@@ -116,7 +116,7 @@ fn peer_port(settings: &Settings) -> Result<Option<PeerPort>, CommandError> {
     }))
 }
 
-/// What protects the peer port from outsiders: certificates, or an address that they cannot reach.
+/// How the peer port is protected: by certificates, by an isolated network, or not at all.
 pub(crate) fn peer_guard(settings: &Settings) -> Result<PeerGuard, CommandError> {
     let is_loopback = |host: &str| {
         let host = host.trim_matches(['[', ']']);
@@ -135,8 +135,8 @@ fn files(settings: &Settings, cert: &Key, key: &Key) -> Result<Option<TlsFiles>,
     let half = |there: &Key, missing: &Key| {
         let what = format!("{} is set and {} is not", there.path, missing.path);
         Err(CommandError::usage(what)
-            .at("a certificate and its private key are of use only together")
-            .next("make both:  floe cert node --help"))
+            .at("a certificate and its private key must be set together")
+            .next("issue both:  floe cert node --help"))
     };
     match (settings.optional(cert), settings.optional(key)) {
         (None, None) => Ok(None),
@@ -159,7 +159,7 @@ fn mode(
     let mode = match settings.text(key) {
         "off" => return Ok(None),
         "required" => Mode::Required,
-        // Nodes may do everything: a cluster that takes them without a certificate would not be closed.
+        // Peers have full access, so a closed cluster must never accept one without a certificate.
         "optional" if key == &keys::TLS_PEER => Mode::UntilClosed,
         "optional" => Mode::Optional,
         // Probes speak plain HTTP.
@@ -173,16 +173,16 @@ fn mode(
     let what = format!("{} = '{}' needs {needs}", key.path, setting.text);
     Err(CommandError::usage(what)
         .at(format!("set by {}", setting.source))
-        .next("make a certificate:  floe cert node --help"))
+        .next("issue a certificate:  floe cert node --help"))
 }
 
-/// The host of an address that others are told; nobody is told a wildcard.
+/// The host part of an address setting, without IPv6 brackets.
 fn host(settings: &Settings, key: &Key) -> Option<String> {
     let (host, _) = split_address(settings.text(key))?;
     Some(host.trim_matches(['[', ']']).to_owned())
 }
 
-/// Private keys that everybody on the machine can read.
+/// Returns a warning for each private key that is world-readable.
 fn open_keys<'a>(files: impl Iterator<Item = &'a TlsFiles>) -> Vec<String> {
     let is_open = |key: &Path| {
         let metadata = std::fs::metadata(key);
@@ -193,7 +193,7 @@ fn open_keys<'a>(files: impl Iterator<Item = &'a TlsFiles>) -> Vec<String> {
     let open = keys.into_iter().filter(|key| is_open(key));
     open.map(|key| {
         let key = key.display();
-        format!("everybody on this machine can read the private key {key}:  chmod 600 {key}")
+        format!("all users of this machine can read the private key {key}:  chmod 600 {key}")
     })
     .collect()
 }
@@ -202,14 +202,14 @@ fn explain(fault: &FileFault) -> CommandError {
     let failed = CommandError::failed(fault.to_string());
     match fault {
         FileFault::NotOfNode { .. } => failed
-            .at("tls.peer = 'required': the other nodes would refuse it")
-            .next("make one for this node:  floe cert node --config FILE"),
+            .at("with tls.peer = 'required', the other nodes would reject this certificate")
+            .next("issue a certificate for this node:  floe cert node --config FILE"),
         FileFault::Unreadable { .. }
         | FileFault::NoCertificate { .. }
         | FileFault::NoKey { .. }
         | FileFault::ForeignKey { .. }
         | FileFault::Unusable { .. } => failed.next(
-            "see what is set:  floe config show,  or make a new pair:  floe cert node --help",
+            "see the settings:  floe config show,  or issue a new certificate:  floe cert node --help",
         ),
     }
 }

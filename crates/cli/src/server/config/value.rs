@@ -1,9 +1,9 @@
-//! Values of configuration keys: text with a unit in, a checked value out.
+//! Parses and validates configuration values, including sizes and durations with units.
 
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
-/// What a key holds, and what is allowed.
+/// The type of a key's value, with its valid range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Any text.
@@ -20,9 +20,9 @@ pub(crate) enum Kind {
     OptionalBool,
     /// A whole number in this range, both ends included.
     Integer(u64, u64),
-    /// A number of bytes with a unit, at least and at most this many.
+    /// A size with a unit, between these bounds in bytes.
     Bytes(u64, u64),
-    /// A time with a unit, at least and at most this many milliseconds.
+    /// A duration with a unit, between these bounds in milliseconds.
     Time(u64, u64),
     /// One of these words.
     Choice(&'static [&'static str]),
@@ -112,12 +112,12 @@ fn in_range(number: u64, min: u64, max: u64, show: fn(u64) -> String) -> Result<
     }
 }
 
-/// What releases can log: finer events are not compiled in.
+/// The supported levels. Release builds compile out `trace` events.
 const LOG_LEVELS: [&str; 5] = ["off", "error", "warn", "info", "debug"];
 const LOG_FILTERS: &str =
     "off, error, warn, info, debug or directives such as info,floe_raft=debug";
 
-/// Every directive must end with a level. The library would take any other word for a module.
+/// Requires every directive to end with a level, because `EnvFilter` would accept a typo as a module name.
 pub(crate) fn parse_log_filter(text: &str) -> Result<String, String> {
     let mut levels = text.split(',').map(|directive| {
         let (_, level) = directive.rsplit_once('=').unwrap_or(("", directive));
@@ -262,7 +262,7 @@ fn split_unit(text: &str) -> (&str, &str) {
     (&text[..end], text[end..].trim())
 }
 
-/// The largest unit that gives a whole number.
+/// Formats a size with the largest unit that divides it evenly.
 pub(crate) fn show_bytes(bytes: u64) -> String {
     let binary = BYTE_UNITS[2..6].iter().rev();
     let unit = binary
@@ -274,7 +274,7 @@ pub(crate) fn show_bytes(bytes: u64) -> String {
     }
 }
 
-/// The largest unit that gives a whole number.
+/// Formats a duration with the largest unit that divides it evenly.
 pub(crate) fn show_ms(ms: u64) -> String {
     let units = TIME_UNITS.iter().rev();
     let mut fitting = units.filter(|(_, factor)| ms > 0 && ms.is_multiple_of(*factor));

@@ -1,4 +1,4 @@
-//! The records of each partition: on their way, acknowledged, failed.
+//! Tracks the in-flight, acknowledged and failed records of each partition.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::ui::failure::CommandError;
 /// Bytes of a value; the first eight are the record's number.
 const VALUE_BYTES: usize = 128;
 
-/// A record that is no longer on its way.
+/// A record that was acknowledged or has failed.
 pub(super) struct RecordOutcome {
     partition: u32,
     number: u64,
@@ -30,9 +30,9 @@ pub(super) struct RecordOutcome {
 pub(super) struct Lane {
     in_flight: u32,
     due_at: Duration,
-    /// From the start of the command to the acknowledgement of the record sent at its end.
+    /// The time from the start of the command until the probe record was acknowledged.
     pub(super) outage: Option<Duration>,
-    /// Longest time to an acknowledgement, of records sent since the command began.
+    /// The highest latency among the records that were sent after the command started.
     pub(super) slowest: Duration,
     /// Offset and number of every acknowledged record.
     pub(super) acked: Vec<(i64, u64)>,
@@ -50,7 +50,7 @@ pub(super) struct Lanes {
 }
 
 impl Lanes {
-    /// Partitions get their records one after the other within each `interval`.
+    /// Staggers the partitions' records evenly over each `interval`.
     pub(super) fn new(
         producer: Producer,
         partitions: u32,
@@ -72,7 +72,7 @@ impl Lanes {
         }
     }
 
-    /// From now on times count.
+    /// Starts to measure outages and latencies.
     pub(super) fn command_began(&mut self, now: Duration) {
         self.command_began = Some(now);
     }
@@ -87,7 +87,7 @@ impl Lanes {
         self.lanes.iter().all(|lane| lane.outage.is_some())
     }
 
-    /// Sends to every partition whose time has come and whose last record is settled.
+    /// Sends a record to every partition that is due and has no record in flight.
     pub(super) async fn send_due(&mut self, interval: Duration) -> Result<(), CommandError> {
         let now = self.clock.now();
         for index in 0..self.lanes.len() {
@@ -100,7 +100,7 @@ impl Lanes {
         Ok(())
     }
 
-    /// Sends one record to every partition, whatever is on its way.
+    /// Sends a probe record to every partition, even if another record is in flight.
     pub(super) async fn probe_all(&mut self) -> Result<(), CommandError> {
         for index in 0..self.lanes.len() {
             self.send(index, true).await?;
@@ -156,7 +156,7 @@ impl Lanes {
         }
     }
 
-    /// Takes what is still on its way, for at most `limit`.
+    /// Waits up to `limit` for the records that are still in flight.
     pub(super) async fn drain(&mut self, limit: Duration) {
         let deadline = self.clock.now() + limit;
         while !self.in_flight.is_empty() {

@@ -1,4 +1,4 @@
-//! What the command cost: time without service, and acknowledged records that are gone.
+//! The result of `floe bench failover`: the length of the outages and the number of lost records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use crate::ui::output::Stdout;
 #[derive(Serialize)]
 pub(super) struct Verdict {
     partitions: usize,
-    /// Partitions whose leader or epoch changed, or that never came back.
+    /// Partitions whose leader or epoch changed, or that did not recover.
     affected: usize,
-    /// From the start of the command to the next acknowledgement, over the affected ones.
+    /// The median outage of the affected partitions.
     p50_ms: f64,
     max_ms: f64,
-    /// Longest time to an acknowledgement on the others since the command began.
+    /// The highest latency on an unaffected partition after the command started.
     unaffected_max_ms: f64,
-    /// Partitions that could not be written again in the time given.
+    /// Partitions that did not accept writes again before the timeout.
     unavailable: usize,
     acked: u64,
     errors: u64,
@@ -63,7 +63,7 @@ impl Verdict {
         }
     }
 
-    /// Prints it; a lost record or a partition that stayed away is a failure.
+    /// Prints the result. The command fails if a record was lost or a partition did not recover.
     pub(super) fn finish(&self, form: OutputForm) -> Result<(), CommandError> {
         Stdout::new().document(form, self, |verdict| {
             let count = |number: u64| number.to_string();
@@ -75,7 +75,7 @@ impl Verdict {
                 ("p50", format!("{:.0} ms", verdict.p50_ms)),
                 ("max", format!("{:.0} ms", verdict.max_ms)),
                 (
-                    "others, max",
+                    "max, unaffected",
                     format!("{:.0} ms", verdict.unaffected_max_ms),
                 ),
                 ("unavailable", verdict.unavailable.to_string()),
@@ -91,7 +91,7 @@ impl Verdict {
         match self.unavailable {
             0 => Ok(()),
             away => Err(CommandError::failed(format!(
-                "{away} partitions did not come back"
+                "{away} partitions did not recover"
             ))),
         }
     }
@@ -106,8 +106,7 @@ fn as_ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1000.0
 }
 
-/// Reads the topic from the start and counts acknowledged records that are not where their
-/// acknowledgement said.
+/// Reads the whole topic and counts the acknowledged records that are missing at their acknowledged offset.
 pub(super) async fn count_lost(
     connection: &Connection,
     topic: &BenchTopic,
@@ -118,7 +117,7 @@ pub(super) async fn count_lost(
         let acked = lane.acked.iter();
         missing.extend(acked.map(|&(offset, number)| ((partition, offset), number)));
     }
-    // Two acknowledgements with one offset: one of the records cannot be there.
+    // If two records were acknowledged with the same offset, one of them must be lost.
     let acked: usize = lanes.lanes.iter().map(|lane| lane.acked.len()).sum();
     let doubled = (acked - missing.len()) as u64;
     let mut ends = find_offsets(connection, &topic.name, Place::End).await?;

@@ -1,8 +1,7 @@
-//! Chooses whom a fault hits and what exactly happens to each.
+//! Chooses the nodes that a fault affects, and the exact fault for each of them.
 //!
-//! Invariant: without `kill-all` the nodes that suffer are a minority, or one where there is
-//! none. In a partition the nodes on the other side are cut off from those, and lose nothing
-//! else.
+//! Invariant: except for `kill-all`, the affected nodes are a minority, or one node in a cluster of one or
+//! two. In a network partition, the remaining nodes lose only their links to the affected nodes.
 
 use floe_client::{ChaosFault, NodeId};
 use floe_env::Rng;
@@ -10,26 +9,26 @@ use floe_env::Rng;
 use crate::commands::chaos::fault::{FaultKind, list};
 use crate::commands::chaos::nodes::TestedNode;
 
-/// What happens to the cluster at one time.
+/// A set of faults that are injected at the same time.
 #[derive(Clone, Debug)]
 pub(super) struct Strike {
-    /// Whom it hits, and which variant of the kind it is where there are several; for people.
+    /// A description for the user: the affected nodes, and the variant of the fault if it has several.
     pub(super) target: String,
-    /// One for each node that is hit; a partition is one fault, whoever stands on its sides.
+    /// One fault per affected node. A network partition is a single fault, however many nodes it involves.
     pub(super) faults: Vec<Fault>,
 }
 
-/// What is counted as one.
+/// One fault, as the history counts it.
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
-    /// As that of the strike.
+    /// A description of the affected nodes, as in [`Strike::target`].
     pub(super) target: String,
-    /// What each node that takes part is to suffer.
+    /// The fault that each participating node must apply.
     pub(super) parts: Vec<(TestedNode, ChaosFault)>,
 }
 
 impl Strike {
-    /// Some fault of this kind on some of `all`.
+    /// Chooses random nodes from `all` and a random variant of this kind of fault.
     pub(super) fn plan(kind: FaultKind, all: &[TestedNode], rng: &Rng) -> Self {
         let victims = match kind {
             FaultKind::KillAll => all.to_vec(),
@@ -69,7 +68,7 @@ fn each(victims: &[TestedNode], fault: &ChaosFault) -> Vec<(TestedNode, ChaosFau
     victims.iter().map(suffers).collect()
 }
 
-/// One node, or several if they are fewer than half.
+/// Chooses a random minority of the nodes, but at least one node.
 fn minority(all: &[TestedNode], rng: &Rng) -> Vec<TestedNode> {
     let mut left = all.to_vec();
     let most = (left.len().saturating_sub(1) / 2).max(1);
@@ -81,7 +80,7 @@ fn minority(all: &[TestedNode], rng: &Rng) -> Vec<TestedNode> {
     victims
 }
 
-/// Cuts both directions between the victims and the others, or one of them.
+/// Cuts the links between the victims and the other nodes, in one or both directions.
 fn partition(
     all: &[TestedNode],
     victims: &[TestedNode],
@@ -129,14 +128,14 @@ fn clock(victims: &[TestedNode], rng: &Rng) -> (Option<String>, Vec<(TestedNode,
     (Some(format!("{offset_ms:+} ms")), each(victims, &fault))
 }
 
-/// Why a kind of fault cannot be had on these nodes.
+/// The reason why these nodes do not support a kind of fault, if there is one.
 pub(super) fn impossible(kind: FaultKind, nodes: &[TestedNode]) -> Option<&'static str> {
     match kind {
         FaultKind::Kill | FaultKind::Pause | FaultKind::KillAll => {
             let supervised = nodes.iter().all(|node| node.supervised);
             (!supervised).then_some("a node runs without a supervisor")
         }
-        FaultKind::Partition => (nodes.len() < 2).then_some("there is one node only"),
+        FaultKind::Partition => (nodes.len() < 2).then_some("the cluster has only one node"),
         FaultKind::Disk | FaultKind::Clock => None,
     }
 }
@@ -145,7 +144,7 @@ fn ids(nodes: &[TestedNode]) -> Vec<NodeId> {
     nodes.iter().map(|node| node.id).collect()
 }
 
-/// A number below `count`, which is not 0.
+/// A random number below `count`, which must not be 0.
 pub(super) fn pick(rng: &Rng, count: usize) -> usize {
     let count = u64::try_from(count).unwrap_or(u64::MAX);
     usize::try_from(rng.below(count)).unwrap_or(0)
@@ -226,7 +225,7 @@ mod tests {
         for _ in 0..50 {
             let rng = Rng::from_os().unwrap();
             let strike = Strike::plan(FaultKind::Disk, &unsupervised, &rng);
-            // It would stop and nobody would start it again.
+            // Without a supervisor, a failed sync would stop the node permanently.
             assert!(
                 strike
                     .faults

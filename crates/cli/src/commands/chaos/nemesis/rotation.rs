@@ -1,6 +1,6 @@
-//! Which kind of fault comes next.
+//! Chooses the kind of the next fault.
 //!
-//! Invariant: every kind comes once before any comes again, in an order of chance.
+//! Invariant: each round uses every kind exactly once, in random order.
 
 use floe_env::Rng;
 
@@ -11,7 +11,7 @@ use crate::commands::chaos::fault::FaultKind;
 #[derive(Debug)]
 pub(super) struct Rotation {
     kinds: Vec<FaultKind>,
-    /// What is yet to come before anything comes again.
+    /// The kinds that remain in the current round.
     round: Vec<FaultKind>,
 }
 

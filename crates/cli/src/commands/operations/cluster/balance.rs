@@ -11,10 +11,10 @@ use crate::ui::failure::CommandError;
 /// Arguments of `floe cluster balance`.
 #[derive(Args, Debug)]
 pub(crate) struct BalanceArgs {
-    /// Begin no more moves; those under way end
+    /// Cancel balancing; replica moves that have already started are completed
     #[arg(long, conflicts_with = "dry_run")]
     cancel: bool,
-    /// Only tell what would move
+    /// Show the planned replica moves without starting them
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -28,7 +28,7 @@ pub(super) async fn balance(args: BalanceArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
     let what = |is_on| MoveOrder::Balance { is_on };
     if args.cancel {
-        let done = "copies stay where they are";
+        let done = "balancing is cancelled; no further replicas will be moved";
         return moves::take_back(&connection, what(false), &args.output, done).await;
     }
     let order = Order {

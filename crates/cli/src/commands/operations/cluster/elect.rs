@@ -1,4 +1,4 @@
-//! `floe cluster elect`: moves leaders.
+//! `floe cluster elect`: preferred leader election, or a leader transfer to a given node.
 
 use clap::Args;
 use floe_client::{ElectLeaders, NodeId, PartitionIndex};
@@ -14,13 +14,13 @@ use crate::ui::stderr::say;
 /// Arguments of `floe cluster elect`.
 #[derive(Args, Debug)]
 pub(crate) struct ElectArgs {
-    /// Only of this topic
+    /// Transfer only the partitions of this topic
     #[arg(long)]
     topic: Option<String>,
-    /// Only this partition of the topic
+    /// Transfer only this partition of the topic
     #[arg(long, value_name = "N", requires = "topic")]
     partition: Option<u32>,
-    /// To this node [default: the preferred replica of each partition]
+    /// Node that becomes the leader [default: the preferred replica of each partition]
     #[arg(long, value_name = "NODE")]
     to: Option<u32>,
     #[command(flatten)]
@@ -58,7 +58,7 @@ pub(super) async fn elect(args: ElectArgs) -> Result<(), CommandError> {
             return Err(stuck.next(connection.see_status()));
         }
     }
-    say(format_args!("{moved} leaders are moving"));
+    say(format_args!("leader transfers started: {moved}"));
     let mut out = Stdout::new();
     if args.output.output == OutputForm::Json {
         out.json(&serde_json::json!({ "moved": moved }))?;
@@ -66,7 +66,7 @@ pub(super) async fn elect(args: ElectArgs) -> Result<(), CommandError> {
     out.flush()
 }
 
-/// A partition without a leader has none to move: nothing was done, but not because all is well.
+/// The error for selected partitions that have no leader. Without it, zero transfers would look like success.
 fn without_leader(rows: &[PartitionRow], args: &ElectArgs) -> Option<CommandError> {
     let is_chosen = |row: &&PartitionRow| {
         let topic = args.topic.as_ref().is_none_or(|topic| *topic == row.topic);
@@ -74,19 +74,19 @@ fn without_leader(rows: &[PartitionRow], args: &ElectArgs) -> Option<CommandErro
     };
     let chosen = rows.iter().filter(is_chosen);
     let stuck = chosen.filter(|row| row.leader.is_none()).count();
-    let what = format!("no leader is moving; partitions without one: {stuck}");
+    let what = format!("no leader was transferred; partitions without a leader: {stuck}");
     (stuck > 0).then(|| CommandError::new(ExitStatus::Unavailable, what))
 }
 
-/// A node that cannot take over, or a partition that does not exist, would only look like nothing to
-/// do.
+/// Refuses an unusable target node or an unknown partition, which would otherwise just result in zero
+/// transfers.
 async fn check_targets(connection: &Connection, args: &ElectArgs) -> Result<(), CommandError> {
     if let Some(to) = args.to {
         let cluster = connection.admin().cluster().await;
         let cluster = cluster.map_err(|error| connection.explain(&error))?;
         let failed = match cluster.nodes.iter().find(|node| node.node.0 == to) {
             Some(node) if node.alive => None,
-            Some(_) => Some((ExitStatus::Unavailable, format!("node {to} is not alive"))),
+            Some(_) => Some((ExitStatus::Unavailable, format!("node {to} is unreachable"))),
             None => {
                 let what = format!("no node {to} in cluster '{}'", cluster.name);
                 Some((ExitStatus::NotFound, what))
@@ -95,7 +95,7 @@ async fn check_targets(connection: &Connection, args: &ElectArgs) -> Result<(), 
         if let Some((status, what)) = failed {
             let here = connection.here();
             return Err(CommandError::new(status, what)
-                .next(format!("all nodes:  floe cluster nodes{here}")));
+                .next(format!("list the nodes:  floe cluster nodes{here}")));
         }
     }
     match &args.topic {
@@ -114,7 +114,7 @@ async fn check_topic(
         Err(error) => return Err(connection.explain_existing_topic(&error, topic).await),
     };
     let see_them = format!(
-        "see them:  floe topic describe {topic}{}",
+        "see the partitions:  floe topic describe {topic}{}",
         connection.here()
     );
     let count = info.partitions.len();
@@ -173,8 +173,8 @@ mod tests {
         };
         let (status, text) = said(&[]).unwrap();
         assert_eq!(status, ExitStatus::Unavailable);
-        assert!(text.contains("without one: 2"), "{text}");
-        assert!(said(&["--topic", "t"]).unwrap().1.ends_with("one: 1"));
+        assert!(text.contains("without a leader: 2"), "{text}");
+        assert!(said(&["--topic", "t"]).unwrap().1.ends_with("leader: 1"));
         assert!(said(&["--topic", "t", "--partition", "1"]).is_none());
     }
 }

@@ -1,4 +1,4 @@
-//! `floe cluster upgrade`: lets new features begin once all nodes are updated.
+//! `floe cluster upgrade`: raises the cluster's feature level after a rolling upgrade.
 
 use clap::Args;
 use floe_client::{ClusterLevel, NodeId, UpgradeCluster};
@@ -12,10 +12,10 @@ use crate::ui::output::Stdout;
 /// Arguments of `floe cluster upgrade`.
 #[derive(Args, Debug)]
 pub(crate) struct UpgradeArgs {
-    /// Do not wait for this silent node; with an older build it can never come back
+    /// Do not wait for this unreachable node. It can then no longer rejoin with an older build
     #[arg(long, value_name = "NODE")]
     without: Vec<u32>,
-    /// Only tell how things stand
+    /// Show the current feature level and what each node supports, without changing anything
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -49,7 +49,7 @@ pub(super) async fn upgrade(args: UpgradeArgs) -> Result<(), CommandError> {
     let found = upgraded.map_err(|error| {
         let shown = connection.explain(&error);
         let next = format!(
-            "see who:  floe cluster upgrade --dry-run{}",
+            "see what each node supports:  floe cluster upgrade --dry-run{}",
             connection.here()
         );
         shown.unknown_if(error.is_outcome_unknown()).or_next(&next)
@@ -76,12 +76,12 @@ impl From<ClusterLevel> for LevelDocument {
 impl LevelDocument {
     fn cells(&self) -> Vec<(&'static str, String)> {
         let level = match self.level < self.newest {
-            true => format!("{}, and {} is possible", self.level, self.newest),
+            true => format!("{}; feature level {} is available", self.level, self.newest),
             false => format!("{}, the newest", self.level),
         };
         let nodes = self.nodes.iter().map(|node| match node.newest {
-            Some(newest) => format!("node {} reads up to {newest} {}", node.id, node.build),
-            None => format!("node {} is silent", node.id),
+            Some(newest) => format!("node {} supports up to {newest} {}", node.id, node.build),
+            None => format!("node {} is unreachable", node.id),
         });
         let nodes: Vec<String> = nodes.map(|text| text.trim_end().to_owned()).collect();
         vec![("level", level), ("nodes", nodes.join("; "))]

@@ -1,4 +1,4 @@
-//! `floe log survive`: one disk goes on when most of the others are lost for ever.
+//! `floe log survive`: disaster recovery from one disk, after a majority of the disks is permanently lost.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,9 +17,9 @@ use crate::ui::stderr::say;
 /// Arguments of `floe log survive`.
 #[derive(Args, Debug)]
 pub(crate) struct SurviveArgs {
-    /// The data directory of the stopped node that is left
+    /// Data directory of the surviving node, which must be stopped
     dir: PathBuf,
-    /// Agree to lose what only the other disks had
+    /// Confirm that data that existed only on the other disks is lost
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]
@@ -30,7 +30,7 @@ pub(crate) struct SurviveArgs {
 struct PartitionRow {
     topic: String,
     partition: u32,
-    /// The first offset that is not there; `None` when the whole partition is lost.
+    /// The log end offset, or `None` if the whole partition is lost.
     end: Option<i64>,
     last_append: Option<String>,
     /// The committed offsets beyond `end`, which are reset to it.
@@ -49,8 +49,9 @@ pub(super) async fn survive(args: SurviveArgs) -> Result<(), CommandError> {
     let survived = survive_on(&args.dir, &real_env()?, !args.accept_loss).await;
     let survival = survived.map_err(|error| match error {
         SurvivalError::Open(error) => explain(&error, &args.dir),
-        SurvivalError::WithoutMetadata => CommandError::failed(error.to_string())
-            .at("nobody knows which topics the rest belongs to: take another node's directory"),
+        SurvivalError::WithoutMetadata => CommandError::failed(error.to_string()).at(
+            "without metadata, the logs cannot be matched to topics; use another node's directory",
+        ),
         SurvivalError::Log { .. } | SurvivalError::Store(_) => {
             CommandError::failed(error.to_string())
         }
@@ -61,8 +62,9 @@ pub(super) async fn survive(args: SurviveArgs) -> Result<(), CommandError> {
     report_losses(&survival);
     if !args.accept_loss {
         return Err(CommandError::usage("nothing was changed yet")
-            .at("only when the other disks never come back: they would be another cluster")
-            .next(format!("then:  floe log survive {dir} --accept-loss")));
+            .at("continue only if the other disks will never be used again, because they would form \
+             a separate cluster")
+            .next(format!("to accept the loss:  floe log survive {dir} --accept-loss")));
     }
     say("stop all producers and consumers now, and restart them once the node is ready");
     say(format_args!(
