@@ -5,5 +5,5 @@ pub(crate) mod config;
 pub(crate) mod local_key;
 pub(crate) mod logging;
 pub(crate) mod node;
-pub(crate) mod refusal;
+pub(crate) mod start_error;
 pub(crate) mod supervisor;

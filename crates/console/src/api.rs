@@ -17,9 +17,9 @@ use tokio::sync::{OnceCell, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::look::{Look, Looker};
+use crate::error::ApiError;
 use crate::query::parameter;
-use crate::refusal::Refusal;
+use crate::snapshot::{ClusterSnapshot, Poller};
 use crate::{ConsoleOptions, search};
 
 /// The maximum number of concurrent record streams.
@@ -52,7 +52,7 @@ const PATHS: [&str; 20] = [
 /// Answers everything under `/api/v1`.
 pub(crate) struct Api {
     pub(crate) options: ConsoleOptions,
-    pub(crate) looker: Arc<Looker>,
+    pub(crate) poller: Arc<Poller>,
     pub(crate) pieces: OnceCell<PieceReader>,
     /// Limits concurrent searches, because they read a lot of data.
     pub(crate) searches: Semaphore,
@@ -75,13 +75,13 @@ impl Api {
         stop: &CancellationToken,
         tasks: &TaskTracker,
     ) -> Self {
-        let looker = Looker::new(
+        let poller = Poller::new(
             broker.clone(),
             options.client_addr.clone(),
             login,
             env.clone(),
         );
-        let looker = Arc::new(looker);
+        let poller = Arc::new(poller);
         let api = Self {
             options,
             pieces: OnceCell::new(),
@@ -91,10 +91,10 @@ impl Api {
             session_ended: session_ended.clone(),
             tasks: tasks.clone(),
             node: broker.node_id(),
-            looker: Arc::clone(&looker),
+            poller: Arc::clone(&poller),
         };
         api.spawn(async move {
-            session_ended.run_until_cancelled(looker.run()).await;
+            session_ended.run_until_cancelled(poller.run()).await;
         });
         api
     }
@@ -107,12 +107,16 @@ impl Api {
             let _finished = stop.run_until_cancelled(task).await;
         };
         // The tracker joins it.
-        drop(self.looker.env.spawn.task(self.tasks.track_future(task)));
+        drop(self.poller.env.spawn.task(self.tasks.track_future(task)));
     }
 
     /// Handles a request. `path` is the part after `/api/v1`.
-    pub(crate) async fn answer(&self, request: &Request, path: &[&str]) -> Result<Answer, Refusal> {
-        if !request.is_question() {
+    pub(crate) async fn answer(
+        &self,
+        request: &Request,
+        path: &[&str],
+    ) -> Result<Answer, ApiError> {
+        if !request.is_read_only() {
             self.check_changes()?;
             return Box::pin(self.change(request, path)).await.map(Answer::from);
         }
@@ -143,45 +147,45 @@ impl Api {
         Ok(document.into())
     }
 
-    fn check_records(&self) -> Result<(), Refusal> {
+    fn check_records(&self) -> Result<(), ApiError> {
         match self.options.records {
             true => Ok(()),
             false => {
                 let error = "viewing records is disabled on this node";
-                let refusal = Refusal::new(StatusCode::FORBIDDEN, "records_off", error);
+                let refusal = ApiError::new(StatusCode::FORBIDDEN, "records_off", error);
                 Err(refusal.next("floe serve --set http.records=true"))
             }
         }
     }
 
-    fn check_changes(&self) -> Result<(), Refusal> {
+    fn check_changes(&self) -> Result<(), ApiError> {
         match self.options.changes {
             true => Ok(()),
             false => {
                 let error = "changes over HTTP are disabled on this node";
-                let refusal = Refusal::new(StatusCode::FORBIDDEN, "changes_off", error);
+                let refusal = ApiError::new(StatusCode::FORBIDDEN, "changes_off", error);
                 Err(refusal.next("floe serve --set http.changes=true"))
             }
         }
     }
 
-    pub(crate) async fn look(&self) -> Result<Arc<Look>, Refusal> {
-        self.looker.look().await.map_err(|error| match error {
-            Some(error) => Refusal::from(error),
+    pub(crate) async fn snapshot(&self) -> Result<Arc<ClusterSnapshot>, ApiError> {
+        self.poller.snapshot().await.map_err(|error| match error {
+            Some(error) => ApiError::from(error),
             None => {
                 let error = "the cluster has not answered yet; try again in a moment";
-                Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error)
+                ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error)
             }
         })
     }
 
-    pub(crate) async fn admin(&self) -> Result<Admin, Refusal> {
-        self.looker.admin().await.map_err(Refusal::from)
+    pub(crate) async fn admin(&self) -> Result<Admin, ApiError> {
+        self.poller.admin().await.map_err(ApiError::from)
     }
 
     /// Converts chart points to pairs of epoch milliseconds and a rounded value.
     fn chart(&self, points: impl Iterator<Item = (Duration, f64)>) -> Vec<(i64, f64)> {
-        let (now, now_ms) = (self.looker.env.clock.now(), self.looker.env.clock.wall_ms());
+        let (now, now_ms) = (self.poller.env.clock.now(), self.poller.env.clock.wall_ms());
         let ago_ms = |at: Duration| i64::try_from(now.saturating_sub(at).as_millis()).unwrap_or(0);
         let points =
             points.map(|(at, figure)| (now_ms - ago_ms(at), (figure * 10.0).round() / 10.0));
@@ -189,11 +193,11 @@ impl Api {
     }
 
     /// Adds the common fields to `value`: this node's time, the snapshot's time, and what the console allows.
-    fn document(&self, look: &Look, mut value: Value) -> Document {
+    fn document(&self, snapshot: &ClusterSnapshot, mut value: Value) -> Document {
         if let Value::Object(fields) = &mut value {
-            let now_ms = self.looker.env.clock.wall_ms();
+            let now_ms = self.poller.env.clock.wall_ms();
             fields.insert("time_ms".to_owned(), now_ms.into());
-            fields.insert("looked_at_ms".to_owned(), look.at_ms.into());
+            fields.insert("looked_at_ms".to_owned(), snapshot.at_ms.into());
             fields.insert("answered_by".to_owned(), self.node.0.into());
             let ConsoleOptions {
                 records, changes, ..
@@ -205,12 +209,12 @@ impl Api {
     }
 }
 
-pub(crate) fn no_such_path(path: &[&str]) -> Refusal {
+pub(crate) fn no_such_path(path: &[&str]) -> ApiError {
     let error = format!("no such path: /api/v1/{}; see docs/http.md", path.join("/"));
-    Refusal::new(StatusCode::NOT_FOUND, "not_found", error)
+    ApiError::new(StatusCode::NOT_FOUND, "not_found", error)
 }
 
-pub(crate) fn alive(look: &Look) -> Vec<NodeInfo> {
-    let alive = look.cluster.nodes.iter().filter(|node| node.alive);
+pub(crate) fn alive(snapshot: &ClusterSnapshot) -> Vec<NodeInfo> {
+    let alive = snapshot.cluster.nodes.iter().filter(|node| node.alive);
     alive.cloned().collect()
 }

@@ -8,14 +8,14 @@ use floe_broker::{AuditedChange, Broker};
 use floe_web::{Answer, Method, Request, StatusCode};
 use serde_json::Value;
 
-use crate::refusal::Refusal;
+use crate::error::ApiError;
 
 /// The fields of a request body that are logged. The native line has the topic settings.
 const LOGGED_FIELDS: [&str; 5] = ["topic", "partition", "partitions", "replication", "to"];
 
 /// Starts the audit record of a request, if it is an administrative change.
 pub(crate) fn begin(asker: &Asker, request: &Request, path: &[&str]) -> Option<AuditedChange> {
-    if request.is_question() {
+    if request.is_read_only() {
         return None;
     }
     let body: Value = request.json().unwrap_or_default();
@@ -48,7 +48,7 @@ pub(crate) fn finish(
     asker: &Asker,
     request: &Request,
     change: Option<AuditedChange>,
-    result: &Result<Answer, Refusal>,
+    result: &Result<Answer, ApiError>,
 ) {
     let refusal = result.as_ref().err();
     let denial = refusal.filter(|refusal| refusal.status() == StatusCode::FORBIDDEN);

@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use crate::api::{Api, no_such_path};
 use crate::documents::TopicDocument;
+use crate::error::ApiError;
 use crate::query::parameter;
-use crate::refusal::Refusal;
-use crate::{Place, find_offsets};
+use crate::{LogPosition, find_offsets};
 
 /// The timeout for requests that change the cluster.
 const WORK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,7 +52,7 @@ struct NewRecord {
     value: Option<String>,
     #[serde(default)]
     headers: Vec<NewHeader>,
-    copy_of: Option<RecordPlace>,
+    copy_of: Option<RecordAddress>,
 }
 
 #[derive(Deserialize)]
@@ -64,7 +64,7 @@ struct NewHeader {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RecordPlace {
+struct RecordAddress {
     partition: u32,
     offset: i64,
 }
@@ -97,7 +97,7 @@ impl Api {
         &self,
         request: &Request,
         path: &[&str],
-    ) -> Result<Document, Refusal> {
+    ) -> Result<Document, ApiError> {
         let admin = self.admin().await?.timeout(WORK_TIMEOUT);
         let answer = match (request.method(), path) {
             (&Method::POST, ["topics"]) => create(&admin, body(request)?).await?,
@@ -128,18 +128,18 @@ impl Api {
             }
             (method, _) => {
                 let error = format!("{method} is not allowed for /api/v1/{}", path.join("/"));
-                let refusal = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "not_allowed", error);
+                let refusal = ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "not_allowed", error);
                 return Err(match path {
                     [] => no_such_path(path),
                     _ => refusal,
                 });
             }
         };
-        self.looker.expire();
+        self.poller.expire();
         Ok(Document::json(StatusCode::OK, &answer))
     }
 
-    async fn produce(&self, topic: &str, record: NewRecord) -> Result<Value, Refusal> {
+    async fn produce(&self, topic: &str, record: NewRecord) -> Result<Value, ApiError> {
         let mut new = match &record.copy_of {
             Some(place) => again(self.read_one(topic, place.partition, place.offset).await?),
             None => Record {
@@ -152,7 +152,7 @@ impl Api {
         if let Some(partition) = record.partition {
             new = new.partition(partition);
         }
-        let producer = self.looker.client().await?.producer(topic);
+        let producer = self.poller.client().await?.producer(topic);
         let producer = producer.delivery_timeout(WORK_TIMEOUT).build().await?;
         let sent = producer.send(new).await;
         drop(producer.close().await);
@@ -161,7 +161,7 @@ impl Api {
         Ok(json!({ "topic": topic, "partition": partition, "offset": offset }))
     }
 
-    async fn trim(&self, admin: &Admin, topic: &str, trim: &TrimTo) -> Result<Value, Refusal> {
+    async fn trim(&self, admin: &Admin, topic: &str, trim: &TrimTo) -> Result<Value, ApiError> {
         let targets = self.targets(admin, topic, trim.partition, &trim.to).await?;
         let mut rows = Vec::new();
         for target in targets.into_iter().filter(|one| one.start < one.to) {
@@ -177,7 +177,7 @@ impl Api {
         Ok(json!({ "topic": topic, "preview": trim.preview, "partitions": rows }))
     }
 
-    async fn seek(&self, admin: &Admin, seek: &Seek) -> Result<Value, Refusal> {
+    async fn seek(&self, admin: &Admin, seek: &Seek) -> Result<Value, ApiError> {
         let group = match admin.describe_group(seek.group.as_str()).await {
             Ok(group) => Some(group),
             // A missing group is created, so that its first member starts at these offsets.
@@ -190,7 +190,7 @@ impl Api {
         let stored: BTreeMap<_, _> = stored
             .map(|stored| (stored.key.partition, stored.offset))
             .collect();
-        let topic = TopicName::new(seek.topic.as_str()).map_err(Refusal::invalid)?;
+        let topic = TopicName::new(seek.topic.as_str()).map_err(ApiError::invalid)?;
         let targets = self
             .targets(admin, &seek.topic, seek.partition, &seek.to)
             .await?;
@@ -229,9 +229,9 @@ impl Api {
         topic: &str,
         partition: Option<u32>,
         to: &str,
-    ) -> Result<Vec<Target>, Refusal> {
-        let place: Place = to.parse().map_err(Refusal::invalid)?;
-        let place = place.at(self.looker.env.clock.wall_ms());
+    ) -> Result<Vec<Target>, ApiError> {
+        let place: LogPosition = to.parse().map_err(ApiError::invalid)?;
+        let place = place.at(self.poller.env.clock.wall_ms());
         let (starts, ends, wanted) = futures::try_join!(
             admin.offsets(topic, Start::Start),
             admin.offsets(topic, Start::End),
@@ -252,7 +252,7 @@ impl Api {
         let targets: Vec<_> = targets.collect();
         if targets.is_empty() {
             let error = format!("'{topic}' has partitions 0 to {}", starts.len().max(1) - 1);
-            return Err(Refusal::invalid(error));
+            return Err(ApiError::invalid(error));
         }
         Ok(targets)
     }
@@ -265,8 +265,8 @@ struct Target {
     to: Offset,
 }
 
-fn body<T: DeserializeOwned>(request: &Request) -> Result<T, Refusal> {
-    serde_json::from_slice(request.body()).map_err(Refusal::invalid)
+fn body<T: DeserializeOwned>(request: &Request) -> Result<T, ApiError> {
+    serde_json::from_slice(request.body()).map_err(ApiError::invalid)
 }
 
 fn header(header: NewHeader) -> Header {
@@ -288,7 +288,7 @@ fn again(message: Message) -> Record {
     }
 }
 
-async fn create(admin: &Admin, topic: NewTopic) -> Result<Value, Refusal> {
+async fn create(admin: &Admin, topic: NewTopic) -> Result<Value, ApiError> {
     let mut request = admin
         .create_topic(topic.name)
         .partitions(topic.partitions.unwrap_or(1));
@@ -302,7 +302,7 @@ async fn create(admin: &Admin, topic: NewTopic) -> Result<Value, Refusal> {
     Ok(json!(TopicDocument::new(&made)))
 }
 
-async fn alter(admin: &Admin, topic: &str, change: TopicChange) -> Result<Value, Refusal> {
+async fn alter(admin: &Admin, topic: &str, change: TopicChange) -> Result<Value, ApiError> {
     if let Some(replication) = change.replication {
         admin.set_replication(topic, replication).await?;
     }

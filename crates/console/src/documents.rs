@@ -12,7 +12,7 @@ mod summary;
 mod topic;
 
 pub use cluster::{NodeRow, StatusDocument, access_word};
-pub use diagnosis::{Diagnosis, FindingRow, Reason, SilentNode};
+pub use diagnosis::{Diagnosis, FindingRow, Reason, UncheckedNode};
 pub use group::{
     GroupDocument, GroupRow, MemberRow, PartitionLag, SeekRow, oldest_unread, phase_name,
 };

@@ -16,13 +16,13 @@ pub(crate) async fn answer(
     tells_reasons: bool,
     asker: Option<&Asker>,
 ) -> Document {
-    let is_question = method == Method::GET || method == Method::HEAD;
+    let is_read_only = method == Method::GET || method == Method::HEAD;
     match path {
-        "/livez" | "/readyz" | "/metrics" if !is_question => Document::not_allowed("GET, HEAD"),
+        "/livez" | "/readyz" | "/metrics" if !is_read_only => Document::not_allowed("GET, HEAD"),
         "/livez" => livez(broker),
         "/readyz" => readyz(broker, tells_reasons),
         "/metrics" => metrics(broker),
-        "/stopz" if is_question => stopz(broker, None).await,
+        "/stopz" if is_read_only => stopz(broker, None).await,
         "/stopz" if method == Method::POST => stopz(broker, asker).await,
         "/stopz" => Document::not_allowed("GET, HEAD, POST"),
         _ => {

@@ -11,23 +11,23 @@
 
 mod api;
 mod audit;
-mod behind;
 mod changes;
 mod cursor;
 pub mod documents;
+mod error;
 mod health;
+mod history;
+mod lag;
 mod live;
-mod look;
-mod memory;
 mod offsets;
-mod place;
+mod position;
 mod query;
 mod records;
-mod refusal;
 mod search;
 mod server;
+mod snapshot;
 mod viewers;
 
 pub use offsets::find_offsets;
-pub use place::Place;
+pub use position::LogPosition;
 pub use server::{Console, ConsoleOptions};

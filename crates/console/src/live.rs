@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use crate::api::Api;
 use crate::cursor::Cursor;
-use crate::records::{Question, shown};
+use crate::records::{RecordQuery, shown};
 
 /// The maximum number of records that a stream sends per second.
 const RECORDS_PER_S: usize = 50;
@@ -39,12 +39,12 @@ impl Api {
                 // The channel is empty, so this send cannot fail.
                 drop(events.try_send(end(&reason)));
             }
-            Ok((place, (question, consumer))) => self.spawn(async move {
+            Ok((place, (record_query, consumer))) => self.spawn(async move {
                 let _place = place;
                 tokio::select! {
                     biased;
                     () = session_ended.cancelled() => drop(events.try_send(end(SESSION_ENDED))),
-                    reason = show(&question, consumer, &events) => drop(events.try_send(end(&reason))),
+                    reason = show(&record_query, consumer, &events) => drop(events.try_send(end(&reason))),
                     () = events.closed() => {}
                 }
             }),
@@ -52,16 +52,20 @@ impl Api {
         Answer::Events(answer)
     }
 
-    async fn begin(&self, request: &Request, topic: &str) -> Result<(Question, Consumer), String> {
-        let question = self.question(request, topic).await;
-        let question = question.map_err(|refusal| refusal.to_string())?;
+    async fn begin(
+        &self,
+        request: &Request,
+        topic: &str,
+    ) -> Result<(RecordQuery, Consumer), String> {
+        let record_query = self.record_query(request, topic).await;
+        let record_query = record_query.map_err(|refusal| refusal.to_string())?;
         let after = request.header("last-event-id");
         let after: Cursor = after.and_then(|id| id.parse().ok()).unwrap_or_default();
-        let client = self.looker.client().await;
+        let client = self.poller.client().await;
         let client = client.map_err(|error| error.to_string())?;
-        let consumer = consumer(client, &question, &after).await;
+        let consumer = consumer(client, &record_query, &after).await;
         let consumer = consumer.map_err(|error| error.to_string())?;
-        Ok((question, consumer))
+        Ok((record_query, consumer))
     }
 }
 
@@ -69,24 +73,32 @@ fn end(reason: &str) -> Event {
     Event::json("end", &json!({ "reason": reason }))
 }
 
-async fn consumer(client: &Client, question: &Question, after: &Cursor) -> Result<Consumer, Error> {
+async fn consumer(
+    client: &Client,
+    record_query: &RecordQuery,
+    after: &Cursor,
+) -> Result<Consumer, Error> {
     let mut reader = client.reader().prefetch_bytes(PREFETCH_BYTES);
-    for partition in &question.partitions {
+    for partition in &record_query.partitions {
         let start = after.0.get(partition).copied().map(Start::Offset);
-        let topic = question.topic.to_string();
+        let topic = record_query.topic.to_string();
         reader = reader.assign(topic, partition.0, start.unwrap_or(Start::End));
     }
     reader.build().await
 }
 
 /// Streams records until the consumer ends or fails, and returns the reason.
-async fn show(question: &Question, mut consumer: Consumer, events: &mpsc::Sender<Event>) -> String {
+async fn show(
+    record_query: &RecordQuery,
+    mut consumer: Consumer,
+    events: &mpsc::Sender<Event>,
+) -> String {
     let mut tick = tokio::time::interval(SECOND);
     let (mut sent, mut skipped) = (0, 0_u64);
     loop {
         tokio::select! {
             message = consumer.next() => match message {
-                Some(Ok(message)) if !question.filter.takes(&message) => {}
+                Some(Ok(message)) if !record_query.filter.takes(&message) => {}
                 Some(Ok(_)) if sent >= RECORDS_PER_S => skipped += 1,
                 Some(Ok(message)) => {
                     sent += 1;

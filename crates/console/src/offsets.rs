@@ -4,26 +4,26 @@ use std::collections::BTreeMap;
 
 use floe_client::{Admin, Error, Offset, PartitionIndex, Start};
 
-use crate::Place;
+use crate::LogPosition;
 
 /// The offset of `place` in every partition. A time after the last record maps to the end offset. The caller
-/// must first convert `Place::Ago` to an absolute time.
+/// must first convert `LogPosition::Ago` to an absolute time.
 ///
 /// # Errors
 /// `NotFound`, `Unavailable`.
 pub async fn find_offsets(
     admin: &Admin,
     topic: &str,
-    place: Place,
+    place: LogPosition,
 ) -> Result<BTreeMap<PartitionIndex, Offset>, Error> {
     let ends = admin.offsets(topic, Start::End).await?;
     let end = |index: PartitionIndex| ends.get(&index).copied().flatten().unwrap_or(Offset::ZERO);
     let start = match place {
-        Place::Start => Start::Start,
-        Place::End => Start::End,
-        Place::Time(time_ms) => Start::Timestamp(time_ms),
-        Place::Ago(_) => unreachable!("turned into a time by the caller"),
-        Place::Offset(offset) => {
+        LogPosition::Start => Start::Start,
+        LogPosition::End => Start::End,
+        LogPosition::Time(time_ms) => Start::Timestamp(time_ms),
+        LogPosition::Ago(_) => unreachable!("turned into a time by the caller"),
+        LogPosition::Offset(offset) => {
             return Ok(ends.keys().map(|&index| (index, Offset(offset))).collect());
         }
     };

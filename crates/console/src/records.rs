@@ -16,10 +16,10 @@ use serde_json::json;
 use crate::api::Api;
 use crate::cursor::Cursor;
 use crate::documents::RecordRow;
+use crate::error::ApiError;
 use crate::query::number;
-use crate::refusal::Refusal;
 use crate::search::{Direction, Filter, Search};
-use crate::{Place, find_offsets};
+use crate::{LogPosition, find_offsets};
 
 /// The default and maximum number of records per response.
 const RECORDS: usize = 50;
@@ -89,7 +89,7 @@ fn shorten(bytes: &mut Option<Bytes>) -> Option<usize> {
 }
 
 /// The selection of records that a request specifies.
-pub(crate) struct Question {
+pub(crate) struct RecordQuery {
     pub(crate) topic: TopicName,
     pub(crate) partition_count: u32,
     /// Those to look in.
@@ -99,11 +99,11 @@ pub(crate) struct Question {
 
 impl Api {
     /// Parses the query parameters `partition`, `key`, `contains` and `everywhere`.
-    pub(crate) async fn question(
+    pub(crate) async fn record_query(
         &self,
         request: &Request,
         topic: &str,
-    ) -> Result<Question, Refusal> {
+    ) -> Result<RecordQuery, ApiError> {
         let admin = self.admin().await?;
         let info = admin.describe_topic(topic).await?;
         let partition_count = u32::try_from(info.partitions.len()).unwrap_or(u32::MAX);
@@ -118,7 +118,7 @@ impl Api {
                 let index = index.filter(|&index: &u32| index < partition_count);
                 let missing = || {
                     let last = partition_count - 1;
-                    Refusal::invalid(format!("'{topic}' has partitions 0 to {last}"))
+                    ApiError::invalid(format!("'{topic}' has partitions 0 to {last}"))
                 };
                 Some(index.ok_or_else(missing)?)
             }
@@ -137,9 +137,9 @@ impl Api {
             let error = format!(
                 "'{topic}' has {partition_count} partitions, which is too many to list at once; select one"
             );
-            return Err(Refusal::invalid(error));
+            return Err(ApiError::invalid(error));
         }
-        Ok(Question {
+        Ok(RecordQuery {
             topic: info.name,
             partition_count,
             partitions,
@@ -147,10 +147,10 @@ impl Api {
         })
     }
 
-    pub(crate) async fn pieces(&self) -> Result<&PieceReader, Refusal> {
-        let connect = || async { Ok(self.looker.client().await?.pieces()) };
+    pub(crate) async fn pieces(&self) -> Result<&PieceReader, ApiError> {
+        let connect = || async { Ok(self.poller.client().await?.pieces()) };
         let pieces = self.pieces.get_or_try_init(connect).await;
-        pieces.map_err(|error: floe_client::Error| Refusal::from(error))
+        pieces.map_err(|error: floe_client::Error| ApiError::from(error))
     }
 
     /// Handles `GET topics/T/records`: lists the newest records first, or reads forwards from a position.
@@ -158,24 +158,24 @@ impl Api {
         &self,
         request: &Request,
         topic: &str,
-    ) -> Result<Document, Refusal> {
+    ) -> Result<Document, ApiError> {
         let from = request.parameter("from");
         let from = from.filter(|from| !from.is_empty());
-        let place: Place = match &from {
-            Some(from) => from.parse().map_err(Refusal::invalid)?,
-            None => Place::End,
+        let place: LogPosition = match &from {
+            Some(from) => from.parse().map_err(ApiError::invalid)?,
+            None => LogPosition::End,
         };
-        let place = place.at(self.looker.env.clock.wall_ms());
+        let place = place.at(self.poller.env.clock.wall_ms());
         let direction = match place {
-            Place::End => Direction::Backwards,
+            LogPosition::End => Direction::Backwards,
             _ => Direction::Forwards,
         };
         let limit = number(request, "limit")?.unwrap_or(RECORDS);
         let after: Option<Cursor> = match request.parameter("after") {
-            Some(after) => Some(after.parse().map_err(Refusal::invalid)?),
+            Some(after) => Some(after.parse().map_err(ApiError::invalid)?),
             None => None,
         };
-        let question = self.question(request, topic).await?;
+        let record_query = self.record_query(request, topic).await?;
         let (admin, pieces) = (self.admin().await?, self.pieces().await?);
         let (starts, ends) = futures::try_join!(
             admin.offsets(topic, Start::Start),
@@ -187,7 +187,7 @@ impl Api {
             (None, Direction::Forwards) => find_offsets(&admin, topic, place).await?,
         };
         let (starts, ends) = (known(&starts), known(&ends));
-        let places = question.partitions.iter().filter_map(|partition| {
+        let places = record_query.partitions.iter().filter_map(|partition| {
             let (begin, start) = (*begins.get(partition)?, *starts.get(partition)?);
             let end = *ends.get(partition)?;
             Some(match direction {
@@ -197,26 +197,26 @@ impl Api {
         });
         let search = Search {
             pieces,
-            env: &self.looker.env,
-            topic: &question.topic,
-            filter: &question.filter,
+            env: &self.poller.env,
+            topic: &record_query.topic,
+            filter: &record_query.filter,
             direction,
             limit: limit.clamp(1, RECORDS_MAX),
         };
-        let _turn = match question.filter.is_empty() {
+        let _turn = match record_query.filter.is_empty() {
             true => None,
             false => self.searches.acquire().await.ok(),
         };
         let found = search.step(places).await?;
         let records: Vec<_> = found.messages.iter().map(shown).collect();
-        let searched = match question.partitions.as_slice() {
-            [one] if question.partition_count > 1 => Some(one.0),
+        let searched = match record_query.partitions.as_slice() {
+            [one] if record_query.partition_count > 1 => Some(one.0),
             _ => None,
         };
         Ok(Document::json(
             StatusCode::OK,
             &json!({
-                "time_ms": self.looker.env.clock.wall_ms(),
+                "time_ms": self.poller.env.clock.wall_ms(),
                 "records": records,
                 "next": found.next.map(|next| next.to_string()),
                 "looked_at": found.records,
@@ -234,9 +234,9 @@ impl Api {
         topic: &str,
         partition: &str,
         offset: &str,
-    ) -> Result<Document, Refusal> {
+    ) -> Result<Document, ApiError> {
         let (Ok(partition), Ok(offset)) = (partition.parse(), offset.parse()) else {
-            return Err(Refusal::invalid(
+            return Err(ApiError::invalid(
                 "expected a path of the form records/PARTITION/OFFSET",
             ));
         };
@@ -248,7 +248,7 @@ impl Api {
         // Serve the value as a download, so that the browser never renders it in the console's origin.
         let document = Document::new(StatusCode::OK, "application/octet-stream", value);
         let name = format!("attachment; filename=\"{topic}-{partition}-{offset}\"");
-        let name = HeaderValue::try_from(name).map_err(Refusal::invalid)?;
+        let name = HeaderValue::try_from(name).map_err(ApiError::invalid)?;
         Ok(document.with(CONTENT_DISPOSITION, name))
     }
 
@@ -257,9 +257,9 @@ impl Api {
         topic: &str,
         partition: u32,
         offset: i64,
-    ) -> Result<Message, Refusal> {
+    ) -> Result<Message, ApiError> {
         let place = TopicPartition {
-            topic: TopicName::new(topic).map_err(Refusal::invalid)?,
+            topic: TopicName::new(topic).map_err(ApiError::invalid)?,
             partition: PartitionIndex(partition),
         };
         let pieces = self.pieces().await?;
@@ -267,7 +267,7 @@ impl Api {
         let found = match piece.await {
             Ok(piece) => piece.messages.into_iter().next(),
             Err(error) if error.kind() == ErrorKind::OutOfRange => None,
-            Err(error) => return Err(Refusal::from(error)),
+            Err(error) => return Err(ApiError::from(error)),
         };
         found
             .filter(|message| message.offset.0 == offset)
@@ -275,7 +275,7 @@ impl Api {
                 let error =
                     format!("partition {partition} of '{topic}' has no record at offset {offset}");
                 let next = format!("floe topic describe {topic}");
-                Refusal::new(StatusCode::NOT_FOUND, "not_found", error).next(next)
+                ApiError::new(StatusCode::NOT_FOUND, "not_found", error).next(next)
             })
     }
 }

@@ -21,11 +21,11 @@ pub(crate) const AT_ONCE: usize = 2;
 const STEP_BYTES: usize = 32 << 20;
 const STEP_TIME: Duration = Duration::from_secs(1);
 /// The target size of one range. It is small because scanning a range blocks producers on the same thread.
-const STRIP_BYTES: usize = 128 << 10;
+const RANGE_BYTES: usize = 128 << 10;
 /// The number of records in the first backward range, without and with a filter.
-const FIRST_STRIP: i64 = 16;
-const FIRST_STRIP_OF_SEARCH: i64 = 100;
-const STRIP_MAX: i64 = 100_000;
+const FIRST_RANGE: i64 = 16;
+const FIRST_RANGE_OF_SEARCH: i64 = 100;
+const RANGE_MAX: i64 = 100_000;
 /// The number of partitions that are read concurrently, without and with a filter.
 const PARTITIONS_AT_ONCE: usize = 16;
 const PARTITIONS_AT_ONCE_OF_SEARCH: usize = 1;
@@ -75,7 +75,7 @@ pub(crate) enum Direction {
 
 /// The range of a partition that has not been scanned yet.
 #[derive(Clone, Copy, Debug)]
-struct Strip {
+struct ScanRange {
     partition: PartitionIndex,
     /// The boundary of the scanned part: the first unread offset going forwards, or the lowest read offset
     /// going backwards.
@@ -88,7 +88,7 @@ struct Strip {
     length: i64,
 }
 
-impl Strip {
+impl ScanRange {
     fn is_over(&self, direction: Direction) -> bool {
         match direction {
             Direction::Backwards => self.next <= self.stop,
@@ -98,8 +98,8 @@ impl Strip {
 }
 
 /// What one strip gave.
-struct Gain {
-    strip: Strip,
+struct ScanResult {
+    range: ScanRange,
     found: Vec<Message>,
     records: u64,
     bytes: usize,
@@ -137,52 +137,52 @@ impl Search<'_> {
         let is_search = !self.filter.is_empty();
         let (length, at_once) = match is_search {
             false => {
-                let page = i64::try_from(self.limit).unwrap_or(FIRST_STRIP);
-                (FIRST_STRIP.max(page), PARTITIONS_AT_ONCE)
+                let page = i64::try_from(self.limit).unwrap_or(FIRST_RANGE);
+                (FIRST_RANGE.max(page), PARTITIONS_AT_ONCE)
             }
-            true => (FIRST_STRIP_OF_SEARCH, PARTITIONS_AT_ONCE_OF_SEARCH),
+            true => (FIRST_RANGE_OF_SEARCH, PARTITIONS_AT_ONCE_OF_SEARCH),
         };
-        let strip = |(partition, next, stop)| Strip {
+        let range = |(partition, next, stop)| ScanRange {
             partition,
             next,
             stop,
             reached_ms: None,
             length,
         };
-        let mut strips: Vec<_> = places.into_iter().map(strip).collect();
+        let mut ranges: Vec<_> = places.into_iter().map(range).collect();
         let deadline = self.env.clock.now() + STEP_TIME;
         let (mut found, mut records, mut bytes) = (Vec::new(), 0, 0);
         loop {
             self.sort(&mut found);
             let worst = found.get(self.limit.saturating_sub(1)).map(time);
-            let is_due = |strip: &Strip| {
-                let is_closer = match (worst, strip.reached_ms) {
+            let is_due = |range: &ScanRange| {
+                let is_closer = match (worst, range.reached_ms) {
                     (Some(worst), Some(reached)) => match self.direction {
                         Direction::Backwards => reached > worst,
                         Direction::Forwards => reached < worst,
                     },
                     _ => true,
                 };
-                !strip.is_over(self.direction) && is_closer
+                !range.is_over(self.direction) && is_closer
             };
-            let (due, rest): (Vec<_>, Vec<_>) = strips.into_iter().partition(is_due);
+            let (due, rest): (Vec<_>, Vec<_>) = ranges.into_iter().partition(is_due);
             let is_spent = bytes >= STEP_BYTES || self.env.clock.now() >= deadline;
             // A step reads at least one record even after its limits are reached, so that the search always
             // advances.
             if due.is_empty() || (is_spent && records > 0) {
-                strips = due.into_iter().chain(rest).collect();
+                ranges = due.into_iter().chain(rest).collect();
                 break;
             }
-            strips = rest;
+            ranges = rest;
             let mut begun = self.env.clock.now();
-            let reading = due.into_iter().map(|strip| self.read(strip));
+            let reading = due.into_iter().map(|range| self.read(range));
             let mut reading = futures::stream::iter(reading).buffer_unordered(at_once);
-            while let Some(gain) = reading.next().await {
-                let gain = gain?;
-                found.extend(gain.found);
-                records += gain.records;
-                bytes += gain.bytes;
-                strips.push(gain.strip);
+            while let Some(scanned) = reading.next().await {
+                let scanned = scanned?;
+                found.extend(scanned.found);
+                records += scanned.records;
+                bytes += scanned.bytes;
+                ranges.push(scanned.range);
                 if is_search {
                     let now = self.env.clock.now();
                     let rest = now.saturating_sub(begun) * REST;
@@ -191,7 +191,7 @@ impl Search<'_> {
                 }
             }
         }
-        Ok(self.finish(strips, found, records))
+        Ok(self.finish(ranges, found, records))
     }
 
     fn sort(&self, found: &mut [Message]) {
@@ -208,29 +208,34 @@ impl Search<'_> {
 
     /// Builds the page, and rewinds the cursor so that the next step finds the records beyond the limit
     /// again.
-    fn finish(&self, mut strips: Vec<Strip>, mut found: Vec<Message>, records: u64) -> SearchPage {
+    fn finish(
+        &self,
+        mut ranges: Vec<ScanRange>,
+        mut found: Vec<Message>,
+        records: u64,
+    ) -> SearchPage {
         let left = found.split_off(self.limit.min(found.len()));
-        let is_over = |strip: &&Strip| !strip.is_over(self.direction);
-        let reached = strips.iter().filter(is_over);
-        let reached = reached.filter_map(|strip| strip.reached_ms);
+        let is_over = |range: &&ScanRange| !range.is_over(self.direction);
+        let reached = ranges.iter().filter(is_over);
+        let reached = reached.filter_map(|range| range.reached_ms);
         let reached_ms = match self.direction {
             Direction::Backwards => reached.max(),
             Direction::Forwards => reached.min(),
         };
         for message in left {
-            let strip = strips
+            let range = ranges
                 .iter_mut()
-                .find(|strip| strip.partition == message.partition);
-            if let Some(strip) = strip {
-                strip.next = match self.direction {
-                    Direction::Backwards => strip.next.max(message.offset + 1),
-                    Direction::Forwards => strip.next.min(message.offset),
+                .find(|range| range.partition == message.partition);
+            if let Some(range) = range {
+                range.next = match self.direction {
+                    Direction::Backwards => range.next.max(message.offset + 1),
+                    Direction::Forwards => range.next.min(message.offset),
                 };
             }
         }
-        let open = strips.iter().filter(|strip| !strip.is_over(self.direction));
+        let open = ranges.iter().filter(|range| !range.is_over(self.direction));
         let open: std::collections::BTreeMap<_, _> =
-            open.map(|strip| (strip.partition, strip.next)).collect();
+            open.map(|range| (range.partition, range.next)).collect();
         SearchPage {
             messages: found,
             next: (!open.is_empty()).then_some(Cursor(open)),
@@ -239,27 +244,27 @@ impl Search<'_> {
         }
     }
 
-    async fn read(&self, mut strip: Strip) -> Result<Gain, Error> {
+    async fn read(&self, mut range: ScanRange) -> Result<ScanResult, Error> {
         let (begin, end) = match self.direction {
             Direction::Backwards => {
-                let begin = Offset((strip.next.0 - strip.length).max(strip.stop.0));
-                (begin, strip.next)
+                let begin = Offset((range.next.0 - range.length).max(range.stop.0));
+                (begin, range.next)
             }
-            Direction::Forwards => (strip.next, strip.stop),
+            Direction::Forwards => (range.next, range.stop),
         };
         let place = TopicPartition {
             topic: self.topic.clone(),
-            partition: strip.partition,
+            partition: range.partition,
         };
-        let mut gain = Gain {
-            strip,
+        let mut scanned = ScanResult {
+            range,
             found: Vec::new(),
             records: 0,
             bytes: 0,
         };
         let mut next = begin;
         while next < end {
-            let piece = self.pieces.read(&place, next, STRIP_BYTES, READ_TIMEOUT);
+            let piece = self.pieces.read(&place, next, RANGE_BYTES, READ_TIMEOUT);
             let piece = match piece.await {
                 Ok(piece) => piece,
                 // Retention removed it meanwhile.
@@ -274,40 +279,40 @@ impl Search<'_> {
                 if message.offset >= end {
                     break;
                 }
-                gain.records += 1;
-                gain.bytes += size_bytes(&message);
-                let reached = strip.reached_ms.get_or_insert(message.timestamp_ms);
+                scanned.records += 1;
+                scanned.bytes += size_bytes(&message);
+                let reached = range.reached_ms.get_or_insert(message.timestamp_ms);
                 *reached = match self.direction {
                     Direction::Backwards => message.timestamp_ms.min(*reached),
                     Direction::Forwards => message.timestamp_ms.max(*reached),
                 };
                 if self.filter.takes(&message) {
-                    gain.found.push(message);
+                    scanned.found.push(message);
                 }
             }
             if self.direction == Direction::Forwards {
                 break;
             }
         }
-        strip.next = match self.direction {
+        range.next = match self.direction {
             Direction::Backwards => begin,
             // The read returned nothing, because the records were deleted or are not readable yet. Skip the
             // range.
             Direction::Forwards if next == begin => end,
             Direction::Forwards => next,
         };
-        strip.length = longer(gain.records, gain.bytes);
-        gain.strip = strip;
-        Ok(gain)
+        range.length = longer(scanned.records, scanned.bytes);
+        scanned.range = range;
+        Ok(scanned)
     }
 }
 
 /// Estimates how many records fit into the next range.
 fn longer(records: u64, bytes: usize) -> i64 {
-    let records = i64::try_from(records).unwrap_or(STRIP_MAX).max(1);
+    let records = i64::try_from(records).unwrap_or(RANGE_MAX).max(1);
     let size_bytes = i64::try_from(bytes).unwrap_or(i64::MAX) / records;
-    let fitting = i64::try_from(STRIP_BYTES).unwrap_or(i64::MAX) / size_bytes.max(1);
-    fitting.clamp(1, STRIP_MAX)
+    let fitting = i64::try_from(RANGE_BYTES).unwrap_or(i64::MAX) / size_bytes.max(1);
+    fitting.clamp(1, RANGE_MAX)
 }
 
 fn time(message: &Message) -> i64 {

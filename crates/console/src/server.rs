@@ -103,7 +103,7 @@ impl Pages {
     async fn health(&self, request: &Request) -> Result<Document, Document> {
         let (method, path) = (request.method(), request.path());
         let operation = match path {
-            "/stopz" if !request.is_question() => Operation::Alter,
+            "/stopz" if !request.is_read_only() => Operation::Alter,
             _ => Operation::Describe,
         };
         let may = self.viewers.authorize(request, operation);
@@ -131,7 +131,7 @@ impl Pages {
             // These routes serve index.html, which then calls the API. Authenticating here makes the browser
             // prompt for credentials.
             [""] | ["topics" | "groups" | "group"] | ["nodes" | "topics", _]
-                if request.is_question() =>
+                if request.is_read_only() =>
             {
                 self.viewers.api(request).await?;
                 Ok(Answer::Asset("index.html"))

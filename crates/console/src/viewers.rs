@@ -40,7 +40,7 @@ pub(crate) struct Viewers {
     env: Env,
     stop: CancellationToken,
     tasks: TaskTracker,
-    strangers: Arc<Api>,
+    anonymous_api: Arc<Api>,
     /// Keyed by the user and by whether a password was used. Held for one lookup or change.
     users: Mutex<BTreeMap<(UserName, bool), KnownUser>>,
 }
@@ -88,14 +88,15 @@ impl Viewers {
             let _created = broker.console_secret();
         }
         let (anonymous, never) = (Client::builder(), CancellationToken::new());
-        let strangers = Api::start(&broker, options.clone(), env, anonymous, never, stop, tasks);
+        let anonymous_api =
+            Api::start(&broker, options.clone(), env, anonymous, never, stop, tasks);
         Self {
             broker,
             options,
             env: env.clone(),
             stop: stop.clone(),
             tasks: tasks.clone(),
-            strangers: Arc::new(strangers),
+            anonymous_api: Arc::new(anonymous_api),
             users: Mutex::default(),
         }
     }
@@ -103,7 +104,7 @@ impl Viewers {
     /// The principal of a request, and the API as that principal may use it.
     pub(crate) async fn api(&self, request: &Request) -> Result<(Asker, Arc<Api>), Document> {
         if !self.is_closed().await {
-            return Ok((principal(request, None), Arc::clone(&self.strangers)));
+            return Ok((principal(request, None), Arc::clone(&self.anonymous_api)));
         }
         let (user, api) = match certified_user(request) {
             Some(user) if request.header("authorization").is_none() => {

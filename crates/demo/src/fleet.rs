@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::failovers::Waits;
 use crate::groups::Audit;
 use crate::story::TOPIC;
-use crate::strip::Strip;
+use crate::strip::LatencyChart;
 use crate::{DemoOptions, Positions};
 
 /// The interval between sends, which spreads each second's positions evenly over that second.
@@ -51,7 +51,7 @@ pub(crate) async fn ride(
     options: &DemoOptions,
     failed_at: watch::Receiver<Option<Duration>>,
     progress: watch::Sender<FleetProgress>,
-    strip: watch::Sender<Strip>,
+    strip: watch::Sender<LatencyChart>,
     stop: CancellationToken,
 ) -> Result<FleetAccount, Error> {
     let producer = client
@@ -129,7 +129,7 @@ async fn keep_account(
     mut arrivals: mpsc::Receiver<SentRecord>,
     failed_at: watch::Receiver<Option<Duration>>,
     publish: watch::Sender<FleetProgress>,
-    strip: watch::Sender<Strip>,
+    strip: watch::Sender<LatencyChart>,
 ) -> FleetAccount {
     let mut account = FleetAccount {
         progress: FleetProgress::default(),

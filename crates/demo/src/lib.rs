@@ -8,6 +8,7 @@
 //! - The groups' expected results are computed from a fresh read of the log, by the groups' own code.
 
 mod city;
+mod controls;
 mod courier;
 mod failovers;
 mod fleet;
@@ -15,7 +16,6 @@ mod groups;
 mod map;
 mod nodes;
 mod options;
-mod orders;
 mod position;
 mod positions;
 mod reading;

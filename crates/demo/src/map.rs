@@ -19,11 +19,11 @@ use serde_json::json;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use self::places::Places;
+use self::places::CourierPositions;
 use self::streets::Streets;
 use self::viewers::{Viewer, Viewers};
-use crate::orders::{Order, Refusal, Wish};
-use crate::strip::Strip;
+use crate::controls::{Action, ControlError, ControlRequest};
+use crate::strip::LatencyChart;
 use crate::{DemoOptions, Report, Snapshot};
 
 const PAGE: &[(&str, &[u8])] = assets![
@@ -77,10 +77,10 @@ impl Map {
         listener: Box<dyn Listener>,
         options: &DemoOptions,
         client: Client,
-        strip: watch::Receiver<Strip>,
-    ) -> (Self, mpsc::Receiver<Order>) {
+        strip: watch::Receiver<LatencyChart>,
+    ) -> (Self, mpsc::Receiver<ControlRequest>) {
         let streets = Streets::helsinki().expect("the bundled extract is tested");
-        let places = watch::Sender::new(Places::new(streets.frame(), options.couriers));
+        let places = watch::Sender::new(CourierPositions::new(streets.frame(), options.couriers));
         let news = watch::Sender::new(Event::new("news", "null"));
         let is_watched = watch::Sender::new(false);
         let (arrivals, arriving) = mpsc::channel(ORDERS_MAX);
@@ -138,21 +138,21 @@ impl Map {
 
 struct Pages {
     arrivals: mpsc::Sender<Viewer>,
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<ControlRequest>,
 }
 
 impl Handler for Pages {
     async fn answer(&self, request: Request) -> Answer {
         let parts = request.parts();
-        let wish = match parts.as_slice() {
-            [""] if request.is_question() => return Answer::Asset("index.html"),
-            ["api", "events"] if request.is_question() => return self.events().await,
+        let action = match parts.as_slice() {
+            [""] if request.is_read_only() => return Answer::Asset("index.html"),
+            ["api", "events"] if request.is_read_only() => return self.events().await,
             [""] | ["api", "events"] => return Document::not_allowed("GET, HEAD").into(),
             ["api", "nodes", node, "kill"] => match node.parse() {
-                Ok(node) => Wish::Kill { node },
+                Ok(node) => Action::Kill { node },
                 Err(_) => return not_found(),
             },
-            ["api", "groups", group, what @ ("pause" | "resume")] => Wish::Pause {
+            ["api", "groups", group, what @ ("pause" | "resume")] => Action::Pause {
                 group: (*group).to_owned(),
                 is_paused: *what == "pause",
             },
@@ -161,12 +161,12 @@ impl Handler for Pages {
         if request.method() != Method::POST {
             return Document::not_allowed("POST").into();
         }
-        match self.order(wish).await {
+        match self.order(action).await {
             Ok(()) => Document::json(StatusCode::OK, &json!({})).into(),
-            Err(refusal @ (Refusal::NoNode(_) | Refusal::NoGroup(_))) => {
+            Err(refusal @ (ControlError::NoNode(_) | ControlError::NoGroup(_))) => {
                 Document::error(StatusCode::NOT_FOUND, "not_found", refusal).into()
             }
-            Err(refusal @ (Refusal::NodeAway(_) | Refusal::Over)) => {
+            Err(refusal @ (ControlError::NodeAway(_) | ControlError::Over)) => {
                 Document::error(StatusCode::CONFLICT, "not_now", refusal).into()
             }
         }
@@ -181,11 +181,14 @@ impl Pages {
         Answer::Events(events)
     }
 
-    async fn order(&self, wish: Wish) -> Result<(), Refusal> {
+    async fn order(&self, action: Action) -> Result<(), ControlError> {
         let (outcome, told) = oneshot::channel();
-        let order = Order { wish, outcome };
-        self.orders.send(order).await.map_err(|_| Refusal::Over)?;
-        told.await.unwrap_or(Err(Refusal::Over))
+        let order = ControlRequest { action, outcome };
+        self.orders
+            .send(order)
+            .await
+            .map_err(|_| ControlError::Over)?;
+        told.await.unwrap_or(Err(ControlError::Over))
     }
 }
 

@@ -12,17 +12,17 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::DemoOptions;
+use crate::controls::{Action, ControlError, ControlRequest};
 use crate::failovers::Leaders;
 use crate::fleet::{self, FleetAccount, FleetProgress};
 use crate::groups::{Audit, Effects};
 use crate::map::{self, Map};
 use crate::nodes::{NODES, Nodes, NodesError};
-use crate::orders::{Order, Refusal, Wish};
 use crate::position::Position;
 use crate::reading::{self, GroupAccount, GroupProgress};
 use crate::report::{GroupReport, Report, Verdict};
 use crate::snapshot::{Failover, GroupLine, NodeLine, Snapshot};
-use crate::strip::Strip;
+use crate::strip::LatencyChart;
 
 pub(crate) const TOPIC: &str = "courier.location";
 pub(crate) const PARTITIONS: u32 = 12;
@@ -83,7 +83,7 @@ pub async fn run(
         .partitions(PARTITIONS)
         .send()
         .await?;
-    let strip = watch::Sender::new(Strip::default());
+    let strip = watch::Sender::new(LatencyChart::default());
     let shown = strip.subscribe();
     let (map, orders) = Map::start(env, listener, options, client.clone(), shown);
     let mut story = Story::begin(env, nodes, client, options, &stop, strip);
@@ -163,7 +163,7 @@ impl Story {
         client: Client,
         options: &DemoOptions,
         stop: &CancellationToken,
-        strip: watch::Sender<Strip>,
+        strip: watch::Sender<LatencyChart>,
     ) -> Self {
         let mut tasks = JoinSet::new();
         let target = watch::Sender::new(None);
@@ -234,7 +234,7 @@ impl Story {
         &mut self,
         options: &DemoOptions,
         stop: &CancellationToken,
-        mut orders: mpsc::Receiver<Order>,
+        mut orders: mpsc::Receiver<ControlRequest>,
         show: &mut (dyn FnMut(Snapshot) + Send),
     ) -> Result<(), DemoError> {
         let mut timer = tokio::time::interval(SHOW_INTERVAL.min(Duration::from_millis(100)));
@@ -243,7 +243,7 @@ impl Story {
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),
                 Some(order) = orders.recv() => {
-                    let outcome = self.carry_out(&order.wish).await;
+                    let outcome = self.carry_out(&order.action).await;
                     // The browser may be gone.
                     drop(order.outcome.send(outcome));
                     // Publish the state immediately, so that the button's effect is visible.
@@ -274,24 +274,24 @@ impl Story {
         }
     }
 
-    async fn carry_out(&mut self, wish: &Wish) -> Result<(), Refusal> {
-        match wish {
-            Wish::Kill { node } => {
+    async fn carry_out(&mut self, action: &Action) -> Result<(), ControlError> {
+        match action {
+            Action::Kill { node } => {
                 if !self.nodes.ids().any(|id| id == *node) {
-                    return Err(Refusal::NoNode(*node));
+                    return Err(ControlError::NoNode(*node));
                 }
                 // Refuse a second kill, because the partitions would lose their quorum.
                 let ids: Vec<u32> = self.nodes.ids().collect();
                 for (id, seen) in ids.into_iter().zip(self.seen) {
                     if !seen.is_alive || !self.nodes.is_running(id) {
-                        return Err(Refusal::NodeAway(id));
+                        return Err(ControlError::NodeAway(id));
                     }
                 }
                 self.kill(*node).await;
             }
-            Wish::Pause { group, is_paused } => {
+            Action::Pause { group, is_paused } => {
                 let known = self.groups.iter().find(|known| known.name == group);
-                let known = known.ok_or_else(|| Refusal::NoGroup(group.clone()))?;
+                let known = known.ok_or_else(|| ControlError::NoGroup(group.clone()))?;
                 known.is_paused.send_replace(*is_paused);
             }
         }

@@ -14,7 +14,7 @@ const BARS_MAX: usize = 1_300;
 
 /// The bars of the last minute.
 #[derive(Debug, Default)]
-pub(crate) struct Strip {
+pub(crate) struct LatencyChart {
     /// The index of the first bar, which is its time in units of [`BAR`].
     first: u64,
     bars: VecDeque<Bar>,
@@ -29,7 +29,7 @@ struct Bar {
     version: u64,
 }
 
-impl Strip {
+impl LatencyChart {
     /// A position was sent at `at`.
     pub(crate) fn sent(&mut self, at: Duration) {
         self.change(at, |bar| bar.waiting += 1);
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_bar_is_as_high_as_the_longest_wait_of_what_was_sent_in_it() {
-        let mut strip = Strip::default();
+        let mut strip = LatencyChart::default();
         for at in [1_000, 1_049, 1_050] {
             strip.sent(ms(at));
         }
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn it_holds_the_last_minute_also_after_a_long_sleep() {
-        let mut strip = Strip::default();
+        let mut strip = LatencyChart::default();
         for second in (0..200).chain([100_000]) {
             strip.sent(ms(second * 1_000));
             strip.acknowledged(ms(0), ms(1));

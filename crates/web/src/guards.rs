@@ -36,7 +36,7 @@ impl Guards {
         }
         if request.parts().first() == Some(&API) {
             check_origin(headers)?;
-            if !request.is_question() && !is_json(headers) {
+            if !request.is_read_only() && !is_json(headers) {
                 let error = "a change must have the header Content-Type: application/json";
                 let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
                 return Err(Document::error(status, "not_json", error));

@@ -65,7 +65,7 @@ impl Request {
 
     /// Whether the method is read-only: `GET` or `HEAD`.
     #[must_use]
-    pub fn is_question(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         matches!(self.head.method, Method::GET | Method::HEAD)
     }
 

@@ -32,7 +32,7 @@ use crate::{Answer, Assets, Document, Guards, Peer, Request};
 const CONNECTIONS_MAX: usize = 512;
 /// The maximum number of connections that have not yet been admitted to `/api`. Beyond it, the oldest is
 /// closed.
-const STRANGERS_MAX: usize = 256;
+const UNADMITTED_MAX: usize = 256;
 /// The maximum number of concurrent `/api` requests. An event stream counts only until it has started.
 const API_REQUESTS_MAX: usize = 32;
 /// The timeout for receiving the next request's headers, which also closes idle connections.
@@ -46,7 +46,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after a failed accept, so that running out of descriptors does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long responses in progress may take to finish at shutdown.
-const FAREWELL: Duration = Duration::from_millis(500);
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(500);
 /// The response to a plaintext request on a port that requires TLS.
 const TLS_ONLY: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
@@ -132,7 +132,7 @@ async fn accept<H: Handler>(
     stop: CancellationToken,
 ) {
     let mut connections = JoinSet::new();
-    let strangers = Strangers::new(STRANGERS_MAX);
+    let strangers = Strangers::new(UNADMITTED_MAX);
     loop {
         while connections.try_join_next().is_some() {}
         let full = connections.len() >= CONNECTIONS_MAX;
@@ -191,7 +191,7 @@ async fn serve<H: Handler>(
         ended = connection.as_mut() => drop(ended),
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
-            drop(tokio::time::timeout(FAREWELL, connection).await);
+            drop(tokio::time::timeout(SHUTDOWN_GRACE, connection).await);
         }
     }
 }
@@ -214,7 +214,7 @@ async fn secure<H: Handler>(
                 stream.write_all(TLS_ONLY).await?;
                 stream.shutdown().await
             };
-            drop(tokio::time::timeout(FAREWELL, telling).await);
+            drop(tokio::time::timeout(SHUTDOWN_GRACE, telling).await);
             None
         }
         Ok(Err(error)) => {

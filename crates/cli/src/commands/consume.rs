@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use floe_client::{Error, ErrorKind, Message};
-use floe_console::Place;
+use floe_console::LogPosition;
 use futures::FutureExt as _;
 use regex::bytes::Regex;
 
@@ -54,7 +54,7 @@ pub(crate) struct ConsumeArgs {
         value_name = "POSITION",
         allow_hyphen_values = true
     )]
-    offset: Place,
+    offset: LogPosition,
     /// Consume as a member of this consumer group, and commit the offsets of printed and filtered-out records
     #[arg(long)]
     group: Option<String>,

@@ -11,8 +11,8 @@ use crate::process::{Signals, real_env};
 use crate::server::config::value::parse_log_filter;
 use crate::server::config::{SettingArgs, Settings, load, node::node_config};
 use crate::server::logging;
-use crate::server::node::{Edges, RunningNode};
-use crate::server::refusal::Home;
+use crate::server::node::{FrontendConfig, RunningNode};
+use crate::server::start_error::StartContext;
 use crate::ui::failure::CommandError;
 use crate::ui::output::Stdout;
 use crate::ui::program;
@@ -166,9 +166,9 @@ async fn run_nodes(
     for index in 0..NODES {
         let settings = settings(args, dir, index)?;
         let config = node_config(&settings)?;
-        let home = Home::of_dev(&config, elsewhere(args));
-        let edges = Edges::of(&settings, env)?;
-        starting.push(async move { RunningNode::start(config, &home, edges, env).await });
+        let home = StartContext::of_dev(&config, elsewhere(args));
+        let frontends = FrontendConfig::of(&settings, env)?;
+        starting.push(async move { RunningNode::start(config, &home, frontends, env).await });
     }
     for started in futures::future::join_all(starting).await {
         nodes.push(started?);

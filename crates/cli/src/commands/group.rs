@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use floe_client::{ErrorKind, GroupList, GroupListing, Offset, PartitionIndex, TopicPartition};
-use floe_console::Place;
+use floe_console::LogPosition;
 use floe_console::documents::{GroupRow, SeekRow, phase_name};
 
 use crate::arguments::{ConnectArgs, OutputArgs, OutputForm};
@@ -68,7 +68,7 @@ pub(crate) struct SeekArgs {
     partition: Option<u32>,
     /// New position: start, end, an offset, or @TIME (epoch ms, RFC 3339, or a relative time such as -10m)
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
-    to: Place,
+    to: LogPosition,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -207,7 +207,7 @@ async fn offsets_to_seek(
             return Err(connection.no_such_partition(topic, partition_count));
         }
     }
-    if let Place::Offset(_) = place {
+    if let LogPosition::Offset(_) = place {
         let kept = keep_in_log(connection, topic, &mut offsets).await;
         kept.map_err(|error| connection.explain(&error))?;
     }
@@ -221,8 +221,8 @@ async fn keep_in_log(
     topic: &str,
     offsets: &mut BTreeMap<PartitionIndex, Offset>,
 ) -> Result<(), floe_client::Error> {
-    let starts = find_offsets(connection, topic, Place::Start).await?;
-    let ends = find_offsets(connection, topic, Place::End).await?;
+    let starts = find_offsets(connection, topic, LogPosition::Start).await?;
+    let ends = find_offsets(connection, topic, LogPosition::End).await?;
     for (index, offset) in offsets {
         let start = starts.get(index).copied().unwrap_or(Offset::ZERO);
         let end = ends.get(index).copied().unwrap_or(start).max(start);
@@ -243,7 +243,7 @@ async fn keep_in_log(
 pub(crate) async fn find_offsets(
     connection: &Connection,
     topic: &str,
-    place: Place,
+    place: LogPosition,
 ) -> Result<BTreeMap<PartitionIndex, Offset>, floe_client::Error> {
     floe_console::find_offsets(&connection.admin(), topic, place).await
 }

@@ -8,8 +8,8 @@ use floe_env::{Faults, Supervisor, end_with_parent};
 use crate::process::{Signals, real_env};
 use crate::server::config::tls::node_tls;
 use crate::server::config::{SettingArgs, keys, load, node::node_config};
-use crate::server::node::{Edges, RunningNode};
-use crate::server::refusal::{self, Home};
+use crate::server::node::{FrontendConfig, RunningNode};
+use crate::server::start_error::{self, StartContext};
 use crate::server::{logging, supervisor};
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
@@ -53,7 +53,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
         return Ok(());
     }
     logging::start(settings.text(&keys::LOG_LEVEL));
-    let home = Home::of(&config, &args.settings);
+    let home = StartContext::of(&config, &args.settings);
     let supervisor = match args.supervised_by {
         Some(process_id) => {
             Some(Supervisor::attach(process_id).map_err(|e| no_parent(process_id, &e))?)
@@ -74,15 +74,15 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
         (env, config.faults) = (breakable, Some(faults));
     }
     let mut signals = Signals::install()?;
-    let edges = Edges::of(&settings, &env)?;
+    let frontends = FrontendConfig::of(&settings, &env)?;
     let serving = tokio::select! {
-        started = RunningNode::start(config, &home, edges, &env) => started?,
+        started = RunningNode::start(config, &home, frontends, &env) => started?,
         () = signals.next() => return Ok(()),
     };
     let outcome = tokio::select! {
         reason = serving.node.failed() => {
             tracing::error!(%reason, "this node has failed and is shutting down");
-            Err(refusal::explain_failure(&reason, &home))
+            Err(start_error::explain_failure(&reason, &home))
         }
         () = signals.next() => {
             tracing::info!("shutting down and transferring leadership; a second signal forces an immediate exit");

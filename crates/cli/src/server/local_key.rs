@@ -25,7 +25,7 @@ use crate::whole_file::replace;
 
 const NAME: &str = "local.key";
 /// Between two looks at the certificate.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The address and credentials for local access to one node.
 pub(crate) struct LocalKey {
@@ -78,7 +78,7 @@ impl LocalKey {
     /// Rewrites the file whenever the node's certificate changes. Runs until it is dropped.
     pub(crate) async fn follow(mut self, tls: NodeTls, dir: PathBuf) {
         loop {
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let shown = tls.shown_to_clients();
             if shown != self.certificate {
                 self.certificate = shown;

@@ -17,7 +17,7 @@ use super::config::first_user::first_user;
 use super::config::tls::{ConfiguredTls, node_tls};
 use super::config::{Settings, keys};
 use super::local_key::LocalKey;
-use super::refusal::{self, Home};
+use super::start_error::{self, StartContext};
 use crate::commands::version;
 use crate::ui::failure::CommandError;
 
@@ -26,7 +26,7 @@ use crate::ui::failure::CommandError;
 pub(crate) const DRAIN_LIMIT: Duration = Duration::from_secs(9);
 
 /// The settings that the broker does not handle itself: Kafka and HTTP listeners, TLS, and the first user.
-pub(crate) struct Edges {
+pub(crate) struct FrontendConfig {
     kafka: Option<String>,
     http: Option<String>,
     /// For all ports that have it.
@@ -35,7 +35,7 @@ pub(crate) struct Edges {
     console: ConsoleOptions,
 }
 
-impl Edges {
+impl FrontendConfig {
     /// Those that are configured.
     pub(crate) fn of(settings: &Settings, env: &Env) -> Result<Self, CommandError> {
         Ok(Self {
@@ -95,8 +95,8 @@ impl RunningNode {
     /// data is touched.
     pub(crate) async fn start(
         mut config: NodeConfig,
-        home: &Home,
-        edges: Edges,
+        home: &StartContext,
+        frontends: FrontendConfig,
         env: &Env,
     ) -> Result<Self, CommandError> {
         if let Err(error) = lift_open_files_limit() {
@@ -106,30 +106,31 @@ impl RunningNode {
         let share = usize::try_from(open_files_limit() / 8).unwrap_or(usize::MAX);
         config.journal.segment_files_open = config.journal.segment_files_open.max(share);
         let mut tasks = Vec::new();
-        let tls = edges.tls.map(|tls| follow_files(tls, env, &mut tasks));
+        let tls = frontends.tls.map(|tls| follow_files(tls, env, &mut tasks));
         let env = &tls
             .as_ref()
             .map_or_else(|| env.clone(), |tls| tls.around(env));
         let ports = tls
             .clone()
             .map(|tls| ClosedPorts::recall(tls, &home.dir, config.starts_closed));
-        config.first_user = edges.first_user;
-        let http = match &edges.http {
+        config.first_user = frontends.first_user;
+        let http = match &frontends.http {
             Some(addr) => Some(bound(env.net.listen(addr).await, addr, home)?),
             None => None,
         };
-        let kafka = match &edges.kafka {
+        let kafka = match &frontends.kafka {
             Some(addr) => Some(bound(env.net.listen_for_clients(addr).await, addr, home)?),
             None => None,
         };
         tell_chosen_port(&mut config.kafka_advertised, kafka.as_deref());
         tell_chosen_port(&mut config.http_advertised, http.as_deref());
         let console_addr = http.as_ref().map(|listener| listener.local_addr());
-        config.is_console_exposed = edges.console.changes && console_addr.is_some_and(is_exposed);
+        config.is_console_exposed =
+            frontends.console.changes && console_addr.is_some_and(is_exposed);
         let node_id = config.node_id;
         let node = start_node(config, env.clone())
             .await
-            .map_err(|error| refusal::explain(&error, home))?;
+            .map_err(|error| start_error::explain(&error, home))?;
         tasks.extend(admit_owner(&node, home, tls.as_ref(), env));
         if let Some(ports) = ports {
             let following = env.spawn.task(ports.follow(node.broker()));
@@ -139,7 +140,7 @@ impl RunningNode {
         let gateway = kafka.map(|listener| Gateway::start(listener, node.broker(), env, limits));
         let options = ConsoleOptions {
             client_addr: node.client_addr().to_string(),
-            ..edges.console
+            ..frontends.console
         };
         let reachable = [
             Some(node.client_addr()),
@@ -201,7 +202,7 @@ impl RunningNode {
 /// Writes `local.key`, which gives the owner of the data directory superuser access through this node.
 fn admit_owner(
     node: &Node,
-    home: &Home,
+    home: &StartContext,
     tls: Option<&NodeTls>,
     env: &Env,
 ) -> Option<AbortOnDropHandle<()>> {
@@ -229,9 +230,9 @@ async fn warn_if_open(broker: Broker) {
 fn bound(
     listener: io::Result<Box<dyn Listener>>,
     addr: &str,
-    home: &Home,
+    home: &StartContext,
 ) -> Result<Box<dyn Listener>, CommandError> {
-    listener.map_err(|error| refusal::cannot_listen(addr, &error, home))
+    listener.map_err(|error| start_error::cannot_listen(addr, &error, home))
 }
 
 /// Replaces port 0 in an advertised address with the port that the operating system assigned.

@@ -25,7 +25,7 @@ use crate::ui::failure::CommandError;
 
 /// How long to wait for a previous node process, which may still be writing, to release the data directory.
 const FORMER_LIMIT: Duration = Duration::from_secs(5);
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The backoff before restarting a node that exited unexpectedly. It doubles while the node keeps failing.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_LONGEST: Duration = Duration::from_secs(5);
@@ -45,7 +45,7 @@ pub(crate) async fn run(data_dir: &Path, env: &Env) -> Result<(), CommandError> 
     let mut pause = PAUSE_FIRST;
     loop {
         let begun = env.clock.now();
-        let after = match Life::begin()?.live(&mut signals).await? {
+        let after = match NodeProcess::begin()?.live(&mut signals).await? {
             End::Stopped => return Ok(()),
             End::Killed { down: Some(down) } => down,
             End::Killed { down: None } | End::Failed => {
@@ -73,7 +73,7 @@ async fn former_is_gone(data_dir: &Path, env: &Env) {
     };
     let gone = async {
         while is_held() {
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     drop(timeout(FORMER_LIMIT, gone).await);
@@ -90,18 +90,18 @@ enum End {
 }
 
 /// One run of the node process, from its start to its exit.
-struct Life {
+struct NodeProcess {
     process: Child,
     requests: Lines<BufReader<ChildStdout>>,
     hears: bool,
     /// Runs while the node is paused.
     pause: Option<Pin<Box<Sleep>>>,
-    asked: Orders,
+    asked: Requests,
 }
 
 /// The requests that were made during one run, by the node or by a signal.
 #[derive(Clone, Copy, Debug, Default)]
-struct Orders {
+struct Requests {
     /// The node asked to be killed, and restarted after this time.
     down: Option<Duration>,
     /// The node asked to be restarted if it fails.
@@ -110,7 +110,7 @@ struct Orders {
     stop: bool,
 }
 
-impl Life {
+impl NodeProcess {
     /// Starts this program again with the same arguments. The child is killed when the spawning thread exits,
     /// so this must run on the main thread.
     fn begin() -> Result<Self, CommandError> {
@@ -137,7 +137,7 @@ impl Life {
             requests: BufReader::new(stdout).lines(),
             hears: true,
             pause: None,
-            asked: Orders::default(),
+            asked: Requests::default(),
         })
     }
 
@@ -210,7 +210,7 @@ impl Life {
 }
 
 /// What the end of the process means.
-fn judge(status: ExitStatus, asked: Orders) -> Result<End, CommandError> {
+fn judge(status: ExitStatus, asked: Requests) -> Result<End, CommandError> {
     match (status.code(), status.signal()) {
         (Some(0), _) => Ok(End::Stopped),
         (Some(_), _) if asked.may_fail && !asked.stop => Ok(End::Failed),
@@ -240,19 +240,19 @@ mod tests {
 
     #[test]
     fn only_a_kill_or_a_broken_disk_leads_to_another_start() {
-        let asked = Orders::default();
+        let asked = Requests::default();
         let down = Some(Duration::from_secs(1));
         let killed = ExitStatus::from_raw(SIGKILL);
         assert!(matches!(
             judge(killed, asked),
             Ok(End::Killed { down: None })
         ));
-        let asked_to_die = Orders { down, ..asked };
+        let asked_to_die = Requests { down, ..asked };
         assert!(matches!(
             judge(killed, asked_to_die),
             Ok(End::Killed { down: Some(_) })
         ));
-        let may_fail = Orders {
+        let may_fail = Requests {
             may_fail: true,
             ..asked
         };
@@ -264,14 +264,14 @@ mod tests {
             (ExitStatus::from_raw(SIGABRT), may_fail),
             (
                 killed,
-                Orders {
+                Requests {
                     stop: true,
                     ..asked
                 },
             ),
             (
                 exited(1),
-                Orders {
+                Requests {
                     stop: true,
                     ..may_fail
                 },
@@ -283,9 +283,9 @@ mod tests {
 
     #[test]
     fn a_node_that_stops_as_asked_has_stopped() {
-        let stop = Orders {
+        let stop = Requests {
             stop: true,
-            ..Orders::default()
+            ..Requests::default()
         };
         assert!(matches!(judge(exited(0), stop), Ok(End::Stopped)));
         assert!(matches!(
@@ -293,7 +293,7 @@ mod tests {
             Ok(End::Stopped)
         ));
         assert!(matches!(
-            judge(exited(0), Orders::default()),
+            judge(exited(0), Requests::default()),
             Ok(End::Stopped)
         ));
     }

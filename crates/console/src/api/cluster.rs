@@ -9,8 +9,8 @@ use super::Api;
 use super::groups::{GroupView, rank};
 use super::topics::{TopicView, rate};
 use crate::documents::{NodeRow, StatusDocument, stopped_without};
-use crate::look::Look;
-use crate::refusal::Refusal;
+use crate::error::ApiError;
+use crate::snapshot::ClusterSnapshot;
 
 /// The number of topics and groups on the overview page.
 const FIRST_ROWS: usize = 10;
@@ -18,48 +18,56 @@ const FIRST_ROWS: usize = 10;
 const STOPPED_NAMED: usize = 50;
 
 impl Api {
-    pub(super) async fn cluster(&self) -> Result<Document, Refusal> {
-        let look = self.look().await?;
-        let nodes = look.nodes.iter().map(|node| NodeView::new(&look, node));
-        let mut behind: Vec<_> = look.groups.iter().collect();
+    pub(super) async fn cluster(&self) -> Result<Document, ApiError> {
+        let snapshot = self.snapshot().await?;
+        let nodes = snapshot
+            .nodes
+            .iter()
+            .map(|node| NodeView::new(&snapshot, node));
+        let mut behind: Vec<_> = snapshot.groups.iter().collect();
         behind.sort_by_key(|group| rank(group));
-        let mut busiest: Vec<_> = look.topics.iter().collect();
-        busiest.sort_by(|a, b| rate(&look, b).total_cmp(&rate(&look, a)));
+        let mut busiest: Vec<_> = snapshot.topics.iter().collect();
+        busiest.sort_by(|a, b| rate(&snapshot, b).total_cmp(&rate(&snapshot, a)));
         let groups = behind.into_iter().take(FIRST_ROWS).map(GroupView::new);
         let topics = busiest.into_iter().take(FIRST_ROWS);
-        let topics = topics.map(|topic| TopicView::new(&look, topic));
-        let status = StatusDocument::new(&look.cluster, &look.topics, &look.nodes, &look.diagnosis);
+        let topics = topics.map(|topic| TopicView::new(&snapshot, topic));
+        let status = StatusDocument::new(
+            &snapshot.cluster,
+            &snapshot.topics,
+            &snapshot.nodes,
+            &snapshot.diagnosis,
+        );
         Ok(self.document(
-            &look,
+            &snapshot,
             json!({
-                "summary": look.summary,
+                "summary": snapshot.summary,
                 "status": status,
-                "diagnosis": look.diagnosis,
+                "diagnosis": snapshot.diagnosis,
                 "nodes": nodes.collect::<Vec<_>>(),
                 "groups": groups.collect::<Vec<_>>(),
-                "groups_total": look.groups.len(),
-                "groups_missing": look.groups_missing,
+                "groups_total": snapshot.groups.len(),
+                "groups_missing": snapshot.groups_missing,
                 "topics": topics.collect::<Vec<_>>(),
             }),
         ))
     }
 
-    pub(super) async fn node(&self, id: &str) -> Result<Document, Refusal> {
+    pub(super) async fn node(&self, id: &str) -> Result<Document, ApiError> {
         let id: u32 = id
             .parse()
-            .map_err(|_| Refusal::invalid("the node id must be a number"))?;
-        let look = self.look().await?;
-        let node = look.nodes.iter().find(|node| node.id == id);
+            .map_err(|_| ApiError::invalid("the node id must be a number"))?;
+        let snapshot = self.snapshot().await?;
+        let node = snapshot.nodes.iter().find(|node| node.id == id);
         let missing = || {
             let error = format!("no such node: {id}");
-            Refusal::new(StatusCode::NOT_FOUND, "not_found", error).next("floe cluster nodes")
+            ApiError::new(StatusCode::NOT_FOUND, "not_found", error).next("floe cluster nodes")
         };
-        let node = NodeView::new(&look, node.ok_or_else(missing)?);
-        let stopped = stopped_without(&look.topics, NodeId(id)).take(STOPPED_NAMED);
+        let node = NodeView::new(&snapshot, node.ok_or_else(missing)?);
+        let stopped = stopped_without(&snapshot.topics, NodeId(id)).take(STOPPED_NAMED);
         let stopped = stopped
             .map(|(topic, partition)| json!({ "topic": topic.name, "partition": partition.0 }));
         let document = json!({ "node": node, "stopped": stopped.collect::<Vec<_>>() });
-        Ok(self.document(&look, document))
+        Ok(self.document(&snapshot, document))
     }
 }
 
@@ -78,8 +86,8 @@ struct NodeView<'a> {
 }
 
 impl<'a> NodeView<'a> {
-    fn new(look: &'a Look, row: &'a NodeRow) -> Self {
-        let state = look.states.iter().find(|state| state.node.0 == row.id);
+    fn new(snapshot: &'a ClusterSnapshot, row: &'a NodeRow) -> Self {
+        let state = snapshot.states.iter().find(|state| state.node.0 == row.id);
         Self {
             row,
             silent_ms: state.map(|state| state.silent_ms),
@@ -87,7 +95,7 @@ impl<'a> NodeView<'a> {
             disk_size_bytes: state.and_then(|state| state.disk_size_bytes),
             disk_free_bytes: state.and_then(|state| state.disk_free_bytes),
             clock_offset_ms: state.and_then(|state| state.clock_offset_ms),
-            stopped_without: stopped_without(&look.topics, NodeId(row.id)).count(),
+            stopped_without: stopped_without(&snapshot.topics, NodeId(row.id)).count(),
         }
     }
 }

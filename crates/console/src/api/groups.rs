@@ -9,16 +9,16 @@ use serde_json::json;
 
 use super::list::{Page, contains};
 use super::{Api, alive};
-use crate::behind::GroupLag;
 use crate::documents::{GroupDocument, GroupRow, oldest_unread, phase_name};
-use crate::look::{GroupLook, ask_ends};
-use crate::refusal::Refusal;
+use crate::error::ApiError;
+use crate::lag::GroupLag;
+use crate::snapshot::{GroupSnapshot, ask_ends};
 
 impl Api {
-    pub(super) async fn groups(&self, request: &Request) -> Result<Document, Refusal> {
-        let look = self.look().await?;
+    pub(super) async fn groups(&self, request: &Request) -> Result<Document, ApiError> {
+        let snapshot = self.snapshot().await?;
         let search = request.parameter("search").unwrap_or_default();
-        let found = look.groups.iter();
+        let found = snapshot.groups.iter();
         let mut found: Vec<_> = found
             .filter(|group| contains(group.group.as_str(), &search))
             .collect();
@@ -26,7 +26,7 @@ impl Api {
         match sort.as_str() {
             "" | "lag" => found.sort_by_key(|group| rank(group)),
             "name" => {}
-            _ => return Err(Refusal::invalid("sort must be lag or name")),
+            _ => return Err(ApiError::invalid("sort must be lag or name")),
         }
         let page = Page::of(request, &found, |group| group.group.to_string())?;
         let rows: Vec<_> = page
@@ -35,20 +35,20 @@ impl Api {
             .map(|group| GroupView::new(group))
             .collect();
         Ok(self.document(
-            &look,
+            &snapshot,
             json!({
                 "groups": rows,
                 "total": found.len(),
                 "next": page.next,
-                "groups_missing": look.groups_missing,
+                "groups_missing": snapshot.groups_missing,
             }),
         ))
     }
 
-    pub(super) async fn group(&self, name: &str) -> Result<Document, Refusal> {
+    pub(super) async fn group(&self, name: &str) -> Result<Document, ApiError> {
         let admin = self.admin().await?;
-        let look = self.look().await?;
-        let seen = look
+        let snapshot = self.snapshot().await?;
+        let seen = snapshot
             .groups
             .iter()
             .find(|group| group.group.as_str() == name);
@@ -60,23 +60,23 @@ impl Api {
                 let mut view = GroupView::new(seen);
                 view.behind = GroupLag::unknown(format!("its coordinator is unreachable: {error}"));
                 let document = json!({ "group": null, "behind": view, "history": [] });
-                return Ok(self.document(&look, document));
+                return Ok(self.document(&snapshot, document));
             }
-            (Err(error), _) => return Err(Refusal::from(error)),
+            (Err(error), _) => return Err(ApiError::from(error)),
         };
-        let ends = ask_ends(&admin, &alive(&look), &look.topics).await;
-        let mut document = GroupDocument::new(&group, &look.topics, &ends);
-        let now_ms = self.looker.env.clock.wall_ms();
+        let ends = ask_ends(&admin, &alive(&snapshot), &snapshot.topics).await;
+        let mut document = GroupDocument::new(&group, &snapshot.topics, &ends);
+        let now_ms = self.poller.env.clock.wall_ms();
         oldest_unread(
             &admin,
-            &look.cluster.nodes,
-            &look.topics,
+            &snapshot.cluster.nodes,
+            &snapshot.topics,
             &mut document,
             now_ms,
         )
         .await;
         let history = {
-            let memory = self.looker.memory.lock();
+            let memory = self.poller.memory.lock();
             let past = memory.groups.get(&group.group);
             let points = past.map(|past| past.points.history.clone());
             points.unwrap_or_default()
@@ -85,7 +85,7 @@ impl Api {
             .into_iter()
             .map(|(at, point)| (at, point.lag as f64));
         Ok(self.document(
-            &look,
+            &snapshot,
             json!({
                 "group": document,
                 "behind": seen.map(GroupView::new),
@@ -96,7 +96,7 @@ impl Api {
 }
 
 /// The sort key of a group: highest time lag first, then unknown lag, then no lag, and unused groups last.
-pub(super) fn rank(group: &GroupLook) -> (u8, i64, i64) {
+pub(super) fn rank(group: &GroupSnapshot) -> (u8, i64, i64) {
     let GroupLag { lag, lag_ms, .. } = &group.behind;
     let (lag, lag_ms) = (lag.unwrap_or(0), lag_ms.unwrap_or(0));
     let class = match group.behind.lag {
@@ -119,7 +119,7 @@ pub(super) struct GroupView {
 }
 
 impl GroupView {
-    pub(super) fn new(group: &GroupLook) -> Self {
+    pub(super) fn new(group: &GroupSnapshot) -> Self {
         Self {
             row: GroupRow {
                 group: group.group.to_string(),

@@ -2,8 +2,8 @@
 
 use floe_web::Request;
 
+use crate::error::ApiError;
 use crate::query::number;
-use crate::refusal::Refusal;
 
 /// The default and maximum number of rows per page.
 const ROWS: usize = 50;
@@ -24,14 +24,14 @@ impl<T: Copy> Page<T> {
         request: &Request,
         all: &[T],
         name: fn(&T) -> String,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, ApiError> {
         let limit = number(request, "limit")?.unwrap_or(ROWS).clamp(1, ROWS_MAX);
         let begin = match request.parameter("after") {
             None => 0,
             Some(after) => {
                 let place = all.iter().position(|row| name(row) == after);
                 let gone = || {
-                    Refusal::invalid(
+                    ApiError::invalid(
                         "the row named by 'after' no longer exists; start from the first page",
                     )
                 };

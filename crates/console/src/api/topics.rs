@@ -9,38 +9,41 @@ use super::groups::GroupView;
 use super::list::{Page, contains};
 use super::{Api, alive};
 use crate::documents::{PartitionRow, TopicDocument, TopicRow};
-use crate::look::{Look, ask_ends};
-use crate::refusal::Refusal;
+use crate::error::ApiError;
+use crate::snapshot::{ClusterSnapshot, ask_ends};
 
 impl Api {
-    pub(super) async fn topics(&self, request: &Request) -> Result<Document, Refusal> {
-        let look = self.look().await?;
+    pub(super) async fn topics(&self, request: &Request) -> Result<Document, ApiError> {
+        let snapshot = self.snapshot().await?;
         let search = request.parameter("search").unwrap_or_default();
-        let found = look.topics.iter();
+        let found = snapshot.topics.iter();
         let mut found: Vec<_> = found
             .filter(|topic| contains(topic.name.as_str(), &search))
             .collect();
         let sort = request.parameter("sort").unwrap_or_default();
         match sort.as_str() {
             "" | "name" => {}
-            "rate" => found.sort_by(|a, b| rate(&look, b).total_cmp(&rate(&look, a))),
+            "rate" => found.sort_by(|a, b| rate(&snapshot, b).total_cmp(&rate(&snapshot, a))),
             "partitions" => found.sort_by_key(|topic| usize::MAX - topic.partitions.len()),
-            _ => return Err(Refusal::invalid("sort must be name, rate or partitions")),
+            _ => return Err(ApiError::invalid("sort must be name, rate or partitions")),
         }
         let page = Page::of(request, &found, |topic| topic.name.to_string())?;
-        let rows = page.rows.iter().map(|topic| TopicView::new(&look, topic));
+        let rows = page
+            .rows
+            .iter()
+            .map(|topic| TopicView::new(&snapshot, topic));
         let rows: Vec<_> = rows.collect();
         Ok(self.document(
-            &look,
+            &snapshot,
             json!({ "topics": rows, "total": found.len(), "next": page.next }),
         ))
     }
 
-    pub(super) async fn topic(&self, name: &str) -> Result<Document, Refusal> {
+    pub(super) async fn topic(&self, name: &str) -> Result<Document, ApiError> {
         let admin = self.admin().await?;
         let info = admin.describe_topic(name).await?;
-        let look = self.look().await?;
-        let ends = ask_ends(&admin, &alive(&look), std::slice::from_ref(&info)).await;
+        let snapshot = self.snapshot().await?;
+        let ends = ask_ends(&admin, &alive(&snapshot), std::slice::from_ref(&info)).await;
         let mut document = TopicDocument::new(&info);
         for row in &mut document.partitions {
             let partition = floe_client::PartitionIndex(row.partition);
@@ -51,19 +54,19 @@ impl Api {
             });
             row.high_watermark = end.copied().or(row.high_watermark);
         }
-        let groups = look.groups.iter().filter_map(|group| {
+        let groups = snapshot.groups.iter().filter_map(|group| {
             let (lag, lag_ms) = *group.topics.get(&info.topic_id)?;
             let mut view = GroupView::new(group);
             (view.behind.lag, view.behind.lag_ms) = (lag, lag_ms);
             Some(view)
         });
-        let history = self.looker.memory.lock().rates(&info.topic_id);
+        let history = self.poller.memory.lock().rates(&info.topic_id);
         Ok(self.document(
-            &look,
+            &snapshot,
             json!({
                 "topic": document,
                 "records": records(&document.partitions),
-                "records_per_s": look.rates.get(&info.topic_id),
+                "records_per_s": snapshot.rates.get(&info.topic_id),
                 "history": self.chart(history.into_iter()),
                 "groups": groups.collect::<Vec<_>>(),
             }),
@@ -71,8 +74,8 @@ impl Api {
     }
 }
 
-pub(super) fn rate(look: &Look, topic: &TopicInfo) -> f64 {
-    look.rates.get(&topic.topic_id).copied().unwrap_or(-1.0)
+pub(super) fn rate(snapshot: &ClusterSnapshot, topic: &TopicInfo) -> f64 {
+    snapshot.rates.get(&topic.topic_id).copied().unwrap_or(-1.0)
 }
 
 /// The number of retained records, or `None` if an end offset is unknown.
@@ -93,9 +96,9 @@ pub(super) struct TopicView {
 }
 
 impl TopicView {
-    pub(super) fn new(look: &Look, topic: &TopicInfo) -> Self {
+    pub(super) fn new(snapshot: &ClusterSnapshot, topic: &TopicInfo) -> Self {
         let kept = |info: &PartitionInfo| {
-            let end = look.ends.get(&PartitionKey {
+            let end = snapshot.ends.get(&PartitionKey {
                 topic_id: topic.topic_id,
                 partition: info.partition,
             })?;
@@ -104,7 +107,7 @@ impl TopicView {
         Self {
             row: TopicRow::new(topic),
             records: topic.partitions.iter().map(kept).sum(),
-            records_per_s: look.rates.get(&topic.topic_id).copied(),
+            records_per_s: snapshot.rates.get(&topic.topic_id).copied(),
         }
     }
 }

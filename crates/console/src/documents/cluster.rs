@@ -5,7 +5,7 @@ use std::time::Duration;
 use floe_client::{Admin, ClusterInfo, NodeInfo, NodeStats, Phase, StoreHealth, TopicInfo};
 use serde::Serialize;
 
-use super::diagnosis::SilentNode;
+use super::diagnosis::UncheckedNode;
 use super::{Diagnosis, PartitionRow, Summary};
 
 /// The timeout for reading one node's counters. The node may be unreachable.
@@ -47,7 +47,7 @@ pub struct StatusDocument {
     /// The number of warnings: conditions in which the next failure would cause an outage or data loss.
     pub warnings: usize,
     /// Running nodes that could not be checked.
-    pub unknown: Vec<SilentNode>,
+    pub unknown: Vec<UncheckedNode>,
     /// Whether the cluster is known to be degraded.
     #[serde(skip)]
     pub is_degraded: bool,

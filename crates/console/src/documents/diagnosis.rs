@@ -21,7 +21,7 @@ pub struct Diagnosis {
     /// Worst first.
     pub findings: Vec<FindingRow>,
     /// Running nodes that could not be checked.
-    pub unknown: Vec<SilentNode>,
+    pub unknown: Vec<UncheckedNode>,
 }
 
 /// A finding that one or more nodes reported.
@@ -45,14 +45,14 @@ pub struct FindingRow {
 
 /// A running node that could not be checked.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct SilentNode {
+pub struct UncheckedNode {
     /// The node.
     pub node: u32,
     /// Why.
     pub reason: Reason,
 }
 
-impl SilentNode {
+impl UncheckedNode {
     /// Why the node could not be checked, as a sentence without its full stop.
     #[must_use]
     pub fn what(&self) -> String {
@@ -114,7 +114,7 @@ impl Diagnosis {
                 Err(_) => Reason::NoAnswer,
             };
             let node = node.node.0;
-            unknown.push(SilentNode { node, reason });
+            unknown.push(UncheckedNode { node, reason });
         }
         Self::of(told, unknown, here)
     }
@@ -131,14 +131,14 @@ impl Diagnosis {
 
     /// The result for a principal that is not authorized to check these nodes.
     pub(crate) fn denied(nodes: &[NodeInfo]) -> Self {
-        let unchecked = nodes.iter().map(|node| SilentNode {
+        let unchecked = nodes.iter().map(|node| UncheckedNode {
             node: node.node.0,
             reason: Reason::Denied,
         });
         Self::of(Vec::new(), unchecked.collect(), "")
     }
 
-    fn of(told: Vec<NodeFindings>, unknown: Vec<SilentNode>, here: &str) -> Self {
+    fn of(told: Vec<NodeFindings>, unknown: Vec<UncheckedNode>, here: &str) -> Self {
         let somebody_knows = told.iter().any(|one| one.hears_controller);
         let mut findings: Vec<FindingRow> = Vec::new();
         for mut one in told {
@@ -199,8 +199,8 @@ impl Diagnosis {
             let command: String = command.collect();
             lines.push(format!("{:7}  {}{command}", "", row.advice));
         }
-        for silent in &self.unknown {
-            lines.push(format!("unknown  {}", silent.what()));
+        for unreachable in &self.unknown {
+            lines.push(format!("unknown  {}", unreachable.what()));
         }
         if lines.is_empty() {
             lines.push("no problems found".to_owned());
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_node_of_an_older_build_is_named_and_is_no_error() {
-        let older = SilentNode {
+        let older = UncheckedNode {
             node: 2,
             reason: Reason::OlderBuild,
         };

@@ -40,8 +40,8 @@ impl Summary {
         states: &[NodeState],
         diagnosis: &Diagnosis,
     ) -> Self {
-        let silent: Vec<_> = cluster.nodes.iter().filter(|node| !node.alive).collect();
-        let silent: Vec<_> = silent.iter().map(|node| node.node).collect();
+        let unreachable: Vec<_> = cluster.nodes.iter().filter(|node| !node.alive).collect();
+        let unreachable: Vec<_> = unreachable.iter().map(|node| node.node).collect();
         let worst = diagnosis.findings.first();
         let unchecked = diagnosis.unknown.first().map(|node| sentence(&node.what()));
         let (state, what) = match worst {
@@ -51,7 +51,7 @@ impl Summary {
                     text: sentence(&error.what),
                 };
             }
-            _ if !silent.is_empty() => (SummaryState::Warning, silence(&silent, states)),
+            _ if !unreachable.is_empty() => (SummaryState::Warning, silence(&unreachable, states)),
             Some(warning) => (SummaryState::Warning, sentence(&warning.what)),
             None if unchecked.is_some() => (
                 SummaryState::Warning,
@@ -65,7 +65,7 @@ impl Summary {
             return Self { state, text };
         }
         let lonely = cluster.nodes.len() == 1;
-        let text = match next_failure(cluster, topics, diagnosis, !silent.is_empty()) {
+        let text = match next_failure(cluster, topics, diagnosis, !unreachable.is_empty()) {
             _ if lonely => format!(
                 "{what} The cluster has a single node and is unavailable if that node fails."
             ),
@@ -125,8 +125,10 @@ pub fn stopped_without(
     stopped.map(|(topic, info)| (topic, info.partition))
 }
 
-fn silence(silent: &[NodeId], states: &[NodeState]) -> String {
-    let for_ms = states.iter().filter(|state| silent.contains(&state.node));
+fn silence(unreachable: &[NodeId], states: &[NodeState]) -> String {
+    let for_ms = states
+        .iter()
+        .filter(|state| unreachable.contains(&state.node));
     let for_ms = for_ms.map(|state| state.silent_ms).max().unwrap_or(0);
     let time = match for_ms / 1000 {
         0 => String::new(),
@@ -134,10 +136,10 @@ fn silence(silent: &[NodeId], states: &[NodeState]) -> String {
         seconds @ 120..7200 => format!(" (last seen {} minutes ago)", seconds / 60),
         seconds => format!(" (last seen {} hours ago)", seconds / 3600),
     };
-    let names = silent.iter().take(NODES_NAMED).map(NodeId::to_string);
+    let names = unreachable.iter().take(NODES_NAMED).map(NodeId::to_string);
     let mut names: Vec<_> = names.collect();
-    if silent.len() > NODES_NAMED {
-        names.push(format!("{} more", silent.len() - NODES_NAMED));
+    if unreachable.len() > NODES_NAMED {
+        names.push(format!("{} more", unreachable.len() - NODES_NAMED));
     }
     match names.split_last() {
         Some((last, [])) => format!("Node {last} is unreachable{time}."),
@@ -169,7 +171,7 @@ mod tests {
 
     use super::*;
     use crate::documents::FindingRow;
-    use crate::documents::diagnosis::{Reason, SilentNode};
+    use crate::documents::diagnosis::{Reason, UncheckedNode};
 
     fn cluster(alive: &[bool]) -> ClusterInfo {
         let node = |(id, &alive): (u32, &bool)| NodeInfo {
@@ -238,7 +240,7 @@ mod tests {
     fn a_cluster_with_an_unchecked_node_is_not_called_well() {
         let mut diagnosis = diagnosis(&[]);
         let (node, reason) = (2, Reason::Denied);
-        diagnosis.unknown.push(SilentNode { node, reason });
+        diagnosis.unknown.push(UncheckedNode { node, reason });
         let summary = Summary::new(&cluster(&[true; 3]), &[], &[], &diagnosis);
         assert_eq!(summary.state, SummaryState::Warning);
         assert!(
@@ -266,9 +268,13 @@ mod tests {
             few,
             "orders has one replica. If node 2 fails, one partition becomes unavailable."
         );
-        let silent = [(Severity::Warning, "node 2 is silent")];
+        let unreachable = [(Severity::Warning, "node 2 is silent")];
         assert_eq!(
-            text(&[true, false, true], topic(&[1, 2, 3], &[1, 3]), &silent),
+            text(
+                &[true, false, true],
+                topic(&[1, 2, 3], &[1, 3]),
+                &unreachable
+            ),
             "Node 2 is unreachable. If one more node fails, one partition becomes unavailable."
         );
         let lost = [(Severity::Error, "orders-0 has no leader")];

@@ -14,22 +14,22 @@ pub(super) fn stride(couriers: u32) -> u32 {
 
 /// One position per courier. The map's consumer writes it, and the task that serves browsers reads it.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct CourierPositions {
     frame: Frame,
     stride: u32,
-    couriers: Vec<Option<Place>>,
+    couriers: Vec<Option<MapPoint>>,
     version: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct MapPoint {
     x_dm: i32,
     y_dm: i32,
     phase: Phase,
     version: u64,
 }
 
-impl Places {
+impl CourierPositions {
     pub(super) fn new(frame: Frame, couriers: u32) -> Self {
         let stride = stride(couriers);
         Self {
@@ -52,7 +52,7 @@ impl Places {
         let place = (position.courier / self.stride) as usize;
         if let Some(courier) = self.couriers.get_mut(place) {
             self.version += 1;
-            *courier = Some(Place {
+            *courier = Some(MapPoint {
                 x_dm,
                 y_dm,
                 phase: position.phase,
@@ -91,13 +91,16 @@ mod tests {
     use super::*;
     use crate::{DemoOptions, Positions};
 
-    fn places(couriers: u32) -> (Places, impl Iterator<Item = Position>) {
+    fn places(couriers: u32) -> (CourierPositions, impl Iterator<Item = Position>) {
         let frame = Streets::helsinki().unwrap().frame();
         let options = DemoOptions {
             couriers,
             ..DemoOptions::default()
         };
-        (Places::new(frame, couriers), Positions::new(&options))
+        (
+            CourierPositions::new(frame, couriers),
+            Positions::new(&options),
+        )
     }
 
     #[test]
@@ -122,7 +125,7 @@ mod tests {
         assert_eq!((stride(1), stride(5_000), stride(5_001)), (1, 1, 2));
         let mut position = places(1).1.next().unwrap();
         let frame = Streets::helsinki().unwrap().frame();
-        let mut places = Places::new(frame, 5_001);
+        let mut places = CourierPositions::new(frame, 5_001);
         for courier in 0..5_001 {
             position.courier = courier;
             places.moved(&position);

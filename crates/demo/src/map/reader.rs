@@ -6,7 +6,7 @@ use floe_client::{Client, Error, Start};
 use floe_env::Env;
 use tokio::sync::watch;
 
-use super::places::Places;
+use super::places::CourierPositions;
 use crate::position::Position;
 use crate::story::TOPIC;
 
@@ -21,7 +21,7 @@ pub(super) async fn run(
     client: Client,
     speed: f64,
     mut is_watched: watch::Receiver<bool>,
-    places: watch::Sender<Places>,
+    places: watch::Sender<CourierPositions>,
 ) {
     #[expect(clippy::cast_possible_truncation, reason = "at most some minutes")]
     let back_ms = (INTERVALS * 1_000.0 / speed).clamp(1_000.0, 600_000.0) as i64;
@@ -46,11 +46,11 @@ async fn read(
     env: &Env,
     client: &Client,
     back_ms: i64,
-    places: &watch::Sender<Places>,
+    places: &watch::Sender<CourierPositions>,
 ) -> Result<(), Error> {
     let start = Start::Timestamp(env.clock.wall_ms() - back_ms);
     let mut reader = client.reader().topic(TOPIC, start).build().await?;
-    places.send_modify(Places::clear);
+    places.send_modify(CourierPositions::clear);
     while let Some(message) = reader.next().await {
         let value = message?.value.unwrap_or_default();
         if let Ok(position) = Position::from_json(&value) {

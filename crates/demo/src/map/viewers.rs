@@ -8,10 +8,10 @@ use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::time::MissedTickBehavior;
 
-use super::places::{Places, stride};
+use super::places::{CourierPositions, stride};
 use crate::DemoOptions;
 use crate::story::PARTITIONS;
-use crate::strip::{BAR, Strip};
+use crate::strip::{BAR, LatencyChart};
 
 /// Between two events with who moved.
 const TICK: Duration = Duration::from_millis(100);
@@ -23,8 +23,8 @@ pub(super) struct Viewers {
     env: Env,
     /// What stays the same during a run.
     story: Event,
-    places: watch::Receiver<Places>,
-    strip: watch::Receiver<Strip>,
+    places: watch::Receiver<CourierPositions>,
+    strip: watch::Receiver<LatencyChart>,
     news: watch::Receiver<Event>,
     is_watched: watch::Sender<bool>,
     viewers: Vec<Viewer>,
@@ -36,8 +36,8 @@ impl Viewers {
     pub(super) fn new(
         env: Env,
         options: &DemoOptions,
-        places: watch::Receiver<Places>,
-        strip: watch::Receiver<Strip>,
+        places: watch::Receiver<CourierPositions>,
+        strip: watch::Receiver<LatencyChart>,
         news: watch::Receiver<Event>,
         is_watched: watch::Sender<bool>,
     ) -> Self {

@@ -1,7 +1,7 @@
 //! `floe bench consume`: reads a topic from its start to its end.
 
 use floe_client::{Offset, Start};
-use floe_console::Place;
+use floe_console::LogPosition;
 use floe_env::Env;
 use tokio_util::sync::CancellationToken;
 
@@ -62,8 +62,8 @@ async fn read_all(
     topic: &BenchTopic,
     clock: &dyn floe_env::Clock,
 ) -> Result<Tally, floe_client::Error> {
-    let starts = find_offsets(connection, &topic.name, Place::Start).await?;
-    let mut ends = find_offsets(connection, &topic.name, Place::End).await?;
+    let starts = find_offsets(connection, &topic.name, LogPosition::Start).await?;
+    let mut ends = find_offsets(connection, &topic.name, LogPosition::End).await?;
     ends.retain(|index, end| starts.get(index).copied().unwrap_or(Offset::ZERO) < *end);
     let total = ends.iter().map(|(index, &end)| {
         let start = starts.get(index).copied().unwrap_or(Offset::ZERO);

@@ -5,8 +5,8 @@
 //! partition's outage. A partition counts as affected if its leader or leader epoch changed. Finally the
 //! benchmark reads the topic, and counts every acknowledged record that is missing as lost.
 
-mod lane;
 mod verdict;
+mod workload;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use floe_env::{Clock, Env};
 use futures::StreamExt as _;
 use tokio_util::sync::CancellationToken;
 
-use self::lane::Lanes;
 use self::verdict::{Verdict, count_lost};
+use self::workload::Workload;
 use super::topic::BenchTopic;
 use super::{FailoverArgs, connect, shell};
 use crate::connect::connection::Connection;
@@ -51,9 +51,9 @@ pub(super) async fn run(args: FailoverArgs, stop: &CancellationToken) -> Result<
         let mut run = Run::new(&env, producer, topic.partitions, &args);
         run.all(&args).await?;
         let after = layout(&connection, &topic).await?;
-        let lost = count_lost(&connection, &topic, &run.lanes).await;
+        let lost = count_lost(&connection, &topic, &run.workload).await;
         let lost = lost.map_err(|error| connection.explain(&error))?;
-        Ok(Verdict::new(&run.lanes, &before, &after, lost))
+        Ok(Verdict::new(&run.workload, &before, &after, lost))
     };
     let verdict = topic.during(&connection, stop, measuring).await?;
     verdict.finish(args.output.output)
@@ -66,7 +66,7 @@ async fn layout(connection: &Connection, topic: &BenchTopic) -> Result<TopicInfo
 
 /// One measurement.
 struct Run {
-    lanes: Lanes,
+    workload: Workload,
     clock: Arc<dyn Clock>,
     interval: Duration,
 }
@@ -78,7 +78,7 @@ impl Run {
             .interval
             .unwrap_or(spread.max(Duration::from_millis(100)));
         Self {
-            lanes: Lanes::new(producer, partitions, interval, env.clock.clone()),
+            workload: Workload::new(producer, partitions, interval, env.clock.clone()),
             clock: env.clock.clone(),
             interval,
         }
@@ -89,18 +89,18 @@ impl Run {
         let bar = progress::bar("producing steadily", None);
         let due = self.clock.now() + args.before;
         // The timeout for a partition's first acknowledgement is the same as for its recovery.
-        self.produce_until(|lanes, now| {
-            now >= due && (lanes.first_unheard().is_none() || now >= due + args.after)
+        self.produce_until(|workload, now| {
+            now >= due && (workload.first_unacked().is_none() || now >= due + args.after)
         })
         .await?;
-        if let Some(partition) = self.lanes.first_unheard() {
+        if let Some(partition) = self.workload.first_unacked() {
             let what =
                 format!("partition {partition} acknowledged no record before the command was run");
             return Err(CommandError::failed(what)
                 .next(format!("floe cluster status{}", args.connect.here())));
         }
         bar.set_message("running the command");
-        self.lanes.command_began(self.clock.now());
+        self.workload.command_began(self.clock.now());
         let mut command = pin!(shell::run(&args.exec));
         loop {
             tokio::select! {
@@ -111,10 +111,10 @@ impl Run {
         }
         bar.set_message("waiting for all partitions");
         let probed = self.clock.now();
-        self.lanes.probe_all().await?;
+        self.workload.probe_all().await?;
         let mut all_heard = None;
-        self.produce_until(|lanes, now| {
-            if all_heard.is_none() && lanes.probes_are_acked() {
+        self.produce_until(|workload, now| {
+            if all_heard.is_none() && workload.probes_are_acked() {
                 all_heard = Some(now);
             }
             let settled = all_heard.is_some_and(|heard| now >= heard + SETTLE);
@@ -122,15 +122,15 @@ impl Run {
         })
         .await?;
         bar.finish_and_clear();
-        self.lanes.drain(args.after).await;
+        self.workload.drain(args.after).await;
         Ok(())
     }
 
     async fn produce_until(
         &mut self,
-        mut is_enough: impl FnMut(&Lanes, Duration) -> bool,
+        mut is_enough: impl FnMut(&Workload, Duration) -> bool,
     ) -> Result<(), CommandError> {
-        while !is_enough(&self.lanes, self.clock.now()) {
+        while !is_enough(&self.workload, self.clock.now()) {
             self.step().await?;
         }
         Ok(())
@@ -138,13 +138,13 @@ impl Run {
 
     /// Sends the records that are due, then collects acknowledgements for one tick.
     async fn step(&mut self) -> Result<(), CommandError> {
-        self.lanes.send_due(self.interval).await?;
+        self.workload.send_due(self.interval).await?;
         let pause = tokio::time::sleep(TICK);
         tokio::pin!(pause);
         loop {
             tokio::select! {
                 () = &mut pause => return Ok(()),
-                Some(done) = self.lanes.in_flight.next() => self.lanes.settle(done),
+                Some(done) = self.workload.in_flight.next() => self.workload.settle(done),
             }
         }
     }

@@ -79,9 +79,9 @@ pub(super) async fn fill(
     bar: &ProgressBar,
 ) -> Result<Tally, CommandError> {
     let share = producers.len() as u64;
-    let mut lanes = Vec::new();
+    let mut tasks = Vec::new();
     for (place, producer) in (0..share).zip(producers) {
-        let lane = Lane {
+        let task = ProducerTask {
             producer,
             values: Values::new(&env.rng.fork(), size_bytes),
             clock: env.clock.clone(),
@@ -91,11 +91,11 @@ pub(super) async fn fill(
         };
         let count = records / share + u64::from(place < records % share);
         // Abort the task on drop, so that an interrupted run stops writing before its topic is deleted.
-        lanes.push(AbortOnDropHandle::new(env.spawn.task(lane.send(count))));
+        tasks.push(AbortOnDropHandle::new(env.spawn.task(task.send(count))));
     }
     let mut all = Tally::new();
-    for lane in lanes {
-        let tally = lane
+    for task in tasks {
+        let tally = task
             .await
             .map_err(|error| CommandError::failed(error.to_string()))?;
         all.merge(tally);
@@ -104,7 +104,7 @@ pub(super) async fn fill(
 }
 
 /// One producer at full speed.
-struct Lane {
+struct ProducerTask {
     producer: Producer,
     values: Values,
     clock: Arc<dyn Clock>,
@@ -115,7 +115,7 @@ struct Lane {
 
 type InFlight = FuturesUnordered<BoxFuture<'static, (u64, Duration, Result<Ack, Error>)>>;
 
-impl Lane {
+impl ProducerTask {
     async fn send(mut self, count: u64) -> Tally {
         let mut tally = Tally::new();
         let mut in_flight = InFlight::new();

@@ -13,7 +13,7 @@ use crate::ui::failure::{CommandError, ExitStatus};
 /// The request timeout for a healthy node.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// How often a recovering node is polled.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A node.
 #[derive(Clone, Debug)]
@@ -104,9 +104,9 @@ impl TestedNodes {
     ) -> bool {
         let back = async {
             loop {
-                match self.look(node, LOOK_INTERVAL * 10).await {
+                match self.look(node, POLL_INTERVAL * 10).await {
                     Some(state) if state.incarnation != former.incarnation => return,
-                    Some(_) | None => tokio::time::sleep(LOOK_INTERVAL).await,
+                    Some(_) | None => tokio::time::sleep(POLL_INTERVAL).await,
                 }
             }
         };
@@ -119,7 +119,7 @@ impl TestedNodes {
         let settling = async {
             loop {
                 let looks = self.all.iter().map(|node| async {
-                    let state = self.look(node, LOOK_INTERVAL * 10).await;
+                    let state = self.look(node, POLL_INTERVAL * 10).await;
                     let is_well = state.is_some_and(|state| state.ready && !state.broken);
                     (!is_well).then_some(node.id)
                 });
@@ -128,7 +128,7 @@ impl TestedNodes {
                 if unwell.is_empty() {
                     return;
                 }
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         let settled = timeout(limit, settling).await;

@@ -14,7 +14,7 @@ use super::ChaosArgs;
 use super::nemesis::Nemesis;
 use super::nodes::TestedNodes;
 use super::screen::Screen;
-use super::target::Site;
+use super::target::TestTopic;
 use super::verdict::{self, Document, Evidence};
 use crate::commands::version;
 use crate::connect::connection::Connection;
@@ -39,7 +39,7 @@ pub(super) async fn run(args: &ChaosArgs) -> Result<Document, CommandError> {
     let run = format!("floe-chaos-{:08x}", env.rng.below(1 << 32));
     let seed = args.seed.unwrap_or_else(|| env.rng.next_u64());
     env.rng = Rng::from_seed(seed);
-    let site = Site::find(args, &run, &connection).await?;
+    let site = TestTopic::find(args, &run, &connection).await?;
     let book = open_book(args, site.is_scratch, seed, &env)?;
     let target = site.prepare(&run, &connection).await?;
     let workload = Workload {
@@ -129,7 +129,7 @@ fn open_book(
             ..Plan::default()
         },
     };
-    verdict::make_room(args)?;
+    verdict::check_writable(args)?;
     let history = verdict::history_file(args);
     let book = Book::open(&history, &header, env);
     book.map_err(|error| verdict::cannot_write(ExitStatus::Usage, &history, &error))

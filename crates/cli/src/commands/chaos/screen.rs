@@ -47,7 +47,7 @@ impl Screen {
         if self.lines > 0 {
             draw(format_args!("\x1b[{}A\x1b[J", self.lines));
         }
-        let text = picture(elapsed, glance, rate);
+        let text = live_view(elapsed, glance, rate);
         draw(&text);
         self.lines = text.lines().count();
     }
@@ -64,7 +64,7 @@ fn line(elapsed: Duration, glance: &Glance) -> String {
     )
 }
 
-fn picture(elapsed: Duration, glance: &Glance, rate: f64) -> String {
+fn live_view(elapsed: Duration, glance: &Glance, rate: f64) -> String {
     format!(
         "floe chaos  {:>6.1} s\n  now           {}\n  acknowledged  {} ({rate:.0}/s)\n  \
          operations    {}\n  faults        {}\n  longest gap   {} ms without an acknowledgement \

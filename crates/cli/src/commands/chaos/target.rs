@@ -15,13 +15,13 @@ const PARTITIONS: u32 = 4;
 const RETENTION_MARGIN_MS: u64 = 600_000;
 
 /// The name of the topic, and whether it exists before the run.
-pub(super) struct Site {
+pub(super) struct TestTopic {
     name: TopicName,
     /// Whether the topic must be created for this run, and deleted afterwards.
     pub(super) is_scratch: bool,
 }
 
-impl Site {
+impl TestTopic {
     /// Looks up the topic, and refuses it if its retention could delete records during the run.
     pub(super) async fn find(
         args: &ChaosArgs,

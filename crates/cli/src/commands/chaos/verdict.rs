@@ -59,7 +59,7 @@ fn page_file(args: &ChaosArgs) -> PathBuf {
 }
 
 /// Verifies that the history and the report can be written, before the run starts.
-pub(super) fn make_room(args: &ChaosArgs) -> Result<(), CommandError> {
+pub(super) fn check_writable(args: &ChaosArgs) -> Result<(), CommandError> {
     let refuse = |path: &Path, error| cannot_write(ExitStatus::Usage, path, &error);
     std::fs::create_dir_all(&args.report).map_err(|error| refuse(&args.report, error))?;
     for file in [history_file(args), page_file(args)] {

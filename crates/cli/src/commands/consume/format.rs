@@ -7,11 +7,11 @@ use crate::ui::escape::escaped_byte;
 /// What a record looks like on stdout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Format {
-    pieces: Vec<Piece>,
+    tokens: Vec<Token>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
+enum Token {
     Literal(Vec<u8>),
     Topic,
     Partition,
@@ -45,11 +45,11 @@ impl FromStr for Format {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let mut pieces = Vec::new();
+        let mut tokens = Vec::new();
         let mut literal = Vec::new();
         let mut rest = text.chars().peekable();
         while let Some(c) = rest.next() {
-            let piece = match c {
+            let token = match c {
                 '\\' => {
                     literal.push(escaped_byte(&mut rest)?);
                     continue;
@@ -59,20 +59,22 @@ impl FromStr for Format {
                         literal.push(b'%');
                         continue;
                     }
-                    Some('t') => Piece::Topic,
-                    Some('p') => Piece::Partition,
-                    Some('o') => Piece::Offset,
-                    Some('T') => Piece::Timestamp,
-                    Some('k') => Piece::Key,
-                    Some('v') => Piece::Value,
-                    Some('h') => Piece::Headers,
+                    Some('t') => Token::Topic,
+                    Some('p') => Token::Partition,
+                    Some('o') => Token::Offset,
+                    Some('T') => Token::Timestamp,
+                    Some('k') => Token::Key,
+                    Some('v') => Token::Value,
+                    Some('h') => Token::Headers,
                     Some(other) => {
                         return Err(format!(
                             "unknown placeholder %{other}; use %t %p %o %T %k %v %h or %%"
                         ));
                     }
                     None => {
-                        return Err("the format ends with %; write %% for a percent sign".to_owned());
+                        return Err(
+                            "the format ends with %; write %% for a percent sign".to_owned()
+                        );
                     }
                 },
                 plain => {
@@ -81,32 +83,32 @@ impl FromStr for Format {
                 }
             };
             if !literal.is_empty() {
-                pieces.push(Piece::Literal(std::mem::take(&mut literal)));
+                tokens.push(Token::Literal(std::mem::take(&mut literal)));
             }
-            pieces.push(piece);
+            tokens.push(token);
         }
         if !literal.is_empty() {
-            pieces.push(Piece::Literal(literal));
+            tokens.push(Token::Literal(literal));
         }
-        Ok(Self { pieces })
+        Ok(Self { tokens })
     }
 }
 
 impl Format {
     /// Appends a record; `null` stands for a missing key or value.
     pub(crate) fn write(&self, record: View<'_>, null: &[u8], out: &mut Vec<u8>) {
-        for piece in &self.pieces {
-            match piece {
-                Piece::Literal(bytes) => out.extend_from_slice(bytes),
-                Piece::Topic => out.extend_from_slice(record.topic.as_bytes()),
-                Piece::Partition => out.extend_from_slice(record.partition.to_string().as_bytes()),
-                Piece::Offset => out.extend_from_slice(record.offset.to_string().as_bytes()),
-                Piece::Timestamp => {
+        for token in &self.tokens {
+            match token {
+                Token::Literal(bytes) => out.extend_from_slice(bytes),
+                Token::Topic => out.extend_from_slice(record.topic.as_bytes()),
+                Token::Partition => out.extend_from_slice(record.partition.to_string().as_bytes()),
+                Token::Offset => out.extend_from_slice(record.offset.to_string().as_bytes()),
+                Token::Timestamp => {
                     out.extend_from_slice(record.timestamp_ms.to_string().as_bytes());
                 }
-                Piece::Key => out.extend_from_slice(record.key.unwrap_or(null)),
-                Piece::Value => out.extend_from_slice(record.value.unwrap_or(null)),
-                Piece::Headers => {
+                Token::Key => out.extend_from_slice(record.key.unwrap_or(null)),
+                Token::Value => out.extend_from_slice(record.value.unwrap_or(null)),
+                Token::Headers => {
                     for (place, (key, value)) in record.headers.iter().enumerate() {
                         if place > 0 {
                             out.push(b',');

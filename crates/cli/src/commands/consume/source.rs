@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use floe_client::{Consumer, ErrorKind, Message, Offset, PartitionIndex, Start, TopicPartition};
-use floe_console::Place;
+use floe_console::LogPosition;
 
 use super::ConsumeArgs;
 use crate::commands::group::find_offsets;
@@ -43,7 +43,7 @@ impl Source {
     pub(super) async fn open(
         connection: &Connection,
         args: &ConsumeArgs,
-        place: Place,
+        place: LogPosition,
     ) -> Result<Self, CommandError> {
         match Self::try_open(connection, args, place).await {
             Ok(source) => Ok(source),
@@ -62,14 +62,14 @@ impl Source {
     async fn try_open(
         connection: &Connection,
         args: &ConsumeArgs,
-        place: Place,
+        place: LogPosition,
     ) -> Result<Self, floe_client::Error> {
         let topic = args.topic.as_str();
         let is_whole = args.partition.is_empty();
-        let mut ends = find_offsets(connection, topic, Place::End).await?;
+        let mut ends = find_offsets(connection, topic, LogPosition::End).await?;
         ends.retain(|index, _| is_whole || args.partition.contains(&index.0));
         let first_wanted = match place {
-            Place::Offset(offset) => Offset(offset),
+            LogPosition::Offset(offset) => Offset(offset),
             _ => Offset::ZERO,
         };
         let admin = connection.admin();
@@ -94,7 +94,7 @@ impl Source {
                 group: Some(group.to_owned()),
             });
         }
-        let mut starts = find_offsets(connection, topic, Place::Start).await?;
+        let mut starts = find_offsets(connection, topic, LogPosition::Start).await?;
         let mut begins = find_offsets(connection, topic, place).await?;
         starts.retain(|index, _| ends.contains_key(index));
         begins.retain(|index, _| ends.contains_key(index));
@@ -284,13 +284,13 @@ fn end_before(wanted: Offset, ends: &BTreeMap<PartitionIndex, Offset>) -> Option
     ends.values().max().copied().filter(|&end| end < wanted)
 }
 
-fn start_of(place: Place) -> Start {
+fn start_of(place: LogPosition) -> Start {
     match place {
-        Place::Start => Start::Start,
-        Place::End => Start::End,
-        Place::Offset(offset) => Start::Offset(Offset(offset)),
-        Place::Time(time_ms) => Start::Timestamp(time_ms),
-        Place::Ago(_) => unreachable!("turned into a time by the caller"),
+        LogPosition::Start => Start::Start,
+        LogPosition::End => Start::End,
+        LogPosition::Offset(offset) => Start::Offset(Offset(offset)),
+        LogPosition::Time(time_ms) => Start::Timestamp(time_ms),
+        LogPosition::Ago(_) => unreachable!("turned into a time by the caller"),
     }
 }
 

@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use crate::arguments::{OutputArgs, OutputForm};
 use crate::process::real_env;
-use crate::server::refusal::begin_empty;
+use crate::server::start_error::begin_empty;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::stderr::say;

@@ -20,18 +20,18 @@ use crate::ui::progress;
 use crate::ui::stderr::say;
 
 /// How often the progress of a reassignment is polled.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// When stderr is not a terminal, a progress line is printed once per this many polls.
-const LOOKS_PER_LINE: u64 = 5;
+const POLLS_PER_LINE: u64 = 5;
 /// How many polls a balance waits for the new preferred leaders to take over.
-const LEADER_LOOKS_MAX: u32 = 10;
+const LEADER_POLLS_MAX: u32 = 10;
 /// The assumed recovery rate of a node that also serves clients, in bytes per second.
 const COPY_RATE: u64 = 64 << 20;
 /// The assumed rate of replica moves of any size. Each move takes several commits, and few run concurrently.
 const MOVES_PER_S: u64 = 4;
 
 /// A reassignment request, and the messages that describe it.
-pub(crate) struct Order {
+pub(crate) struct Reassignment {
     pub(crate) what: MoveOrder,
     /// The action, worded to follow "cannot".
     pub(crate) aim: String,
@@ -64,7 +64,7 @@ struct MoveRow {
 /// Prints the replica moves that a reassignment would cause.
 pub(crate) async fn show(
     connection: &Connection,
-    order: &Order,
+    order: &Reassignment,
     output: &OutputArgs,
 ) -> Result<(), CommandError> {
     let plan = connection.working_admin().planned_moves(order.what).await;
@@ -91,7 +91,7 @@ pub(crate) async fn show(
 /// Starts a reassignment and waits until it is complete.
 pub(crate) async fn carry_out(
     connection: &Connection,
-    order: &Order,
+    order: &Reassignment,
     connect: &ConnectArgs,
     output: &OutputArgs,
 ) -> Result<(), CommandError> {
@@ -122,7 +122,7 @@ pub(crate) async fn carry_out(
 }
 
 /// Cancels a reassignment.
-pub(crate) async fn take_back(
+pub(crate) async fn cancel(
     connection: &Connection,
     what: MoveOrder,
     output: &OutputArgs,
@@ -148,10 +148,14 @@ async fn patience(limit: Option<Duration>) {
 }
 
 /// Shows the progress of a reassignment until it is complete.
-async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), CommandError> {
+async fn wait(
+    connection: &Connection,
+    order: &Reassignment,
+    bytes: u64,
+) -> Result<(), CommandError> {
     let bar = progress::bar("copied bytes", Some(bytes));
     let mut said = String::new();
-    for look in 1_u64.. {
+    for poll in 1_u64.. {
         let nodes = connection.working_admin().node_states().await;
         let nodes = nodes.map_err(|error| connection.explain(&error))?;
         if is_over(order.what, &nodes)? {
@@ -167,7 +171,7 @@ async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), 
                 bar.set_length(bytes.max(plan.bytes));
                 bar.set_position(bytes.saturating_sub(plan.bytes));
                 // The bar shows only bytes, so it no longer moves once all data is copied.
-                if (bar.is_hidden() || plan.bytes == 0) && look.is_multiple_of(LOOKS_PER_LINE) {
+                if (bar.is_hidden() || plan.bytes == 0) && poll.is_multiple_of(POLLS_PER_LINE) {
                     bar.suspend(|| say(remaining(order.what, &plan, &nodes)));
                 }
                 let waits = plan.stuck.first().map(|stuck| {
@@ -188,7 +192,7 @@ async fn wait(connection: &Connection, order: &Order, bytes: u64) -> Result<(), 
             Err(error) if error.kind() == floe_client::ErrorKind::InvalidInput => {}
             Err(error) => return Err(connection.explain(&error)),
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     bar.finish_and_clear();
     Ok(())
@@ -214,7 +218,7 @@ fn remaining(what: MoveOrder, plan: &MovePlan, nodes: &[NodeState]) -> String {
 async fn wait_for_leaders(connection: &Connection) {
     let is_elsewhere = |info: &&PartitionInfo| info.leader.as_ref() != info.replicas.first();
     let mut elsewhere = 0;
-    for _ in 0..LEADER_LOOKS_MAX {
+    for _ in 0..LEADER_POLLS_MAX {
         if let Ok(topics) = connection.admin().topics().await {
             let partitions = topics.iter().flat_map(|topic| &topic.partitions);
             elsewhere = partitions.filter(is_elsewhere).count();
@@ -222,7 +226,7 @@ async fn wait_for_leaders(connection: &Connection) {
                 return;
             }
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     if elsewhere > 0 {
         say(format_args!(
@@ -251,7 +255,7 @@ fn is_over(what: MoveOrder, nodes: &[NodeState]) -> Result<bool, CommandError> {
 
 fn refuse_stuck(
     connection: &Connection,
-    order: &Order,
+    order: &Reassignment,
     plan: &MovePlan,
 ) -> Result<(), CommandError> {
     let Some(stuck) = plan.stuck.first() else {

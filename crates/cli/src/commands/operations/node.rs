@@ -8,7 +8,7 @@ use indicatif::{HumanBytes, HumanDuration};
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
-use crate::commands::operations::moves::{self, Order};
+use crate::commands::operations::moves::{self, Reassignment};
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
@@ -136,9 +136,9 @@ async fn drain(args: DrainArgs) -> Result<(), CommandError> {
     };
     if args.cancel {
         let done = format!("the drain is cancelled; node {node} keeps its remaining replicas");
-        return moves::take_back(&connection, order(NodeOrder::Stay), &args.output, &done).await;
+        return moves::cancel(&connection, order(NodeOrder::Stay), &args.output, &done).await;
     }
-    let order = Order {
+    let order = Reassignment {
         what: order(NodeOrder::Drain),
         aim: format!("drain node {node}"),
         done: format!("node {node} is drained"),
@@ -154,7 +154,7 @@ async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
     let node = args.node;
     check_node(&connection, node).await?;
-    let order = Order {
+    let order = Reassignment {
         what: MoveOrder::Node {
             node: NodeId(node),
             order: NodeOrder::Remove,

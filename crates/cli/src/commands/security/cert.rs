@@ -41,7 +41,7 @@ pub(crate) enum CertCommand {
 
 /// Where the files are.
 #[derive(Args, Debug)]
-struct Place {
+struct CertDir {
     /// Directory that holds the CA and receives the new files
     #[arg(long, default_value = "floe-certs", value_name = "DIR")]
     dir: PathBuf,
@@ -57,7 +57,7 @@ pub(crate) struct CaArgs {
     #[arg(long, default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
     days: u32,
     #[command(flatten)]
-    place: Place,
+    cert_dir: CertDir,
 }
 
 /// Arguments of `floe cert node`.
@@ -86,7 +86,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
     days: u32,
     #[command(flatten)]
-    place: Place,
+    cert_dir: CertDir,
 }
 
 /// Arguments of `floe cert client`.
@@ -98,7 +98,7 @@ pub(crate) struct ClientArgs {
     #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=36_500), value_name = "DAYS")]
     days: u32,
     #[command(flatten)]
-    place: Place,
+    cert_dir: CertDir,
 }
 
 /// Runs `floe cert`.
@@ -111,7 +111,7 @@ pub(crate) fn run(command: &CertCommand) -> Result<(), CommandError> {
 }
 
 fn make_authority(args: &CaArgs) -> Result<(), CommandError> {
-    let dir = &args.place.dir;
+    let dir = &args.cert_dir.dir;
     if ["ca.pem", "ca.key"]
         .iter()
         .any(|name| dir.join(name).exists())
@@ -121,14 +121,14 @@ fn make_authority(args: &CaArgs) -> Result<(), CommandError> {
             .at("replacing it would invalidate all certificates that it has issued")
             .next(format!(
                 "issue a certificate with it:  floe cert node{}",
-                args.place.flag()
+                args.cert_dir.flag()
             )));
     }
     let issued = Authority::make(&args.name, validity(args.days)?).map_err(|e| refused(&e))?;
     write_pair(dir, "ca", &issued)?;
     say(format_args!(
         "next, issue a certificate for each node:  floe cert node --config FILE{}",
-        args.place.flag()
+        args.cert_dir.flag()
     ));
     Ok(())
 }
@@ -146,8 +146,8 @@ fn sign_node(args: &NodeArgs) -> Result<(), CommandError> {
     let cluster = cluster.unwrap_or_else(|| settings.text(&keys::CLUSTER_NAME));
     let hosts = hosts(&settings, &args.host);
     let nodes: Vec<_> = ids.iter().copied().map(NodeId).collect();
-    let dir = &args.place.dir;
-    let authority = authority(&args.place)?;
+    let dir = &args.cert_dir.dir;
+    let authority = authority(&args.cert_dir)?;
     let issued = authority.sign_nodes(cluster, &nodes, &hosts, validity(args.days)?);
     let numbers: Vec<_> = ids.iter().map(u32::to_string).collect();
     let name = format!("node-{}", numbers.join("-"));
@@ -177,12 +177,12 @@ fn sign_client(args: &ClientArgs) -> Result<(), CommandError> {
             .at("a name may contain only letters, digits, '.', '_' and '-'")
             .next("floe cert client NAME"));
     }
-    let issued = authority(&args.place)?.sign_client(&args.name, validity(args.days)?);
+    let issued = authority(&args.cert_dir)?.sign_client(&args.name, validity(args.days)?);
     let name = format!("client-{}", args.name);
-    write_pair(&args.place.dir, &name, &issued.map_err(|e| refused(&e))?)
+    write_pair(&args.cert_dir.dir, &name, &issued.map_err(|e| refused(&e))?)
 }
 
-impl Place {
+impl CertDir {
     fn flag(&self) -> String {
         match self.dir.to_str() {
             Some("floe-certs") => String::new(),
@@ -218,9 +218,9 @@ fn validity(days: u32) -> Result<Validity, CommandError> {
     Ok(Validity { now_s, days })
 }
 
-fn authority(place: &Place) -> Result<Authority, CommandError> {
+fn authority(cert_dir: &CertDir) -> Result<Authority, CommandError> {
     let read = |name: &str| {
-        let path = place.dir.join(name);
+        let path = cert_dir.dir.join(name);
         fs::read_to_string(&path).map_err(|error| {
             let status = match error.kind() {
                 io::ErrorKind::NotFound => ExitStatus::NotFound,
@@ -229,14 +229,14 @@ fn authority(place: &Place) -> Result<Authority, CommandError> {
             let what = format!("cannot read {}: {error}", path.display());
             CommandError::new(status, what)
                 .at("a CA is needed to issue node and client certificates")
-                .next(format!("create one:  floe cert ca{}", place.flag()))
+                .next(format!("create one:  floe cert ca{}", cert_dir.flag()))
         })
     };
     let (certificate, key) = (read("ca.pem")?, read("ca.key")?);
     Authority::read(&certificate, &key).map_err(|error| {
         CommandError::failed(format!(
             "ca.pem and ca.key in {}: {error}",
-            place.dir.display()
+            cert_dir.dir.display()
         ))
         .next("specify the CA's directory:  --dir DIR")
     })

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_client::{Offset, PartitionInfo, Start, TopicInfo};
-use floe_console::Place;
+use floe_console::LogPosition;
 use serde::Serialize;
 
-use super::lane::{Lane, Lanes};
+use super::workload::{PartitionStats, Workload};
 use crate::arguments::OutputForm;
 use crate::commands::bench::topic::BenchTopic;
 use crate::commands::group::find_offsets;
@@ -35,30 +35,41 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    pub(super) fn new(lanes: &Lanes, before: &TopicInfo, after: &TopicInfo, lost: u64) -> Self {
-        let lanes = &lanes.lanes;
+    pub(super) fn new(
+        workload: &Workload,
+        before: &TopicInfo,
+        after: &TopicInfo,
+        lost: u64,
+    ) -> Self {
+        let partitions = &workload.partitions;
         let mut outages_ms = Vec::new();
         let mut unaffected_max_ms: f64 = 0.0;
         let mut affected = 0;
         let layouts = before.partitions.iter().zip(&after.partitions);
-        for (lane, (then, now)) in lanes.iter().zip(layouts) {
-            if is_affected(lane, then, now) {
+        for (stats, (then, now)) in partitions.iter().zip(layouts) {
+            if is_affected(stats, then, now) {
                 affected += 1;
-                outages_ms.extend(lane.outage.map(as_ms));
+                outages_ms.extend(stats.outage.map(as_ms));
             } else {
-                unaffected_max_ms = unaffected_max_ms.max(as_ms(lane.slowest));
+                unaffected_max_ms = unaffected_max_ms.max(as_ms(stats.slowest));
             }
         }
         outages_ms.sort_by(f64::total_cmp);
         Self {
-            partitions: lanes.len(),
+            partitions: partitions.len(),
             affected,
             p50_ms: outages_ms.get(outages_ms.len() / 2).copied().unwrap_or(0.0),
             max_ms: outages_ms.last().copied().unwrap_or(0.0),
             unaffected_max_ms,
-            unavailable: lanes.iter().filter(|lane| lane.outage.is_none()).count(),
-            acked: lanes.iter().map(|lane| lane.acked.len() as u64).sum(),
-            errors: lanes.iter().map(|lane| lane.errors).sum(),
+            unavailable: partitions
+                .iter()
+                .filter(|stats| stats.outage.is_none())
+                .count(),
+            acked: partitions
+                .iter()
+                .map(|stats| stats.acked.len() as u64)
+                .sum(),
+            errors: partitions.iter().map(|stats| stats.errors).sum(),
             lost,
         }
     }
@@ -97,9 +108,9 @@ impl Verdict {
     }
 }
 
-fn is_affected(lane: &Lane, before: &PartitionInfo, after: &PartitionInfo) -> bool {
+fn is_affected(stats: &PartitionStats, before: &PartitionInfo, after: &PartitionInfo) -> bool {
     let moved = before.leader != after.leader || before.leader_epoch != after.leader_epoch;
-    moved || lane.outage.is_none()
+    moved || stats.outage.is_none()
 }
 
 fn as_ms(time: Duration) -> f64 {
@@ -110,17 +121,21 @@ fn as_ms(time: Duration) -> f64 {
 pub(super) async fn count_lost(
     connection: &Connection,
     topic: &BenchTopic,
-    lanes: &Lanes,
+    workload: &Workload,
 ) -> Result<u64, floe_client::Error> {
     let mut missing: BTreeMap<(u32, i64), u64> = BTreeMap::new();
-    for (partition, lane) in (0..).zip(&lanes.lanes) {
-        let acked = lane.acked.iter();
+    for (partition, stats) in (0..).zip(&workload.partitions) {
+        let acked = stats.acked.iter();
         missing.extend(acked.map(|&(offset, number)| ((partition, offset), number)));
     }
     // If two records were acknowledged with the same offset, one of them must be lost.
-    let acked: usize = lanes.lanes.iter().map(|lane| lane.acked.len()).sum();
+    let acked: usize = workload
+        .partitions
+        .iter()
+        .map(|stats| stats.acked.len())
+        .sum();
     let doubled = (acked - missing.len()) as u64;
-    let mut ends = find_offsets(connection, &topic.name, Place::End).await?;
+    let mut ends = find_offsets(connection, &topic.name, LogPosition::End).await?;
     ends.retain(|_, end| *end > Offset::ZERO);
     let builder = connection
         .client

@@ -4,7 +4,7 @@ use clap::Args;
 use floe_client::MoveOrder;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
-use crate::commands::operations::moves::{self, Order};
+use crate::commands::operations::moves::{self, Reassignment};
 use crate::connect::connection::Connection;
 use crate::ui::failure::CommandError;
 
@@ -29,9 +29,9 @@ pub(super) async fn balance(args: BalanceArgs) -> Result<(), CommandError> {
     let what = |is_on| MoveOrder::Balance { is_on };
     if args.cancel {
         let done = "balancing is cancelled; no further replicas will be moved";
-        return moves::take_back(&connection, what(false), &args.output, done).await;
+        return moves::cancel(&connection, what(false), &args.output, done).await;
     }
-    let order = Order {
+    let order = Reassignment {
         what: what(true),
         aim: "balance the cluster".to_owned(),
         done: "replicas and leaders are balanced".to_owned(),

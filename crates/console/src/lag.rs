@@ -8,7 +8,7 @@ use serde::Serialize;
 /// A group keeps up if its oldest unread record is at most this old. Members commit about once per second.
 const SOON_MS: i64 = 10_000;
 /// A group is stalled if it has unread records and its committed offset has not changed for this long.
-pub(crate) const STILL_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(60);
 /// The longest and shortest period over which the trend is computed.
 const TREND: Duration = Duration::from_secs(30);
 const TREND_MIN: Duration = Duration::from_secs(4);
@@ -16,7 +16,7 @@ const TREND_MIN: Duration = Duration::from_secs(4);
 /// The trend of a group's lag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Pace {
+pub(crate) enum LagTrend {
     /// The group reads records soon after they are produced.
     KeepsUp,
     /// The lag is shrinking.
@@ -39,7 +39,7 @@ pub(crate) struct GroupLag {
     /// Age of the oldest unread record.
     pub(crate) lag_ms: Option<i64>,
     /// The trend.
-    pub(crate) pace: Pace,
+    pub(crate) pace: LagTrend,
     /// The estimated time until the group catches up at its current rate.
     pub(crate) caught_up_in_ms: Option<i64>,
     /// Why a figure is not known.
@@ -61,21 +61,21 @@ impl GroupLag {
         Self {
             lag: None,
             lag_ms: None,
-            pace: Pace::Unknown,
+            pace: LagTrend::Unknown,
             caught_up_in_ms: None,
             unknown: Some(why),
         }
     }
 
     /// Computes the lag and its trend from `points`, which are ordered oldest first.
-    pub(crate) fn of(points: &VecDeque<(Duration, Point)>, stands_still: bool) -> Self {
+    pub(crate) fn of(points: &VecDeque<(Duration, Point)>, is_stalled: bool) -> Self {
         let Some(&(at, now)) = points.back() else {
             return Self::unknown("no measurement is available yet".to_owned());
         };
         let (pace, caught_up_in_ms) = match now.lag_ms {
-            _ if now.lag == 0 => (Pace::KeepsUp, None),
-            _ if stands_still => (Pace::StandsStill, None),
-            Some(lag_ms) if lag_ms <= SOON_MS => (Pace::KeepsUp, None),
+            _ if now.lag == 0 => (LagTrend::KeepsUp, None),
+            _ if is_stalled => (LagTrend::StandsStill, None),
+            Some(lag_ms) if lag_ms <= SOON_MS => (LagTrend::KeepsUp, None),
             _ => trend(points, at, now.lag),
         };
         Self {
@@ -91,22 +91,22 @@ impl GroupLag {
     }
 }
 
-fn trend(points: &VecDeque<(Duration, Point)>, now: Duration, lag: i64) -> (Pace, Option<i64>) {
+fn trend(points: &VecDeque<(Duration, Point)>, now: Duration, lag: i64) -> (LagTrend, Option<i64>) {
     let age = |(at, _): &&(Duration, Point)| now.saturating_sub(*at);
     let mut before = points.iter().filter(|point| age(point) <= TREND);
     let Some(then) = before.find(|point| age(point) >= TREND_MIN) else {
-        return (Pace::Behind, None);
+        return (LagTrend::Behind, None);
     };
     #[expect(clippy::cast_precision_loss, reason = "an estimate for people")]
     let (lag, grown) = (lag as f64, (lag - then.1.lag) as f64);
     let is_steady = grown.abs() < 0.02 * lag;
     match grown {
-        _ if is_steady => (Pace::Behind, None),
-        0.0.. => (Pace::FallsBehind, None),
+        _ if is_steady => (LagTrend::Behind, None),
+        0.0.. => (LagTrend::FallsBehind, None),
         _ => {
             let left = age(&then).as_secs_f64() * lag / -grown;
             #[expect(clippy::cast_possible_truncation, reason = "casts of floats saturate")]
-            (Pace::CatchesUp, Some((left * 1e3) as i64))
+            (LagTrend::CatchesUp, Some((left * 1e3) as i64))
         }
     }
 }
@@ -123,31 +123,39 @@ mod tests {
         of.iter().map(point).collect()
     }
 
-    fn pace(of: &[(u64, i64, i64)]) -> Pace {
+    fn pace(of: &[(u64, i64, i64)]) -> LagTrend {
         GroupLag::of(&points(of), false).pace
     }
 
     #[test]
     fn a_word_says_how_a_group_keeps_up() {
-        assert_eq!(pace(&[(0, 900, 3)]), Pace::KeepsUp, "read soon");
-        assert_eq!(pace(&[(0, 900, 60)]), Pace::Behind, "nothing to compare");
-        assert_eq!(pace(&[(0, 900, 60), (2, 100, 60)]), Pace::Behind);
-        assert_eq!(pace(&[(0, 900, 60), (10, 2000, 60)]), Pace::FallsBehind);
-        assert_eq!(pace(&[(0, 900, 60), (10, 901, 70)]), Pace::Behind, "steady");
+        assert_eq!(pace(&[(0, 900, 3)]), LagTrend::KeepsUp, "read soon");
+        assert_eq!(
+            pace(&[(0, 900, 60)]),
+            LagTrend::Behind,
+            "nothing to compare"
+        );
+        assert_eq!(pace(&[(0, 900, 60), (2, 100, 60)]), LagTrend::Behind);
+        assert_eq!(pace(&[(0, 900, 60), (10, 2000, 60)]), LagTrend::FallsBehind);
+        assert_eq!(
+            pace(&[(0, 900, 60), (10, 901, 70)]),
+            LagTrend::Behind,
+            "steady"
+        );
         let still = GroupLag::of(&points(&[(0, 5, 90)]), true);
-        assert_eq!(still.pace, Pace::StandsStill);
+        assert_eq!(still.pace, LagTrend::StandsStill);
     }
 
     #[test]
     fn the_time_to_catch_up_follows_from_the_pace() {
         let behind = GroupLag::of(&points(&[(0, 3000, 60), (10, 2000, 40)]), false);
-        assert_eq!(behind.pace, Pace::CatchesUp);
+        assert_eq!(behind.pace, LagTrend::CatchesUp);
         assert_eq!(behind.caught_up_in_ms, Some(20_000));
     }
 
     #[test]
     fn a_group_that_has_read_everything_is_not_behind_however_old_the_last_record_is() {
         let behind = GroupLag::of(&points(&[(0, 0, 0), (900, 0, 0)]), true);
-        assert_eq!((behind.lag_ms, behind.pace), (Some(0), Pace::KeepsUp));
+        assert_eq!((behind.lag_ms, behind.pace), (Some(0), LagTrend::KeepsUp));
     }
 }

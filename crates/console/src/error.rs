@@ -8,14 +8,14 @@ use serde_json::json;
 
 /// The reason why a request failed.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct ApiError {
     status: StatusCode,
     code: &'static str,
     error: String,
     next: Option<String>,
 }
 
-impl Refusal {
+impl ApiError {
     pub(crate) fn new(status: StatusCode, code: &'static str, error: impl Display) -> Self {
         Self {
             status,
@@ -41,15 +41,15 @@ impl Refusal {
     }
 }
 
-impl Display for Refusal {
+impl Display for ApiError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.error)
     }
 }
 
-impl From<Refusal> for Answer {
-    fn from(refusal: Refusal) -> Self {
-        let Refusal {
+impl From<ApiError> for Answer {
+    fn from(refusal: ApiError) -> Self {
+        let ApiError {
             status,
             code,
             error,
@@ -61,7 +61,7 @@ impl From<Refusal> for Answer {
 }
 
 /// Maps a client error to an HTTP status and code.
-impl From<Error> for Refusal {
+impl From<Error> for ApiError {
     fn from(error: Error) -> Self {
         let (status, code) = match error.kind() {
             _ if error.access() == Some(AccessFault::Denied) => (StatusCode::FORBIDDEN, "denied"),

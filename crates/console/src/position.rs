@@ -7,7 +7,7 @@ use jiff::{Span, SpanRelativeTo, Timestamp};
 
 /// A position in a log, which applies to every selected partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum LogPosition {
     /// The oldest retained record.
     Start,
     /// Behind the last record.
@@ -20,7 +20,7 @@ pub enum Place {
     Ago(i64),
 }
 
-impl Place {
+impl LogPosition {
     /// Turns "ago" into a time.
     #[must_use]
     pub fn at(self, now_ms: i64) -> Self {
@@ -31,7 +31,7 @@ impl Place {
     }
 }
 
-impl FromStr for Place {
+impl FromStr for LogPosition {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -51,25 +51,25 @@ impl FromStr for Place {
     }
 }
 
-fn parse_time(text: &str) -> Result<Place, String> {
+fn parse_time(text: &str) -> Result<LogPosition, String> {
     if let Some(ago) = text.strip_prefix('-') {
         let days_as_hours = SpanRelativeTo::days_are_24_hours();
         let ago = ago.parse::<Span>();
         let ago = ago.and_then(|ago| ago.to_duration(days_as_hours));
         let ago = ago.ok().filter(|ago| !ago.is_negative());
         let ago = ago.ok_or("expected a time such as -250ms, -30s, -10m, -1h or -7d")?;
-        return Ok(Place::Ago(
+        return Ok(LogPosition::Ago(
             i64::try_from(ago.as_millis()).unwrap_or(i64::MAX),
         ));
     }
     if let Ok(epoch_ms) = text.parse() {
-        return Ok(Place::Time(epoch_ms));
+        return Ok(LogPosition::Time(epoch_ms));
     }
     let time: Timestamp = text.parse().map_err(|_| {
         "expected a time: epoch milliseconds, RFC 3339 such as 2026-11-24T05:00:00Z, or -10m"
             .to_owned()
     })?;
-    Ok(Place::Time(time.as_millisecond()))
+    Ok(LogPosition::Time(time.as_millisecond()))
 }
 
 #[cfg(test)]
@@ -78,17 +78,26 @@ mod tests {
 
     #[test]
     fn places_are_read_in_every_form() {
-        let place = |text: &str| text.parse::<Place>();
-        assert_eq!(place("start"), Ok(Place::Start));
-        assert_eq!(place("end"), Ok(Place::End));
-        assert_eq!(place("42"), Ok(Place::Offset(42)));
-        assert_eq!(place("@1764000000000"), Ok(Place::Time(1_764_000_000_000)));
-        assert_eq!(place("@1970-01-01T00:00:01.5Z"), Ok(Place::Time(1500)));
-        assert_eq!(place("@1970-01-01T02:00:00+02:00"), Ok(Place::Time(0)));
-        assert_eq!(place("@-10m"), Ok(Place::Ago(600_000)));
+        let place = |text: &str| text.parse::<LogPosition>();
+        assert_eq!(place("start"), Ok(LogPosition::Start));
+        assert_eq!(place("end"), Ok(LogPosition::End));
+        assert_eq!(place("42"), Ok(LogPosition::Offset(42)));
+        assert_eq!(
+            place("@1764000000000"),
+            Ok(LogPosition::Time(1_764_000_000_000))
+        );
+        assert_eq!(
+            place("@1970-01-01T00:00:01.5Z"),
+            Ok(LogPosition::Time(1500))
+        );
+        assert_eq!(
+            place("@1970-01-01T02:00:00+02:00"),
+            Ok(LogPosition::Time(0))
+        );
+        assert_eq!(place("@-10m"), Ok(LogPosition::Ago(600_000)));
         assert_eq!(
             place("@-10m").map(|p| p.at(700_000)),
-            Ok(Place::Time(100_000))
+            Ok(LogPosition::Time(100_000))
         );
         for time in ["-10m", "2026-11-24T05:00:00Z"] {
             assert!(place(time).unwrap_err().contains(&format!("'@{time}'")));

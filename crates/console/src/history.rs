@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use floe_client::{GroupName, Offset, PartitionKey, TopicId};
 
-use crate::behind::{Point, STILL_AFTER};
-use crate::look::GroupLook;
+use crate::lag::{Point, STALLED_AFTER};
+use crate::snapshot::GroupSnapshot;
 
 /// The period that charts cover.
 const HISTORY: Duration = Duration::from_secs(15 * 60);
@@ -19,19 +19,19 @@ const RATE_MIN: Duration = Duration::from_secs(4);
 
 /// All of it.
 #[derive(Default)]
-pub(crate) struct Memory {
+pub(crate) struct History {
     /// The sum of each topic's end offsets.
     topics: Timeline<HashMap<TopicId, i64>>,
-    pub(crate) groups: HashMap<GroupName, GroupPast>,
+    pub(crate) groups: HashMap<GroupName, GroupHistory>,
     /// The timestamps of the groups' oldest unread records. They can be cached because they never change.
     pub(crate) times: HashMap<(PartitionKey, Offset), i64>,
 }
 
 /// The history of one consumer group.
 #[derive(Default)]
-pub(crate) struct GroupPast {
+pub(crate) struct GroupHistory {
     pub(crate) points: Timeline<Point>,
-    pub(crate) last: Option<GroupLook>,
+    pub(crate) last: Option<GroupSnapshot>,
     pub(crate) seen_at: Duration,
     marks: BTreeMap<PartitionKey, Mark>,
 }
@@ -46,11 +46,11 @@ struct Mark {
     waits_since: Option<Duration>,
 }
 
-impl GroupPast {
+impl GroupHistory {
     /// Records a committed offset, and returns whether the group is stalled in this partition. `committed_at`
     /// is the time of the group's last commit to any partition. `oldest_unread` is the age of the next
     /// record, if known.
-    pub(crate) fn stands_still(
+    pub(crate) fn is_stalled(
         &mut self,
         key: PartitionKey,
         offset: Offset,
@@ -77,7 +77,7 @@ impl GroupPast {
         }
         let waits_since = *mark.waits_since.get_or_insert(now);
         let waits = oldest_unread.unwrap_or(now.saturating_sub(waits_since));
-        now.saturating_sub(mark.since).min(waits) >= STILL_AFTER
+        now.saturating_sub(mark.since).min(waits) >= STALLED_AFTER
     }
 
     pub(crate) fn keep_marks(&mut self, is_kept: impl Fn(&PartitionKey) -> bool) {
@@ -85,7 +85,7 @@ impl GroupPast {
     }
 }
 
-impl Memory {
+impl History {
     /// Records the sum of each topic's end offsets, and forgets groups that have not been seen for a long
     /// time.
     pub(crate) fn note_ends(&mut self, now: Duration, ends: HashMap<TopicId, i64>) {
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_rate_needs_two_looks() {
-        let mut memory = Memory::default();
+        let mut memory = History::default();
         memory.note_ends(second(0), HashMap::from([(TOPIC, 100)]));
         assert_eq!(memory.rate(&TOPIC), None, "unknown is not 0");
         memory.note_ends(second(10), HashMap::from([(TOPIC, 600)]));
@@ -190,9 +190,9 @@ mod tests {
 
     #[test]
     fn a_position_stands_still_only_while_records_wait_for_a_minute() {
-        let mut past = GroupPast::default();
+        let mut past = GroupHistory::default();
         let mut still = |at, offset, lag, age: Option<u64>| {
-            past.stands_still(KEY, Offset(offset), lag, second(at), None, age.map(second))
+            past.is_stalled(KEY, Offset(offset), lag, second(at), None, age.map(second))
         };
         assert!(!still(0, 5, 0, None));
         assert!(!still(500, 5, 1, Some(2)), "the record came just now");
@@ -203,9 +203,9 @@ mod tests {
 
     #[test]
     fn a_group_that_committed_last_an_hour_ago_stands_still_at_the_first_look() {
-        let mut past = GroupPast::default();
+        let mut past = GroupHistory::default();
         let hour_ago = Some(second(0));
         let age = Some(second(3600));
-        assert!(past.stands_still(KEY, Offset(5), 9, second(3600), hour_ago, age));
+        assert!(past.is_stalled(KEY, Offset(5), 9, second(3600), hour_ago, age));
     }
 }

@@ -4,13 +4,13 @@ use tokio::sync::oneshot;
 
 /// A request, with the channel for its result.
 #[derive(Debug)]
-pub(crate) struct Order {
-    pub(crate) wish: Wish,
-    pub(crate) outcome: oneshot::Sender<Result<(), Refusal>>,
+pub(crate) struct ControlRequest {
+    pub(crate) action: Action,
+    pub(crate) outcome: oneshot::Sender<Result<(), ControlError>>,
 }
 
 #[derive(Debug)]
-pub(crate) enum Wish {
+pub(crate) enum Action {
     /// Kills a node with SIGKILL. The demo restarts it after a few seconds.
     Kill { node: u32 },
     /// A group reads nothing until it is resumed.
@@ -19,7 +19,7 @@ pub(crate) enum Wish {
 
 /// Why an order is not carried out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum ControlError {
     #[error("there is no node {0}")]
     NoNode(u32),
     #[error("there is no group '{0}'")]

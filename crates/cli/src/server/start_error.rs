@@ -10,7 +10,7 @@ use crate::server::config::{SettingArgs, keys};
 use crate::ui::failure::CommandError;
 
 /// The context that error messages need: the data directory, whether peers exist, and the command line.
-pub(crate) struct Home {
+pub(crate) struct StartContext {
     /// The data directory.
     pub(crate) dir: PathBuf,
     /// Other nodes are configured.
@@ -23,7 +23,7 @@ pub(crate) struct Home {
     args: SettingArgs,
 }
 
-impl Home {
+impl StartContext {
     /// That of a node with this configuration.
     pub(crate) fn of(config: &NodeConfig, args: &SettingArgs) -> Self {
         let mut seeds = config.seeds.iter();
@@ -51,7 +51,7 @@ impl Home {
 }
 
 /// The error for a node that could not start.
-pub(crate) fn explain(error: &StartError, home: &Home) -> CommandError {
+pub(crate) fn explain(error: &StartError, home: &StartContext) -> CommandError {
     let failed = CommandError::failed(error.to_string());
     match error {
         StartError::InvalidNodeId { .. }
@@ -81,7 +81,7 @@ pub(crate) fn explain(error: &StartError, home: &Home) -> CommandError {
 }
 
 /// The error for a running node that had to stop because of a fatal failure.
-pub(crate) fn explain_failure(failure: &NodeFailure, home: &Home) -> CommandError {
+pub(crate) fn explain_failure(failure: &NodeFailure, home: &StartContext) -> CommandError {
     let failed = CommandError::failed(format!("this node stopped: {failure}"));
     let dir = home.dir.display();
     match failure {
@@ -171,7 +171,7 @@ pub(crate) fn begin_empty(failed: CommandError, data_dir: &Path) -> CommandError
 }
 
 /// The failure for an address that cannot be bound.
-pub(crate) fn cannot_listen(addr: &str, error: &io::Error, home: &Home) -> CommandError {
+pub(crate) fn cannot_listen(addr: &str, error: &io::Error, home: &StartContext) -> CommandError {
     let failed = CommandError::failed(format!("cannot listen on {addr}: {error}"));
     match error.kind() {
         io::ErrorKind::AddrInUse => {
@@ -195,7 +195,7 @@ fn port(addr: &str) -> &str {
     addr.rsplit(':').next().unwrap_or(addr)
 }
 
-fn explain_store(error: &OpenError, home: &Home) -> CommandError {
+fn explain_store(error: &OpenError, home: &StartContext) -> CommandError {
     let failed = CommandError::failed(error.to_string());
     let dir = home.dir.display();
     match error {
@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     fn said(path: &str, damage: Damage, has_peers: bool) -> String {
-        let home = Home {
+        let home = StartContext {
             dir: PathBuf::from("/data"),
             has_peers,
             elsewhere: "floe dev --dir DIR".to_owned(),

@@ -27,7 +27,7 @@ pub(super) struct RecordOutcome {
 
 /// One partition.
 #[derive(Debug, Default)]
-pub(super) struct Lane {
+pub(super) struct PartitionStats {
     in_flight: u32,
     due_at: Duration,
     /// The time from the start of the command until the probe record was acknowledged.
@@ -40,16 +40,16 @@ pub(super) struct Lane {
 }
 
 /// All partitions of the topic.
-pub(super) struct Lanes {
+pub(super) struct Workload {
     producer: Producer,
     clock: Arc<dyn Clock>,
-    pub(super) lanes: Vec<Lane>,
+    pub(super) partitions: Vec<PartitionStats>,
     pub(super) in_flight: FuturesUnordered<BoxFuture<'static, RecordOutcome>>,
     next_number: u64,
     command_began: Option<Duration>,
 }
 
-impl Lanes {
+impl Workload {
     /// Staggers the partitions' records evenly over each `interval`.
     pub(super) fn new(
         producer: Producer,
@@ -58,12 +58,12 @@ impl Lanes {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let now = clock.now();
-        let lane = |place: u32| Lane {
+        let stats = |place: u32| PartitionStats {
             due_at: now + interval * place / partitions.max(1),
-            ..Lane::default()
+            ..PartitionStats::default()
         };
         Self {
-            lanes: (0..partitions).map(lane).collect(),
+            partitions: (0..partitions).map(stats).collect(),
             producer,
             clock,
             in_flight: FuturesUnordered::new(),
@@ -78,22 +78,24 @@ impl Lanes {
     }
 
     /// A partition without any acknowledgement so far.
-    pub(super) fn first_unheard(&self) -> Option<usize> {
-        self.lanes.iter().position(|lane| lane.acked.is_empty())
+    pub(super) fn first_unacked(&self) -> Option<usize> {
+        self.partitions
+            .iter()
+            .position(|stats| stats.acked.is_empty())
     }
 
     /// Whether every partition has acknowledged its probe.
     pub(super) fn probes_are_acked(&self) -> bool {
-        self.lanes.iter().all(|lane| lane.outage.is_some())
+        self.partitions.iter().all(|stats| stats.outage.is_some())
     }
 
     /// Sends a record to every partition that is due and has no record in flight.
     pub(super) async fn send_due(&mut self, interval: Duration) -> Result<(), CommandError> {
         let now = self.clock.now();
-        for index in 0..self.lanes.len() {
-            let lane = &mut self.lanes[index];
-            if lane.in_flight == 0 && lane.due_at <= now {
-                lane.due_at = now.max(lane.due_at + interval);
+        for index in 0..self.partitions.len() {
+            let stats = &mut self.partitions[index];
+            if stats.in_flight == 0 && stats.due_at <= now {
+                stats.due_at = now.max(stats.due_at + interval);
                 self.send(index, false).await?;
             }
         }
@@ -102,7 +104,7 @@ impl Lanes {
 
     /// Sends a probe record to every partition, even if another record is in flight.
     pub(super) async fn probe_all(&mut self) -> Result<(), CommandError> {
-        for index in 0..self.lanes.len() {
+        for index in 0..self.partitions.len() {
             self.send(index, true).await?;
         }
         Ok(())
@@ -119,7 +121,7 @@ impl Lanes {
         let delivery = self.producer.enqueue(record).await;
         let delivery = delivery.map_err(|error| CommandError::failed(error.to_string()))?;
         let clock = self.clock.clone();
-        self.lanes[index].in_flight += 1;
+        self.partitions[index].in_flight += 1;
         self.in_flight.push(Box::pin(async move {
             let outcome = delivery.await;
             RecordOutcome {
@@ -135,12 +137,12 @@ impl Lanes {
     }
 
     pub(super) fn settle(&mut self, done: RecordOutcome) {
-        let lane = &mut self.lanes[done.partition as usize];
-        lane.in_flight -= 1;
+        let stats = &mut self.partitions[done.partition as usize];
+        stats.in_flight -= 1;
         match done.outcome {
-            Ok(ack) => lane.acked.push((ack.offset.0, done.number)),
+            Ok(ack) => stats.acked.push((ack.offset.0, done.number)),
             Err(error) => {
-                lane.errors += 1;
+                stats.errors += 1;
                 tracing::debug!(%error, "a record failed");
                 return;
             }
@@ -149,10 +151,12 @@ impl Lanes {
             return;
         };
         if done.sent_at >= command_began {
-            lane.slowest = lane.slowest.max(done.acked_at.saturating_sub(done.sent_at));
+            stats.slowest = stats
+                .slowest
+                .max(done.acked_at.saturating_sub(done.sent_at));
         }
         if done.is_probe {
-            lane.outage = Some(done.acked_at.saturating_sub(command_began));
+            stats.outage = Some(done.acked_at.saturating_sub(command_began));
         }
     }
 

@@ -18,21 +18,21 @@ use floe_env::Env;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, watch};
 
-use crate::behind::{GroupLag, Point};
 use crate::documents::{Diagnosis, NodeRow, Summary};
-use crate::memory::Memory;
+use crate::history::History;
+use crate::lag::{GroupLag, Point};
 
 /// The bounds of the poll interval, which is one millisecond per partition and group position.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+const POLL_INTERVAL_MIN: Duration = Duration::from_secs(2);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Polling stops after this time without a request.
-const LEFT_AFTER: Duration = Duration::from_secs(30);
+const IDLE_AFTER: Duration = Duration::from_secs(30);
 /// A request waits for a new snapshot if the latest one is older than this.
 const STALE_AFTER: Duration = Duration::from_secs(15);
 /// How long a request waits for a new snapshot.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for each request to a node.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of record timestamps requested from one node per poll. The largest lags come first.
 const TIMES_MAX: usize = 1000;
 /// How long a missing group is still shown before it counts as deleted, because its coordinator may be
@@ -42,7 +42,7 @@ const MISSED_FOR: Duration = Duration::from_secs(6);
 const UNUSED_AFTER_MS: i64 = 24 * 3600 * 1000;
 
 /// The state of the cluster at one poll.
-pub(crate) struct Look {
+pub(crate) struct ClusterSnapshot {
     /// When, ms since the epoch.
     pub(crate) at_ms: i64,
     pub(crate) cluster: ClusterInfo,
@@ -58,14 +58,14 @@ pub(crate) struct Look {
     /// Records per second, for the topics whose rate is known.
     pub(crate) rates: HashMap<TopicId, f64>,
     /// By name.
-    pub(crate) groups: Vec<GroupLook>,
+    pub(crate) groups: Vec<GroupSnapshot>,
     /// The reason why the list of groups may be incomplete.
     pub(crate) groups_missing: Option<String>,
 }
 
 /// The state of a consumer group at one poll.
 #[derive(Clone, Debug)]
-pub(crate) struct GroupLook {
+pub(crate) struct GroupSnapshot {
     pub(crate) group: GroupName,
     pub(crate) phase: GroupPhase,
     pub(crate) members: u32,
@@ -76,42 +76,42 @@ pub(crate) struct GroupLook {
     pub(crate) is_unused: bool,
 }
 
-impl Look {
+impl ClusterSnapshot {
     fn pause(&self) -> Duration {
         let partitions = self.topics.iter().map(|topic| topic.partitions.len());
         let positions = self.groups.iter().map(|group| 1 + group.topics.len());
         let things = partitions.sum::<usize>() + positions.sum::<usize>();
         let pause = Duration::from_millis(u64::try_from(things).unwrap_or(u64::MAX));
-        pause.clamp(PAUSE_MIN, PAUSE_MAX)
+        pause.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)
     }
 }
 
 /// The result of the latest poll.
 #[derive(Clone, Default)]
-struct LatestLook {
-    look: Option<Arc<Look>>,
+struct LatestPoll {
+    snapshot: Option<Arc<ClusterSnapshot>>,
     begun: Option<Duration>,
     failure: Option<Error>,
 }
 
 /// Polls the cluster while the console is in use.
-pub(crate) struct Looker {
+pub(crate) struct Poller {
     pub(crate) env: Env,
     broker: Broker,
     client_addr: String,
     /// Has the viewer's credentials, if any.
     builder: ClientBuilder,
     client: OnceCell<Client>,
-    latest: watch::Sender<LatestLook>,
+    latest: watch::Sender<LatestPoll>,
     /// The time of the last request, and the earliest time at which a usable snapshot may have been started.
     wanted: Mutex<(Duration, Duration)>,
     wake: Notify,
     /// Whether the viewer may describe the cluster, and the version of the ACLs for which that is known.
     permission: Mutex<Option<(bool, u64)>>,
-    pub(crate) memory: Mutex<Memory>,
+    pub(crate) memory: Mutex<History>,
 }
 
-impl Looker {
+impl Poller {
     pub(crate) fn new(
         broker: Broker,
         client_addr: String,
@@ -141,12 +141,12 @@ impl Looker {
 
     /// An admin client with the timeout for read-only requests.
     pub(crate) async fn admin(&self) -> Result<Admin, Error> {
-        Ok(self.client().await?.admin().timeout(LOOK_TIMEOUT))
+        Ok(self.client().await?.admin().timeout(SNAPSHOT_TIMEOUT))
     }
 
     /// The latest snapshot. If it is stale, waits for a new one, and falls back to the stale one after a
     /// timeout.
-    pub(crate) async fn look(&self) -> Result<Arc<Look>, Option<Error>> {
+    pub(crate) async fn snapshot(&self) -> Result<Arc<ClusterSnapshot>, Option<Error>> {
         let now = self.env.clock.now();
         let since = {
             let mut wanted = self.wanted.lock();
@@ -154,13 +154,15 @@ impl Looker {
             wanted.1.max(now.saturating_sub(STALE_AFTER))
         };
         let mut latest = self.latest.subscribe();
-        let is_new = |latest: &LatestLook| latest.begun.is_some_and(|begun| begun >= since);
+        let is_new = |latest: &LatestPoll| latest.begun.is_some_and(|begun| begun >= since);
         if !is_new(&latest.borrow()) {
             self.wake.notify_one();
-            drop(tokio::time::timeout(LOOK_TIMEOUT, latest.wait_for(is_new)).await);
+            drop(tokio::time::timeout(SNAPSHOT_TIMEOUT, latest.wait_for(is_new)).await);
         }
-        let LatestLook { look, failure, .. } = latest.borrow().clone();
-        look.ok_or(failure)
+        let LatestPoll {
+            snapshot, failure, ..
+        } = latest.borrow().clone();
+        snapshot.ok_or(failure)
     }
 
     /// Marks the current snapshot as stale, so that later requests see the effect of a change.
@@ -174,18 +176,18 @@ impl Looker {
         loop {
             let begun = self.env.clock.now();
             let (asked, _) = *self.wanted.lock();
-            if asked.is_zero() || begun.saturating_sub(asked) > LEFT_AFTER {
+            if asked.is_zero() || begun.saturating_sub(asked) > IDLE_AFTER {
                 self.wake.notified().await;
                 continue;
             }
-            let outcome = Box::pin(self.take_look(begun)).await;
-            let mut pause = PAUSE_MIN;
+            let outcome = Box::pin(self.take_snapshot(begun)).await;
+            let mut pause = POLL_INTERVAL_MIN;
             self.latest.send_modify(|latest| {
                 latest.begun = Some(begun);
                 match outcome {
-                    Ok(look) => {
-                        pause = look.pause();
-                        latest.look = Some(Arc::new(look));
+                    Ok(snapshot) => {
+                        pause = snapshot.pause();
+                        latest.snapshot = Some(Arc::new(snapshot));
                         latest.failure = None;
                     }
                     Err(error) => {
@@ -201,8 +203,8 @@ impl Looker {
         }
     }
 
-    async fn take_look(&self, begun: Duration) -> Result<Look, Error> {
-        let admin = self.client().await?.admin().timeout(ASK_TIMEOUT);
+    async fn take_snapshot(&self, begun: Duration) -> Result<ClusterSnapshot, Error> {
+        let admin = self.client().await?.admin().timeout(REQUEST_TIMEOUT);
         let cluster = admin.cluster().await?;
         let alive: Vec<_> = cluster
             .nodes
@@ -224,7 +226,7 @@ impl Looker {
             .await;
         let at_ms = self.env.clock.wall_ms();
         let by_id: HashMap<_, _> = topics.iter().map(|topic| (topic.topic_id, topic)).collect();
-        let scene = Scene {
+        let inputs = LagInputs {
             begun,
             at_ms,
             topics: &by_id,
@@ -236,10 +238,10 @@ impl Looker {
         let rates = rates.filter_map(|id| Some((*id, memory.rate(id)?)));
         let rates = rates.collect();
         let groups_missing = positions.missing();
-        let groups = scene.groups(&mut memory, positions);
+        let groups = inputs.groups(&mut memory, positions);
         drop(memory);
         let summary = Summary::new(&cluster, &topics, &states, &diagnosis);
-        Ok(Look {
+        Ok(ClusterSnapshot {
             at_ms,
             cluster,
             nodes,
@@ -359,12 +361,12 @@ struct Positions {
     /// Groups whose coordinators run an older build that cannot report offsets.
     listed: Vec<GroupListing>,
     /// The coordinators that did not answer, with the reason.
-    silent: BTreeMap<Option<NodeId>, &'static str>,
+    unreachable: BTreeMap<Option<NodeId>, &'static str>,
 }
 
 impl Positions {
     fn missing(&self) -> Option<String> {
-        let (node, why) = self.silent.iter().next()?;
+        let (node, why) = self.unreachable.iter().next()?;
         Some(match node {
             Some(node) => format!("node {node}, which coordinates some of them, {why}"),
             None => "some of them currently have no coordinator".to_owned(),
@@ -385,7 +387,7 @@ async fn ask_positions(admin: &Admin, cluster: &ClusterInfo, alive: &[NodeInfo])
     let mut positions = Positions {
         told: Vec::new(),
         listed: Vec::new(),
-        silent: BTreeMap::new(),
+        unreachable: BTreeMap::new(),
     };
     let mut has_older = false;
     for (coordinator, answer) in futures::future::join_all(asked).await {
@@ -394,10 +396,10 @@ async fn ask_positions(admin: &Admin, cluster: &ClusterInfo, alive: &[NodeInfo])
             Some(Err(error)) if error.kind() == ErrorKind::Incompatible => {
                 has_older = true;
                 let why = "runs an older build that cannot report offsets";
-                positions.silent.insert(coordinator, why);
+                positions.unreachable.insert(coordinator, why);
             }
             Some(Err(_)) | None => {
-                positions.silent.insert(coordinator, "is unreachable");
+                positions.unreachable.insert(coordinator, "is unreachable");
             }
         }
     }
@@ -495,16 +497,16 @@ fn sums(topics: &[TopicInfo], ends: &HashMap<PartitionKey, i64>) -> HashMap<Topi
 }
 
 /// The data of one poll that is needed to compute the lag of groups.
-struct Scene<'a> {
+struct LagInputs<'a> {
     begun: Duration,
     at_ms: i64,
     topics: &'a HashMap<TopicId, &'a TopicInfo>,
     ends: &'a HashMap<PartitionKey, i64>,
 }
 
-impl Scene<'_> {
-    fn groups(&self, memory: &mut Memory, positions: Positions) -> Vec<GroupLook> {
-        let mut groups: BTreeMap<GroupName, GroupLook> = BTreeMap::new();
+impl LagInputs<'_> {
+    fn groups(&self, memory: &mut History, positions: Positions) -> Vec<GroupSnapshot> {
+        let mut groups: BTreeMap<GroupName, GroupSnapshot> = BTreeMap::new();
         for told in positions.told {
             groups.insert(told.group.clone(), self.group(memory, told));
         }
@@ -515,7 +517,7 @@ impl Scene<'_> {
                 members,
             } = listed;
             let why = "its coordinator runs an older build that cannot report offsets";
-            let unknown = GroupLook {
+            let unknown = GroupSnapshot {
                 group: group.clone(),
                 phase,
                 members,
@@ -525,7 +527,7 @@ impl Scene<'_> {
             };
             groups.entry(group).or_insert(unknown);
         }
-        let someone_is_silent = !positions.silent.is_empty();
+        let any_unreachable = !positions.unreachable.is_empty();
         for (name, past) in &mut memory.groups {
             if groups.contains_key(name) {
                 past.seen_at = self.begun;
@@ -533,7 +535,7 @@ impl Scene<'_> {
             }
             let missed_for = self.begun.saturating_sub(past.seen_at);
             if let Some(last) = &past.last
-                && (someone_is_silent || missed_for < MISSED_FOR)
+                && (any_unreachable || missed_for < MISSED_FOR)
             {
                 let mut missed = last.clone();
                 let why = "its coordinator is unreachable";
@@ -547,8 +549,8 @@ impl Scene<'_> {
         groups.into_values().collect()
     }
 
-    fn group(&self, memory: &mut Memory, told: GroupPositions) -> GroupLook {
-        let Memory { groups, times, .. } = memory;
+    fn group(&self, memory: &mut History, told: GroupPositions) -> GroupSnapshot {
+        let History { groups, times, .. } = memory;
         let past = groups.entry(told.group.clone()).or_default();
         let age_of = |at_ms: i64| {
             let age_ms = u64::try_from(self.at_ms - at_ms).unwrap_or(0);
@@ -558,7 +560,7 @@ impl Scene<'_> {
             .active_at_ms
             .map(|at_ms| self.begun.saturating_sub(age_of(at_ms)));
         let mut topics: BTreeMap<TopicId, (Option<i64>, Option<i64>)> = BTreeMap::new();
-        let (mut stands_still, mut unknown) = (false, None);
+        let (mut is_stalled, mut unknown) = (false, None);
         for stored in &told.offsets {
             let key = stored.key;
             // The topic was deleted, and its committed offsets will be removed soon.
@@ -586,8 +588,7 @@ impl Scene<'_> {
             };
             sum.0 = sum.0.map(|sum| sum + lag);
             sum.1 = sum.1.zip(age_ms).map(|(sum, age_ms)| sum.max(age_ms));
-            stands_still |=
-                past.stands_still(key, stored.offset, lag, self.begun, committed_at, age);
+            is_stalled |= past.is_stalled(key, stored.offset, lag, self.begun, committed_at, age);
         }
         past.keep_marks(|key| self.topics.contains_key(&key.topic_id));
         let lag = topics.values().map(|(lag, _)| *lag).sum::<Option<i64>>();
@@ -600,12 +601,12 @@ impl Scene<'_> {
             }
             Some(lag) => {
                 past.points.push(self.begun, Point { lag, lag_ms });
-                GroupLag::of(&past.points.recent, stands_still)
+                GroupLag::of(&past.points.recent, is_stalled)
             }
             None => GroupLag::unknown(unknown.unwrap_or_default()),
         };
         let is_old = |at_ms: i64| self.at_ms - at_ms > UNUSED_AFTER_MS;
-        let look = GroupLook {
+        let snapshot = GroupSnapshot {
             group: told.group,
             phase: told.phase,
             members: told.members,
@@ -613,7 +614,7 @@ impl Scene<'_> {
             topics,
             is_unused: told.members == 0 && told.active_at_ms.is_none_or(is_old),
         };
-        past.last = Some(look.clone());
-        look
+        past.last = Some(snapshot.clone());
+        snapshot
     }
 }
