@@ -1,5 +1,7 @@
-//! The messages of a [`Broker`](crate::Broker)'s methods, for callers in this process that have
-//! nothing to do with the native protocol.
+//! The requests, results and errors of [`Broker`](crate::Broker)'s methods.
+//!
+//! Produce, fetch, list-offsets and [`Error`] are the broker's own types and can grow. Admin requests
+//! reuse the structs of the native protocol, which are re-exported here.
 
 pub use floe_group::offsets::CommittedOffset;
 pub use floe_group::{
@@ -11,19 +13,20 @@ pub use floe_metadata::{
     setting, setting_at, settings_table,
 };
 pub use floe_rpc::{
-    AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, Failure, FailureDetail, Fetch, FetchPart,
-    LeaderHint, ListOffsets, ListOffsetsPart, ListedOffset, MetadataGroup, MetadataReplica,
-    OffsetAt, PartitionInfo, PartitionKey, Payload, Produce, ProducePart, ProducePartReply,
-    ProduceReceipt, ProducerIdentity, StopVerdict, TopicInfo, Topics, TopicsRequest, Trim,
+    AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, LeaderHint, MetadataGroup, MetadataReplica,
+    PartitionInfo, PartitionKey, ProducerIdentity, StopVerdict, TopicInfo, Topics, TopicsRequest,
+    Trim, WaitTarget,
 };
 
 pub use crate::cluster::lookup::{KnownNode, LogEnds};
 pub use crate::core::{ListedGroup, Readership};
-pub use crate::fetch::PartitionRead;
-pub use crate::groups::members::{GroupFailure, JoinOutcome};
+pub use crate::error::{BatchFault, Error, RecordFault};
+pub use crate::fetch::{Fetch, FetchPart, Ownership, PartitionRead};
+pub use crate::groups::members::JoinOutcome;
 pub use crate::groups::offsets::Claimant;
 pub use crate::list_offsets::epochs::{EpochEnd, HostedReplica};
-pub use crate::list_offsets::search::{FoundOffset, OffsetSought};
+pub use crate::list_offsets::{FoundOffset, ListOffset, OffsetSought};
 pub use crate::operations::reassignment::PartitionMove;
 pub use crate::partition::ActiveProducer;
+pub use crate::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
 pub use crate::topics::plan::{Intent, PlannedTopic, TopicPlan};

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::{Command, MetadataEffect, State};
-use floe_model::{ErrorCode, LeaderEpoch, Offset, RequestId};
+use floe_model::{LeaderEpoch, Offset, RequestId};
 use floe_raft::RaftGroup;
-use floe_rpc::{Failure, LeaderHint, PartitionKey, StoreHealth};
+use floe_rpc::{PartitionKey, StoreHealth};
 
 use crate::core::{Core, METADATA_TIMEOUT};
-use crate::error::not_leader;
+use crate::error::{Error, not_leader};
 use crate::lifecycle::seeds;
 use crate::metadata::ProposalError;
 use crate::partition::Partition;
@@ -27,7 +27,7 @@ pub(crate) enum Location {
     /// A replica is here; it may lead or not.
     Here(Arc<Partition>),
     /// It exists and this node cannot serve it.
-    Elsewhere(Failure),
+    Elsewhere(Error),
     /// This node's metadata, which may be behind, does not have it.
     Unknown,
 }
@@ -124,19 +124,19 @@ impl Broker {
     }
 
     /// Refuses work that begins after the node started to stop or failed.
-    pub(crate) fn check_serving(&self) -> Result<(), Failure> {
+    pub(crate) fn check_serving(&self) -> Result<(), Error> {
         if self.core.draining.is_cancelled() {
-            return Err(ErrorCode::ShuttingDown.into());
+            return Err(Error::ShuttingDown);
         }
         if self.core.failure.borrow().is_some() {
-            return Err(ErrorCode::StorageFailed.into());
+            return Err(Error::StorageFailed);
         }
         Ok(())
     }
 
     /// The start of an admin operation: checks that the node is serving, and returns metadata that
     /// includes every change acknowledged before this call.
-    pub(crate) async fn confirmed_metadata(&self) -> Result<Arc<State>, Failure> {
+    pub(crate) async fn confirmed_metadata(&self) -> Result<Arc<State>, Error> {
         self.check_serving()?;
         self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await
     }
@@ -170,7 +170,7 @@ impl Broker {
 
     /// Like [`Broker::locate`], but believes that a partition does not exist only when the
     /// controller confirms how new the metadata here is.
-    pub(crate) async fn resolve(&self, key: PartitionKey) -> Result<Arc<Partition>, Failure> {
+    pub(crate) async fn resolve(&self, key: PartitionKey) -> Result<Arc<Partition>, Error> {
         match self.locate(key) {
             Location::Here(partition) => return Ok(partition),
             Location::Elsewhere(failure) => return Err(failure),
@@ -183,12 +183,12 @@ impl Broker {
             .await
             .is_err()
         {
-            return Err(ErrorCode::NotLeader.into());
+            return Err(Error::NotLeader(None));
         }
         match self.locate(key) {
             Location::Here(partition) => Ok(partition),
             Location::Elsewhere(failure) => Err(failure),
-            Location::Unknown => Err(ErrorCode::UnknownTopicOrPartition.into()),
+            Location::Unknown => Err(Error::UnknownTopicOrPartition),
         }
     }
 
@@ -196,7 +196,7 @@ impl Broker {
     pub(crate) async fn led(
         &self,
         key: PartitionKey,
-    ) -> Result<(Arc<Partition>, LeaderEpoch), Failure> {
+    ) -> Result<(Arc<Partition>, LeaderEpoch), Error> {
         let partition = self.resolve(key).await?;
         let epoch = partition.serving_epoch()?;
         Ok((partition, epoch))
@@ -208,26 +208,18 @@ impl Broker {
         &self,
         key: PartitionKey,
         current: Option<LeaderEpoch>,
-    ) -> Result<(Arc<Partition>, LeaderEpoch), Failure> {
+    ) -> Result<(Arc<Partition>, LeaderEpoch), Error> {
         let (partition, epoch) = self.led(key).await?;
         match current {
-            Some(current) if current < epoch => return Err(ErrorCode::FencedEpoch.into()),
-            Some(current) if current > epoch => return Err(ErrorCode::UnknownEpoch.into()),
+            Some(current) if current < epoch => return Err(Error::FencedEpoch),
+            Some(current) if current > epoch => return Err(Error::UnknownEpoch),
             Some(_) | None => {}
         }
         if !partition.leads_for_certain(epoch).await {
-            return Err(ErrorCode::NotLeader.into());
+            return Err(Error::NotLeader(None));
         }
         Ok((partition, epoch))
     }
-}
-
-/// The leader that a failure names, if it does.
-pub(crate) fn hint_epoch(failure: &Failure) -> LeaderEpoch {
-    failure
-        .leader
-        .as_ref()
-        .map_or(LeaderEpoch(-1), |hint: &LeaderHint| hint.epoch)
 }
 
 impl Core {

@@ -1,266 +1,253 @@
-//! The facts behind a failure: from the words of records and state machines to those of the
-//! client protocol.
+//! The broker's error type.
 //!
-//! Every refusal keeps its stable code; what it names (a limit, a value, a setting) goes along as
-//! a detail, so that whoever reads it need not look into the node's log.
+//! The error codes of the native protocol are frozen, and Kafka has different ones. The broker therefore
+//! reports what happened with its own enum, and each protocol maps the enum to its wire format: see
+//! `native/errors.rs` and the Kafka gateway's `errors.rs`.
+//!
+//! Invariants:
+//! - Both mappings are exhaustive, so a new variant does not compile until both protocols can express it.
+//! - Code decides by variant, never by the text of an error.
 
+use std::fmt;
 use std::time::Duration;
 
 use floe_group::offsets;
-use floe_metadata::{ConfigError, Refusal, SettingKind, setting};
-use floe_model::{ErrorCode, FencingToken, LeaderEpoch, NodeId, Offset};
+use floe_model::{FencingToken, LeaderEpoch, NodeId, Offset};
 use floe_raft::ProposeError;
 use floe_record::BatchError;
-use floe_rpc::{Excerpt, Failure, FailureDetail, LeaderHint, RecordPlaces, WaitTarget};
+use floe_rpc::{Failure, LeaderHint, WaitTarget};
 
-/// A refused batch, the one at place `batch` among those for its partition.
-pub(crate) fn batch_failure(batch: usize, error: &BatchError) -> Failure {
-    match *error {
-        BatchError::TooLarge {
-            size_bytes,
-            limit_bytes,
-        } => Failure::new(
-            ErrorCode::BatchTooLarge,
-            FailureDetail::BatchSize {
-                size_bytes: size_bytes as u64,
-                limit_bytes: limit_bytes as u64,
-            },
-        ),
-        // The bytes may have been corrupted in transit, so sending them again may help.
-        BatchError::Crc { .. } | BatchError::Truncated { .. } | BatchError::Length { .. } => {
-            batch_fault(batch, ErrorCode::CorruptBatch, error.to_string())
-        }
-        _ => batch_fault(batch, ErrorCode::InvalidRecord, error.to_string()),
+/// Why a request to the broker, or one partition of a request, failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Error {
+    /// This node does not lead the partition. The hint names the leader, if it is known.
+    NotLeader(Option<LeaderHint>),
+    /// The controller is unknown, unreachable or on another node.
+    NotController(Option<LeaderHint>),
+    /// This node is not the coordinator of the consumer group.
+    NotCoordinator(Option<LeaderHint>),
+    /// This node is the coordinator of the consumer group, but it is not ready yet.
+    CoordinatorLoading,
+    /// The request names a leader epoch that is older than the leader's.
+    FencedEpoch,
+    /// The request names a leader epoch that is newer than this node's.
+    UnknownEpoch,
+    /// The topic or the partition does not exist.
+    UnknownTopicOrPartition,
+    /// No topic may have this name, for the given reason.
+    InvalidTopicName(&'static str),
+    /// The offset is outside the log.
+    OffsetOutOfRange {
+        /// The requested offset.
+        offset: Offset,
+        /// The first offset of the log.
+        log_start: Offset,
+        /// The offset after the last record of the log.
+        log_end: Offset,
+    },
+    /// The records at the offset were removed while they were being read.
+    OffsetRemoved,
+    /// The offset is not known to be committed yet.
+    OffsetNotAvailable,
+    /// A produced batch failed validation.
+    InvalidBatch {
+        /// The position of the batch among the request's batches for its partition.
+        index: usize,
+        /// What is wrong with the batch.
+        fault: Box<BatchFault>,
+    },
+    /// A proposal exceeds the size limit of a Raft entry.
+    EntryTooLarge,
+    /// The sequence number of an idempotent producer's batch leaves a gap.
+    OutOfOrderSequence,
+    /// The partition has seen a newer epoch of this producer.
+    ProducerFenced,
+    /// The consumer group does not exist.
+    UnknownGroup,
+    /// The operation requires a consumer group without members.
+    GroupNotEmpty,
+    /// A member of a native consumer group no longer owns the partition.
+    FencedToken {
+        /// The token that the member presented.
+        given: FencingToken,
+        /// The token of the current owner, if the partition has one.
+        owner: Option<FencingToken>,
+    },
+    /// A consumer group refused the request of a member.
+    Group(floe_group::Refusal),
+    /// The state machine of committed offsets refused a command.
+    Offsets(Box<offsets::Refusal>),
+    /// The metadata state machine refused a command.
+    Metadata(Box<floe_metadata::Refusal>),
+    /// The request is invalid. The text, if any, is for the user.
+    InvalidRequest(Option<String>),
+    /// The principal is not authorized. The text names the missing permission.
+    Denied(String),
+    /// The client has exceeded its quota and must retry later.
+    AboveQuota,
+    /// A produce request timed out while it waited for memory. Nothing was written.
+    ProduceBudgetExhausted {
+        /// The bytes that other produce requests hold.
+        in_use_bytes: usize,
+        /// The node's budget for produce requests.
+        limit_bytes: usize,
+    },
+    /// A queue or the journal is full. Nothing was written.
+    Busy,
+    /// The disk is full. Nothing was written.
+    DiskFull,
+    /// The store of this node has failed.
+    StorageFailed,
+    /// The outcome of the request is unknown, because it timed out or the leader changed.
+    Timeout,
+    /// Like [`Error::Timeout`], where it is known what the request was waiting for.
+    WaitTimeout {
+        /// What the request was waiting for.
+        what: WaitTarget,
+        /// How long it waited.
+        waited: Duration,
+    },
+    /// The node is stopping.
+    ShuttingDown,
+    /// Another node refused a request that this node had forwarded to it.
+    FromPeer(Failure),
+    /// A bug in the broker. The node's log has the details.
+    Internal,
+}
+
+/// Why a produced batch is invalid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BatchFault {
+    /// The batch exceeds the topic's `max.message.bytes`.
+    TooLarge {
+        /// The size of the batch.
+        size_bytes: usize,
+        /// The topic's limit.
+        limit_bytes: usize,
+    },
+    /// The checksum or a length is wrong. The batch may have been corrupted in transit, so a retry can help.
+    Corrupt(BatchError),
+    /// The batch arrived intact, but it violates the record format.
+    Malformed(BatchError),
+    /// The batch is a control batch or part of a transaction.
+    Transactional,
+    /// The batch has the timestamp type `LogAppendTime`, which only the broker may set.
+    LogAppendTime,
+    /// Individual records violate the topic's settings.
+    Records {
+        /// What is wrong with the records.
+        fault: RecordFault,
+        /// The positions of the records in the batch, ascending.
+        indexes: Vec<u32>,
+    },
+}
+
+/// Why a record violates the settings of its topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordFault {
+    /// The timestamp differs from the broker's clock by more than the topic allows.
+    Timestamp,
+    /// The record has no key, and the topic is compacted.
+    MissingKey,
+    /// The decompressed record exceeds `max.decompressed.message.bytes`.
+    TooLarge,
+}
+
+impl Error {
+    pub(crate) fn invalid_request(reason: impl Into<String>) -> Self {
+        Self::InvalidRequest(Some(reason.into()))
     }
-}
 
-/// A batch that is well formed and not accepted.
-pub(crate) fn batch_fault(batch: usize, code: ErrorCode, fault: impl Into<String>) -> Failure {
-    let batch = u32::try_from(batch).unwrap_or(u32::MAX);
-    let fault = Excerpt::new(fault);
-    Failure::new(code, FailureDetail::Batch { batch, fault })
-}
-
-/// Refuses the batch at place `batch` if any of its records is at fault.
-pub(crate) fn record_faults(
-    batch: usize,
-    code: ErrorCode,
-    fault: &str,
-    places: impl Iterator<Item = u32>,
-) -> Result<(), Failure> {
-    let places = RecordPlaces::new(places);
-    if places.as_slice().is_empty() {
-        return Ok(());
+    /// Whether the same request can succeed later, without any action by the client or an operator.
+    #[must_use]
+    pub fn is_retriable(&self) -> bool {
+        self.code().is_retriable()
     }
-    let detail = FailureDetail::Records {
-        batch: u32::try_from(batch).unwrap_or(u32::MAX),
-        places,
-        fault: Excerpt::new(fault),
-    };
-    Err(Failure::new(code, detail))
-}
 
-/// A command that the metadata state machine refused.
-pub(crate) fn metadata_refusal(refusal: &Refusal) -> Failure {
-    let code = refusal.code();
-    let detail = match refusal {
-        Refusal::InvalidConfig(error) => config_detail(error),
-        Refusal::InvalidReplication { given, max } => FailureDetail::Replication {
-            given: *given,
-            max: *max,
-        },
-        Refusal::InvalidPartitions { given, min, max } => FailureDetail::Partitions {
-            given: *given,
-            min: *min,
-            max: *max,
-        },
-        Refusal::GenerationMismatch { current, given, .. } => FailureDetail::Generation {
-            current: *current,
-            given: *given,
-        },
-        Refusal::GroupNotEmpty { members, .. } => FailureDetail::Members { members: *members },
-        Refusal::UnknownMember { member_id } => FailureDetail::Member {
-            member_id: Excerpt::new(member_id.as_str()),
-        },
-        // The caller knows the name and the code says the rest.
-        Refusal::TopicExists { .. }
-        | Refusal::UnknownTopic { .. }
-        | Refusal::UnknownGroup { .. }
-        | Refusal::NotFormed => return code.into(),
-        other => FailureDetail::Reason(Excerpt::new(other.to_string())),
-    };
-    Failure::new(code, detail)
-}
-
-fn config_detail(error: &ConfigError) -> FailureDetail {
-    match error {
-        ConfigError::UnknownKey { key } if setting(key).is_none() => {
-            FailureDetail::UnknownSetting {
-                key: Excerpt::new(key),
+    /// The node to send the request to instead, if the error names one.
+    #[must_use]
+    pub fn leader(&self) -> Option<&LeaderHint> {
+        match self {
+            Self::NotLeader(hint) | Self::NotController(hint) | Self::NotCoordinator(hint) => {
+                hint.as_ref()
             }
+            Self::FromPeer(failure) => failure.leader.as_ref(),
+            _ => None,
         }
-        ConfigError::NotANumber { key, value } => FailureDetail::SettingNotANumber {
-            key: Excerpt::new(key),
-            value: Excerpt::new(value),
-        },
-        ConfigError::OutOfRange {
-            key,
-            value,
-            min,
-            max,
-        } => FailureDetail::SettingOutOfRange {
-            key: Excerpt::new(key),
-            value: *value,
-            min: *min,
-            max: *max,
-        },
-        ConfigError::NotAChoice { key, value } => FailureDetail::SettingNotAChoice {
-            key: Excerpt::new(key),
-            value: Excerpt::new(value),
-            choices: match setting(key).map(|setting| setting.kind) {
-                Some(SettingKind::Choice(words) | SettingKind::Words(words)) => {
-                    Excerpt::new(words.join(", "))
-                }
-                Some(SettingKind::AlwaysFalse) => Excerpt::new("false"),
-                _ => Excerpt::default(),
+    }
+}
+
+/// Logs and the clients of both protocols get the same message.
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&Failure::from(self.clone()), f)
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<floe_group::Refusal> for Error {
+    fn from(refusal: floe_group::Refusal) -> Self {
+        Self::Group(refusal)
+    }
+}
+
+impl From<offsets::Refusal> for Error {
+    fn from(refusal: offsets::Refusal) -> Self {
+        Self::Offsets(Box::new(refusal))
+    }
+}
+
+impl From<floe_metadata::Refusal> for Error {
+    fn from(refusal: floe_metadata::Refusal) -> Self {
+        Self::Metadata(Box::new(refusal))
+    }
+}
+
+impl From<ProposeError> for Error {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::NotLeader { leader, epoch } => not_leader(leader, epoch),
+            ProposeError::Busy => Self::Busy,
+            ProposeError::DiskFull => Self::DiskFull,
+            ProposeError::StorageFailed => Self::StorageFailed,
+            ProposeError::Unknown => Self::Timeout,
+            ProposeError::ShuttingDown => Self::ShuttingDown,
+            ProposeError::TooLarge { .. } => Self::EntryTooLarge,
+        }
+    }
+}
+
+impl From<BatchError> for BatchFault {
+    fn from(error: BatchError) -> Self {
+        match error {
+            BatchError::TooLarge {
+                size_bytes,
+                limit_bytes,
+            } => Self::TooLarge {
+                size_bytes,
+                limit_bytes,
             },
-        },
-        other @ (ConfigError::UnknownKey { .. }
-        | ConfigError::NotABoolean { .. }
-        | ConfigError::NotAFraction { .. }
-        | ConfigError::NotReplicas { .. }
-        | ConfigError::NotAFormatVersion { .. }
-        | ConfigError::AboveMajority { .. }
-        | ConfigError::NotAList { .. }) => FailureDetail::Reason(Excerpt::new(other.to_string())),
+            BatchError::Crc { .. } | BatchError::Truncated { .. } | BatchError::Length { .. } => {
+                Self::Corrupt(error)
+            }
+            _ => Self::Malformed(error),
+        }
     }
 }
 
-/// A command that the state machine of committed offsets refused.
-pub(crate) fn offsets_refusal(refusal: &offsets::Refusal) -> Failure {
-    let code = refusal.code();
-    let detail = match refusal {
-        offsets::Refusal::StaleGeneration { current, given } => FailureDetail::Generation {
-            current: *current,
-            given: *given,
-        },
-        offsets::Refusal::UnknownMember { member_id } => FailureDetail::Member {
-            member_id: Excerpt::new(member_id.as_str()),
-        },
-        offsets::Refusal::FencedToken {
-            given: Some(given),
-            owner,
-            ..
-        } => FailureDetail::Token {
-            given: *given,
-            owner: *owner,
-        },
-        other => FailureDetail::Reason(Excerpt::new(other.to_string())),
-    };
-    Failure::new(code, detail)
+pub(crate) fn not_leader(leader: Option<NodeId>, epoch: LeaderEpoch) -> Error {
+    Error::NotLeader(leader.map(|node| LeaderHint { node, epoch }))
 }
 
-/// A token that is not the owner's.
-pub(crate) fn fenced_token(given: FencingToken, owner: Option<FencingToken>) -> Failure {
-    Failure::new(
-        ErrorCode::FencedToken,
-        FailureDetail::Token { given, owner },
-    )
-}
-
-/// A refused or failed proposal in the words of the client protocol.
-pub(crate) fn proposal_refusal(error: &ProposeError) -> Failure {
-    match error {
-        ProposeError::NotLeader { leader, epoch } => not_leader(*leader, *epoch),
-        ProposeError::Busy => ErrorCode::Busy.into(),
-        ProposeError::DiskFull => ErrorCode::DiskFull.into(),
-        ProposeError::StorageFailed => ErrorCode::StorageFailed.into(),
-        ProposeError::Unknown => ErrorCode::Timeout.into(),
-        ProposeError::ShuttingDown => ErrorCode::ShuttingDown.into(),
-        ProposeError::TooLarge { .. } => ErrorCode::BatchTooLarge.into(),
+pub(crate) fn out_of_range(offset: Offset, log_start: Offset, log_end: Offset) -> Error {
+    Error::OffsetOutOfRange {
+        offset,
+        log_start,
+        log_end,
     }
 }
 
-/// "Not here", with the leader when it is known.
-pub(crate) fn not_leader(leader: Option<NodeId>, epoch: LeaderEpoch) -> Failure {
-    let hint = leader.map(|node| LeaderHint { node, epoch });
-    Failure::elsewhere(ErrorCode::NotLeader, hint)
-}
-
-/// An offset outside the log.
-pub(crate) fn out_of_range(offset: Offset, log_start: Offset, log_end: Offset) -> Failure {
-    Failure::new(
-        ErrorCode::OffsetOutOfRange,
-        FailureDetail::OffsetRange {
-            offset,
-            log_start_offset: log_start,
-            log_end_offset: log_end,
-        },
-    )
-}
-
-/// A full node takes no produce: nothing was written, the client waits.
-pub(crate) fn no_produce_room(in_use_bytes: usize, limit_bytes: usize) -> Failure {
-    Failure::new(
-        ErrorCode::Busy,
-        FailureDetail::ProduceInProgress {
-            in_use_bytes: in_use_bytes as u64,
-            limit_bytes: limit_bytes as u64,
-        },
-    )
-}
-
-/// Time is up; the outcome is unknown.
-pub(crate) fn timed_out(what: WaitTarget, waited: Duration) -> Failure {
-    let waited_ms = u32::try_from(waited.as_millis()).unwrap_or(u32::MAX);
-    Failure::new(
-        ErrorCode::Timeout,
-        FailureDetail::Waited { what, waited_ms },
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-
-    use super::*;
-
-    fn text(failure: &Failure) -> String {
-        failure.to_string()
-    }
-
-    #[test]
-    fn a_refusal_names_the_limit_and_the_value() {
-        let batch = BatchError::TooLarge {
-            size_bytes: 2_000_000,
-            limit_bytes: 1_048_576,
-        };
-        let failure = batch_failure(0, &batch);
-        assert_eq!(failure.code, ErrorCode::BatchTooLarge);
-        assert!(
-            text(&failure).contains("2000000 bytes exceeds max.message.bytes, which is 1048576")
-        );
-        let replication = Refusal::InvalidReplication { given: 5, max: 3 };
-        assert!(text(&metadata_refusal(&replication)).contains("is 5, but must be between 1 and 3"));
-        let config = Refusal::InvalidConfig(ConfigError::NotANumber {
-            key: "retention.ms".to_owned(),
-            value: "soon".to_owned(),
-        });
-        let failure = metadata_refusal(&config);
-        assert_eq!(failure.code, ErrorCode::InvalidConfig);
-        assert!(text(&failure).contains("'retention.ms' must be an integer, not 'soon'"));
-    }
-
-    #[test]
-    fn what_no_detail_fits_keeps_its_words_within_the_bound() {
-        let long = ConfigError::UnknownKey {
-            key: "k".repeat(1 << 20),
-        };
-        let failure = metadata_refusal(&Refusal::InvalidConfig(long));
-        assert!(text(&failure).len() < 2 * Excerpt::BYTES_MAX);
-        let other = metadata_refusal(&Refusal::WrongKind);
-        assert!(matches!(
-            other.detail.as_deref(),
-            Some(FailureDetail::Reason(_))
-        ));
-    }
+pub(crate) fn timed_out(what: WaitTarget, waited: Duration) -> Error {
+    Error::WaitTimeout { what, waited }
 }

@@ -1,13 +1,16 @@
-//! The one map from the node's error codes to Kafka's.
+//! Maps the broker's errors to Kafka's error codes.
 //!
-//! Exhaustive on purpose: a new code does not compile until somebody decides what clients make of
-//! it. Ordinary conditions never become `UNKNOWN_SERVER_ERROR`, which several clients treat as
-//! fatal. What is the same fact to the node may need different codes for different clients, so
-//! the map knows who asks: see [`RequestFamily`].
+//! Kafka clients handle a code only in the APIs where they expect it, so the mapping depends on the
+//! [`RequestFamily`].
+//!
+//! Invariants:
+//! - The mapping is exhaustive: a new error does not compile until it has a Kafka code.
+//! - Only a bug becomes `UNKNOWN_SERVER_ERROR`, which several clients treat as fatal.
 
 pub(crate) mod admin;
 pub(crate) mod group;
 
+use floe_broker::api::{BatchFault, Error, RecordFault};
 use floe_kafka_codec::KafkaError;
 use floe_model::ErrorCode;
 
@@ -24,8 +27,66 @@ pub(crate) enum RequestFamily {
     Admin,
 }
 
-/// Kafka's code for `code` as the answer to `asked`.
-pub(crate) fn kafka_error(code: ErrorCode, asked: RequestFamily) -> KafkaError {
+/// The Kafka error code for `error` in a response of the given family.
+pub(crate) fn kafka_error(error: &Error, asked: RequestFamily) -> KafkaError {
+    match error {
+        Error::NotLeader(_) => KafkaError::NOT_LEADER_OR_FOLLOWER,
+        Error::NotController(_) => no_controller(asked),
+        Error::NotCoordinator(_) => KafkaError::NOT_COORDINATOR,
+        Error::CoordinatorLoading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
+        Error::FencedEpoch => KafkaError::FENCED_LEADER_EPOCH,
+        Error::UnknownEpoch => KafkaError::UNKNOWN_LEADER_EPOCH,
+        Error::UnknownTopicOrPartition => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
+        Error::InvalidTopicName(_) => KafkaError::INVALID_TOPIC_EXCEPTION,
+        Error::OffsetOutOfRange { .. } | Error::OffsetRemoved => KafkaError::OFFSET_OUT_OF_RANGE,
+        Error::OffsetNotAvailable => KafkaError::OFFSET_NOT_AVAILABLE,
+        Error::InvalidBatch { fault, .. } => invalid_batch(fault),
+        Error::EntryTooLarge => KafkaError::MESSAGE_TOO_LARGE,
+        Error::OutOfOrderSequence => KafkaError::OUT_OF_ORDER_SEQUENCE_NUMBER,
+        // In Kafka, only transaction coordinators return PRODUCER_FENCED.
+        Error::ProducerFenced => KafkaError::INVALID_PRODUCER_EPOCH,
+        Error::UnknownGroup => KafkaError::GROUP_ID_NOT_FOUND,
+        Error::GroupNotEmpty => KafkaError::NON_EMPTY_GROUP,
+        Error::FencedToken { .. } => KafkaError::ILLEGAL_GENERATION,
+        Error::Group(refusal) => group::refusal_error(*refusal),
+        Error::Offsets(refusal) => of_code(refusal.code(), asked),
+        Error::Metadata(refusal) => of_code(refusal.code(), asked),
+        Error::FromPeer(failure) => of_code(failure.code, asked),
+        Error::InvalidRequest(_) => invalid_request(asked),
+        // The gateway authorizes topics and groups itself. The broker denies only changes of access settings.
+        Error::Denied(_) => KafkaError::CLUSTER_AUTHORIZATION_FAILED,
+        Error::AboveQuota | Error::ProduceBudgetExhausted { .. } | Error::Busy => busy(asked),
+        Error::DiskFull | Error::StorageFailed => storage(asked),
+        Error::Timeout | Error::WaitTimeout { .. } => timed_out(asked),
+        Error::ShuttingDown => shutting_down(asked),
+        Error::Internal => KafkaError::UNKNOWN_SERVER_ERROR,
+    }
+}
+
+fn invalid_batch(fault: &BatchFault) -> KafkaError {
+    match fault {
+        BatchFault::TooLarge { .. } => KafkaError::MESSAGE_TOO_LARGE,
+        BatchFault::Corrupt(_) => KafkaError::CORRUPT_MESSAGE,
+        BatchFault::Malformed(_) | BatchFault::Transactional => KafkaError::INVALID_RECORD,
+        BatchFault::LogAppendTime => KafkaError::INVALID_TIMESTAMP,
+        BatchFault::Records { fault, .. } => match fault {
+            RecordFault::Timestamp => KafkaError::INVALID_TIMESTAMP,
+            RecordFault::MissingKey | RecordFault::TooLarge => KafkaError::INVALID_RECORD,
+        },
+    }
+}
+
+fn invalid_request(asked: RequestFamily) -> KafkaError {
+    match asked {
+        RequestFamily::Produce => KafkaError::INVALID_RECORD,
+        RequestFamily::Read | RequestFamily::Group | RequestFamily::Admin => {
+            KafkaError::INVALID_REQUEST
+        }
+    }
+}
+
+/// The Kafka error code for a refusal by a state machine or by another node, which carries an [`ErrorCode`].
+fn of_code(code: ErrorCode, asked: RequestFamily) -> KafkaError {
     match code {
         ErrorCode::NotLeader => KafkaError::NOT_LEADER_OR_FOLLOWER,
         ErrorCode::UnknownTopicOrPartition => KafkaError::UNKNOWN_TOPIC_OR_PARTITION,
@@ -45,15 +106,9 @@ pub(crate) fn kafka_error(code: ErrorCode, asked: RequestFamily) -> KafkaError {
         ErrorCode::InvalidPartitions => KafkaError::INVALID_PARTITIONS,
         ErrorCode::InvalidReplication => KafkaError::INVALID_REPLICATION_FACTOR,
         ErrorCode::InvalidConfig => KafkaError::INVALID_CONFIG,
-        ErrorCode::InvalidRequest => match asked {
-            RequestFamily::Produce => KafkaError::INVALID_RECORD,
-            RequestFamily::Read | RequestFamily::Group | RequestFamily::Admin => {
-                KafkaError::INVALID_REQUEST
-            }
-        },
+        ErrorCode::InvalidRequest => invalid_request(asked),
         ErrorCode::NotController => no_controller(asked),
         ErrorCode::OutOfOrderSequence => KafkaError::OUT_OF_ORDER_SEQUENCE_NUMBER,
-        // Only coordinators say PRODUCER_FENCED.
         ErrorCode::ProducerFenced => KafkaError::INVALID_PRODUCER_EPOCH,
         ErrorCode::UnknownProducer => KafkaError::UNKNOWN_PRODUCER_ID,
         ErrorCode::NotCoordinator => KafkaError::NOT_COORDINATOR,
@@ -144,6 +199,56 @@ mod tests {
     use super::*;
 
     #[test]
+    fn an_error_has_the_same_code_whether_it_is_local_or_relayed_by_a_peer() {
+        let (offset, given) = (floe_model::Offset(0), floe_model::FencingToken(1));
+        let errors = [
+            Error::NotLeader(None),
+            Error::NotController(None),
+            Error::NotCoordinator(None),
+            Error::CoordinatorLoading,
+            Error::FencedEpoch,
+            Error::UnknownEpoch,
+            Error::UnknownTopicOrPartition,
+            Error::OffsetOutOfRange {
+                offset,
+                log_start: offset,
+                log_end: offset,
+            },
+            Error::OffsetRemoved,
+            Error::OffsetNotAvailable,
+            Error::EntryTooLarge,
+            Error::OutOfOrderSequence,
+            Error::ProducerFenced,
+            Error::UnknownGroup,
+            Error::GroupNotEmpty,
+            Error::FencedToken { given, owner: None },
+            Error::InvalidRequest(None),
+            Error::AboveQuota,
+            Error::Busy,
+            Error::DiskFull,
+            Error::StorageFailed,
+            Error::Timeout,
+            Error::ShuttingDown,
+            Error::Internal,
+        ];
+        for error in errors {
+            let relayed = Error::FromPeer(error.clone().into());
+            for asked in [
+                RequestFamily::Produce,
+                RequestFamily::Read,
+                RequestFamily::Group,
+                RequestFamily::Admin,
+            ] {
+                assert_eq!(
+                    kafka_error(&error, asked),
+                    kafka_error(&relayed, asked),
+                    "{error:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
     fn only_a_bug_is_an_unknown_server_error_and_nothing_is_none() {
         for &code in ErrorCode::ALL {
             for asked in [
@@ -152,7 +257,7 @@ mod tests {
                 RequestFamily::Group,
                 RequestFamily::Admin,
             ] {
-                let error = kafka_error(code, asked);
+                let error = of_code(code, asked);
                 assert_ne!(error, KafkaError::NONE);
                 let unknown = error == KafkaError::UNKNOWN_SERVER_ERROR;
                 assert_eq!(unknown, code == ErrorCode::Internal, "{code:?}");
@@ -186,7 +291,7 @@ mod tests {
                 RequestFamily::Group,
                 RequestFamily::Admin,
             ] {
-                let error = kafka_error(code, asked);
+                let error = of_code(code, asked);
                 assert!(retriable.contains(&error), "{code:?} -> {error}");
             }
         }

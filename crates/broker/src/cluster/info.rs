@@ -3,14 +3,15 @@
 use floe_journal::StoreStatus;
 use floe_metadata::{LeaderReport, Replica, ReplicaSet, State};
 use floe_model::limits::OFFSETS_PARTITIONS;
-use floe_model::{ErrorCode, LeaderEpoch, NodeId, RaftGroupId};
+use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 use floe_raft::{Role, RoleState};
-use floe_rpc::{ClusterInfo, Failure, MetadataGroup, NodeInfo, NodeStats, StoreHealth};
+use floe_rpc::{ClusterInfo, MetadataGroup, NodeInfo, NodeStats, StoreHealth};
 use futures::StreamExt as _;
 use futures::stream;
 
 use crate::Broker;
 use crate::core::Core;
+use crate::error::Error;
 use crate::health::process_usage::{cpu_us, rss_bytes};
 
 /// Leaders handed over at once.
@@ -21,10 +22,10 @@ impl Broker {
     ///
     /// # Errors
     /// The node belongs to no cluster yet, or is stopping.
-    pub async fn describe_cluster(&self) -> Result<ClusterInfo, Failure> {
+    pub async fn describe_cluster(&self) -> Result<ClusterInfo, Error> {
         self.check_serving()?;
         let state = self.core.metadata.state();
-        let formation = state.formation().ok_or(ErrorCode::NotController)?;
+        let formation = state.formation().ok_or(Error::NotController(None))?;
         Ok(ClusterInfo {
             cluster_id: formation.cluster_id,
             name: formation.name.clone(),
@@ -43,7 +44,7 @@ impl Broker {
     ///
     /// # Errors
     /// The leader is not known or did not answer.
-    pub async fn metadata_group(&self) -> Result<MetadataGroup, Failure> {
+    pub async fn metadata_group(&self) -> Result<MetadataGroup, Error> {
         self.check_serving()?;
         self.core.controller.describe().await
     }
@@ -52,7 +53,7 @@ impl Broker {
     ///
     /// # Errors
     /// None at present.
-    pub async fn node_stats(&self) -> Result<NodeStats, Failure> {
+    pub async fn node_stats(&self) -> Result<NodeStats, Error> {
         let core = &self.core;
         let journal = core.journal.metrics();
         let replicas = core.partitions.all().len();

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use floe_metadata::State;
 use floe_metadata::plan::{Facts, NodeCondition, Sizes};
-use floe_model::{ErrorCode, NodeId, RaftGroupId};
-use floe_rpc::{ClusterReply, ClusterRequest, Failure, StoredReplicas};
+use floe_model::{NodeId, RaftGroupId};
+use floe_rpc::{ClusterReply, ClusterRequest, StoredReplicas};
 use futures::future::join_all;
 
 use crate::cluster::node_facts;
 use crate::core::{Core, Inventory};
+use crate::error::Error;
 
 /// An inventory younger than this is reused.
 const FRESH: Duration = Duration::from_secs(2);
@@ -28,7 +29,7 @@ pub(crate) async fn plan<T: Send + 'static>(
     core: &Core,
     state: &Arc<State>,
     plan: fn(&State, &Facts, &Sizes) -> T,
-) -> Result<T, Failure> {
+) -> Result<T, Error> {
     let inventory = take(core, state).await;
     let mut facts = facts(core, state);
     for (node, &(size_bytes, free_bytes)) in &inventory.disks {
@@ -39,7 +40,7 @@ pub(crate) async fn plan<T: Send + 'static>(
     let state = Arc::clone(state);
     let planned = move || plan(&state, &facts, &inventory.sizes);
     let planned = core.env.spawn.blocking(planned).await;
-    planned.map_err(|_| ErrorCode::ShuttingDown.into())
+    planned.map_err(|_| Error::ShuttingDown)
 }
 
 /// What is known of the nodes without asking them. One that said nothing yet is not there.

@@ -1,15 +1,16 @@
 //! What others want of a coordinator.
 
-use floe_group::{Answer, Description, GroupState, Question, Refusal};
+use floe_group::{Answer, Description, GroupState, Question};
 use floe_model::{Generation, GroupName, MembershipKind};
-use floe_rpc::Failure;
 use tokio::sync::oneshot;
 
+use crate::error::Error;
+
 /// Where an answer goes. It is dropped if the caller has stopped waiting.
-pub(crate) type Reply<T> = oneshot::Sender<Result<T, Failure>>;
+pub(crate) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
 /// Where the answer to a member goes.
-pub(crate) type MemberReply = Reply<Result<Answer, Refusal>>;
+pub(crate) type MemberReply = Reply<Answer>;
 
 /// A question to a coordinator.
 pub(crate) enum CoordinatorRequest {
@@ -62,15 +63,14 @@ pub struct ListedGroup {
 }
 
 impl CoordinatorRequest {
-    /// Answers with `code`, because this node cannot coordinate at the moment.
-    pub(crate) fn refuse(self, code: floe_model::ErrorCode) {
-        let failure = Failure::from(code);
+    /// Answers with `error`, because this node cannot coordinate at the moment.
+    pub(crate) fn refuse(self, error: Error) {
         match self {
-            Self::Member { reply, .. } => drop(reply.send(Err(failure))),
-            Self::Standalone { reply, .. } => drop(reply.send(Err(failure))),
-            Self::Describe { reply, .. } => drop(reply.send(Err(failure))),
-            Self::Readership { reply, .. } => drop(reply.send(Err(failure))),
-            Self::List { reply } => drop(reply.send(Err(failure))),
+            Self::Member { reply, .. } => drop(reply.send(Err(error))),
+            Self::Standalone { reply, .. } => drop(reply.send(Err(error))),
+            Self::Describe { reply, .. } => drop(reply.send(Err(error))),
+            Self::Readership { reply, .. } => drop(reply.send(Err(error))),
+            Self::List { reply } => drop(reply.send(Err(error))),
             Self::Forget { .. } => {}
         }
     }

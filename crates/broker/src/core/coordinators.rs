@@ -6,15 +6,15 @@ use std::sync::Arc;
 use floe_group::Description;
 use floe_group::offsets::{self, OffsetsState};
 use floe_metadata::{State, offsets_partition_of};
-use floe_model::{ErrorCode, GroupName, LeaderEpoch, TopicId};
+use floe_model::{GroupName, LeaderEpoch, TopicId};
 use floe_raft::{ProposeError, RaftGroup, ReadIndexError, RoleState};
-use floe_rpc::{Failure, LeaderHint};
+use floe_rpc::LeaderHint;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::coordinator_request::{CoordinatorRequest, ListedGroup, Readership};
-use crate::error::{offsets_refusal, proposal_refusal};
+use crate::error::Error;
 use crate::metadata::METADATA_TIMEOUT;
 
 /// Requests that wait for one coordinator; more are answered `Busy`.
@@ -73,22 +73,22 @@ impl Coordinators {
     pub(crate) fn of(
         &self,
         group: &GroupName,
-    ) -> Result<(Arc<OffsetsReplica>, LeaderEpoch), Failure> {
+    ) -> Result<(Arc<OffsetsReplica>, LeaderEpoch), Error> {
         let replica = self.open.read().get(&offsets_partition_of(group)).cloned();
-        let replica = replica.ok_or(ErrorCode::NotCoordinator)?;
+        let replica = replica.ok_or(Error::NotCoordinator(None))?;
         let epoch = replica.serving_epoch()?;
         Ok((replica, epoch))
     }
 }
 
 impl OffsetsReplica {
-    pub(crate) fn serving_epoch(&self) -> Result<LeaderEpoch, Failure> {
+    pub(crate) fn serving_epoch(&self) -> Result<LeaderEpoch, Error> {
         let role = self.raft.role();
         let hint = role.leader.map(|node| LeaderHint {
             node,
             epoch: role.epoch,
         });
-        let elsewhere = Failure::elsewhere(ErrorCode::NotCoordinator, hint);
+        let elsewhere = Error::NotCoordinator(hint);
         role.serving_epoch().ok_or(elsewhere)
     }
 
@@ -100,36 +100,36 @@ impl OffsetsReplica {
     /// Puts a question to the coordinator and waits for its answer.
     pub(crate) async fn ask<T>(
         &self,
-        question: impl FnOnce(oneshot::Sender<Result<T, Failure>>) -> CoordinatorRequest,
-    ) -> Result<T, Failure> {
+        question: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> CoordinatorRequest,
+    ) -> Result<T, Error> {
         let (answer, answered) = oneshot::channel();
         self.mailbox
             .try_send(question(answer))
-            .map_err(|_| ErrorCode::Busy)?;
+            .map_err(|_| Error::Busy)?;
         // The channel closes when the coordinator ends before it has answered.
         answered
             .await
-            .unwrap_or_else(|_| Err(ErrorCode::NotCoordinator.into()))
+            .unwrap_or_else(|_| Err(Error::NotCoordinator(None)))
     }
 
     /// Waits until the group is empty for certain, so that outsiders may commit to it.
-    pub(crate) async fn standalone(&self, group: GroupName) -> Result<(), Failure> {
+    pub(crate) async fn standalone(&self, group: GroupName) -> Result<(), Error> {
         let asked = self.ask(|reply| CoordinatorRequest::Standalone { group, reply });
-        let timed_out = |_| Err(ErrorCode::CoordinatorLoading.into());
+        let timed_out = |_| Err(Error::CoordinatorLoading);
         tokio::time::timeout(METADATA_TIMEOUT, asked)
             .await
             .unwrap_or_else(timed_out)
     }
 
     /// The group in full, with all that was decided before.
-    pub(crate) async fn describe(&self, group: GroupName) -> Result<Description, Failure> {
+    pub(crate) async fn describe(&self, group: GroupName) -> Result<Description, Error> {
         self.read_index().await?;
         self.ask(|reply| CoordinatorRequest::Describe { group, reply })
             .await
     }
 
     /// The groups of this coordinator.
-    pub(crate) async fn list(&self) -> Result<Vec<ListedGroup>, Failure> {
+    pub(crate) async fn list(&self) -> Result<Vec<ListedGroup>, Error> {
         self.ask(|reply| CoordinatorRequest::List { reply }).await
     }
 
@@ -138,7 +138,7 @@ impl OffsetsReplica {
         &self,
         group: GroupName,
         topics: Vec<String>,
-    ) -> Result<Readership, Failure> {
+    ) -> Result<Readership, Error> {
         let question = |reply| CoordinatorRequest::Readership {
             group,
             topics,
@@ -148,15 +148,15 @@ impl OffsetsReplica {
     }
 
     /// Makes sure that `state` has all that was committed before.
-    pub(crate) async fn read_index(&self) -> Result<(), Failure> {
+    pub(crate) async fn read_index(&self) -> Result<(), Error> {
         let read = tokio::time::timeout(METADATA_TIMEOUT, self.raft.read_index()).await;
         match read {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ReadIndexError::NotLeader { .. } | ReadIndexError::NoQuorum)) => {
-                Err(ErrorCode::NotCoordinator.into())
+                Err(Error::NotCoordinator(None))
             }
-            Ok(Err(ReadIndexError::ShuttingDown)) => Err(ErrorCode::ShuttingDown.into()),
-            Err(_) => Err(ErrorCode::Timeout.into()),
+            Ok(Err(ReadIndexError::ShuttingDown)) => Err(Error::ShuttingDown),
+            Err(_) => Err(Error::Timeout),
         }
     }
 
@@ -183,12 +183,12 @@ impl OffsetsReplica {
         &self,
         epoch: LeaderEpoch,
         command: &offsets::Command,
-    ) -> Result<offsets::OffsetsEffect, Failure> {
+    ) -> Result<offsets::OffsetsEffect, Error> {
         match self.propose(epoch, command).await {
             Ok(Ok(applied)) => Ok(applied),
-            Ok(Err(refused)) => Err(offsets_refusal(&refused)),
-            Err(ProposeError::NotLeader { .. }) => Err(ErrorCode::NotCoordinator.into()),
-            Err(error) => Err(proposal_refusal(&error)),
+            Ok(Err(refused)) => Err(refused.into()),
+            Err(ProposeError::NotLeader { .. }) => Err(Error::NotCoordinator(None)),
+            Err(error) => Err(error.into()),
         }
     }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use floe_access::Operation;
 use floe_model::ErrorCode;
-use floe_rpc::{Failure, FailureDetail, ProduceReceipt};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -15,6 +14,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::gateway_metrics::GatewayMetrics;
+use crate::error::Error;
 
 /// Upper ends of the latency buckets, seconds.
 const LATENCY_BUCKETS: [f64; 14] = [
@@ -178,13 +178,6 @@ impl Counters {
         family.get_or_create(&OperationLabel { operation }).inc();
     }
 
-    /// Counts the outcome of one produced part.
-    pub(crate) fn produced(&self, outcome: &Result<ProduceReceipt, Failure>) {
-        if let Err(failure) = outcome {
-            self.failed("produce", failure);
-        }
-    }
-
     /// Counts a request that was answered.
     pub(crate) fn answered(&self, api: String, took: Duration) {
         self.request_seconds
@@ -192,23 +185,38 @@ impl Counters {
             .observe(took.as_secs_f64());
     }
 
-    /// Counts a request or a part of it that failed.
-    pub(crate) fn failed(&self, api: &str, failure: &Failure) {
-        let (api, code) = (api.to_owned(), failure.code.number());
+    /// Counts a failed request, or a failed partition of a request.
+    pub(crate) fn failed(&self, api: &str, error: &Error) {
+        let reason = match error {
+            Error::ProduceBudgetExhausted { .. } => Some("produce_in_progress"),
+            Error::AboveQuota => Some("quota"),
+            _ => backpressure_reason(error.code()),
+        };
+        self.count_failure(api, error.code(), reason);
+    }
+
+    /// Counts a failed request whose response has been built already.
+    pub(crate) fn failed_with_code(&self, api: &str, code: ErrorCode) {
+        self.count_failure(api, code, backpressure_reason(code));
+    }
+
+    fn count_failure(&self, api: &str, code: ErrorCode, backpressure: Option<&'static str>) {
+        let (api, code) = (api.to_owned(), code.number());
         self.request_errors
             .get_or_create(&ErrorLabels { api, code })
             .inc();
-        let reason = match (failure.code, failure.detail.as_deref()) {
-            (ErrorCode::Busy, Some(FailureDetail::ProduceInProgress { .. })) => {
-                "produce_in_progress"
-            }
-            (ErrorCode::Busy, _) if *failure == super::above_quota() => "quota",
-            (ErrorCode::Busy, _) => "group_or_store",
-            (ErrorCode::DiskFull, _) => "disk_full",
-            _ => return,
-        };
-        self.backpressure
-            .get_or_create(&ReasonLabel { reason })
-            .inc();
+        if let Some(reason) = backpressure {
+            self.backpressure
+                .get_or_create(&ReasonLabel { reason })
+                .inc();
+        }
+    }
+}
+
+fn backpressure_reason(code: ErrorCode) -> Option<&'static str> {
+    match code {
+        ErrorCode::Busy => Some("group_or_store"),
+        ErrorCode::DiskFull => Some("disk_full"),
+        _ => None,
     }
 }

@@ -58,7 +58,6 @@ use self::replicas::ReplicasState;
 use self::security::SecurityState;
 pub use self::security::access_log::{LetThroughRequest, WITHOUT_TLS};
 pub(crate) use self::security::audit_log::{AuditLine, Origin, Rejection};
-pub(crate) use self::security::quota_meters::above_quota;
 pub use self::warning_pace::WarningPace;
 pub(crate) use crate::metadata::METADATA_TIMEOUT;
 use crate::metadata::{Confirmer, ControllerClient, MetadataWatch};

@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_journal::ReadError;
-use floe_model::{ErrorCode, LeaderEpoch, Offset};
+use floe_model::{FencingToken, GroupName, LeaderEpoch, Offset};
 use floe_record::StampedBatch;
-use floe_rpc::{Failure, Fetch, FetchPart, PartitionKey};
+use floe_rpc::PartitionKey;
 use futures::StreamExt as _;
 use futures::future::Either;
 use futures::stream::FuturesUnordered;
 
 use crate::Broker;
-use crate::error::fenced_token;
+use crate::error::Error;
 use crate::partition::Partition;
 use read_pass::Look;
 
@@ -27,6 +27,41 @@ use read_pass::Look;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long to wait for the controller to confirm an owner.
 const CONFIRM: Duration = Duration::from_secs(1);
+
+/// A request to read record batches from partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fetch {
+    /// How long to wait for `min_bytes` to become available.
+    pub wait_ms_max: u32,
+    /// The response is sent as soon as it has this many bytes of records.
+    pub min_bytes: u32,
+    /// The size limit of the response. The first batch is returned even if it is larger.
+    pub bytes_max: u32,
+    /// The partitions, in the order in which they fill the response.
+    pub parts: Vec<FetchPart>,
+}
+
+/// One partition of a [`Fetch`] request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FetchPart {
+    /// The partition.
+    pub key: PartitionKey,
+    /// The first offset to read.
+    pub offset: Offset,
+    /// The size limit for this partition. Its first batch may exceed the limit.
+    pub bytes_max: u32,
+    /// If set, records are returned only while this group member owns the partition.
+    pub owner: Option<Ownership>,
+}
+
+/// The proof that a member of a native consumer group owns a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ownership {
+    /// The consumer group.
+    pub group: GroupName,
+    /// The fencing token that the member received with its assignment.
+    pub token: FencingToken,
+}
 
 /// What one partition of a [`Fetch`] gave.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +75,7 @@ pub struct PartitionRead {
     /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
     /// Whole batches in order; the first may begin below the wanted offset.
-    pub outcome: Result<Vec<StampedBatch>, Failure>,
+    pub outcome: Result<Vec<StampedBatch>, Error>,
 }
 
 impl Broker {
@@ -48,7 +83,7 @@ impl Broker {
     ///
     /// # Errors
     /// The whole request was refused.
-    pub async fn fetch(&self, request: Fetch) -> Result<Vec<PartitionRead>, Failure> {
+    pub async fn fetch(&self, request: Fetch) -> Result<Vec<PartitionRead>, Error> {
         self.check_serving()?;
         let mut found = Vec::with_capacity(request.parts.len());
         for part in &request.parts {
@@ -99,13 +134,16 @@ impl Broker {
 
     /// Refuses a member that is known here to own the partition no more. Tokens only grow, so
     /// metadata that is behind never refuses an owner.
-    fn check_owner(&self, part: &FetchPart) -> Result<(), Failure> {
+    fn check_owner(&self, part: &FetchPart) -> Result<(), Error> {
         let Some(owner) = &part.owner else {
             return Ok(());
         };
         let state = self.core.metadata.state();
         match state.token(&owner.group, &part.key) {
-            Some(token) if token > owner.token => Err(fenced_token(owner.token, Some(token))),
+            Some(token) if token > owner.token => Err(Error::FencedToken {
+                given: owner.token,
+                owner: Some(token),
+            }),
             Some(_) | None => Ok(()),
         }
     }
@@ -131,7 +169,12 @@ impl Broker {
                 .map(|state| state.token(&owner.group, &part.key));
             match token {
                 Ok(Some(token)) if token == owner.token => {}
-                Ok(current) => reply.outcome = Err(fenced_token(owner.token, current)),
+                Ok(current) => {
+                    reply.outcome = Err(Error::FencedToken {
+                        given: owner.token,
+                        owner: current,
+                    })
+                }
                 Err(failure) => reply.outcome = Err((*failure).clone()),
             }
         }
@@ -141,7 +184,7 @@ impl Broker {
 
 /// Resolves when one of the partitions may answer differently than now.
 fn watch_changes(
-    found: &[Result<Arc<Partition>, Failure>],
+    found: &[Result<Arc<Partition>, Error>],
 ) -> impl Future<Output = ()> + Send + use<> {
     let changes: FuturesUnordered<_> = found
         .iter()
@@ -167,21 +210,19 @@ fn watch_changes(
 }
 
 /// A failed read in the words of the client protocol.
-pub(crate) fn read_failure(partition: &Partition, error: &ReadError) -> Failure {
+pub(crate) fn read_failure(partition: &Partition, error: &ReadError) -> Error {
     match error {
-        ReadError::OffsetOutOfRange { .. } | ReadError::Purged { .. } => {
-            ErrorCode::OffsetOutOfRange.into()
-        }
-        ReadError::Gap { .. } => ErrorCode::OffsetNotAvailable.into(),
+        ReadError::OffsetOutOfRange { .. } | ReadError::Purged { .. } => Error::OffsetRemoved,
+        ReadError::Gap { .. } => Error::OffsetNotAvailable,
         ReadError::Damaged(_) | ReadError::Io { .. } => {
             let (topic, index) = (&partition.topic, partition.key.partition);
             tracing::error!(%topic, partition = %index, %error, "read failed");
             let raft = partition.raft();
             // Other replicas have what this disk lost, and one of them will take over as leader.
             if raft.withdraw_damaged() && raft.voters().len() > 1 {
-                return ErrorCode::NotLeader.into();
+                return Error::NotLeader(None);
             }
-            ErrorCode::StorageFailed.into()
+            Error::StorageFailed
         }
     }
 }

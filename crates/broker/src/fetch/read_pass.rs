@@ -2,15 +2,13 @@
 
 use std::sync::Arc;
 
-use floe_model::{ErrorCode, LeaderEpoch, Offset};
+use floe_model::{LeaderEpoch, Offset};
 use floe_record::StampedBatch;
-use floe_rpc::{Failure, Fetch, FetchPart};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{PartitionRead, read_failure};
-use crate::broker::hint_epoch;
+use super::{Fetch, FetchPart, PartitionRead, read_failure};
 use crate::core::{Core, hold};
-use crate::error::out_of_range;
+use crate::error::{Error, out_of_range};
 use crate::partition::Partition;
 
 /// Most bytes in one answer, whatever is asked: it must fit a frame.
@@ -33,7 +31,7 @@ impl Look {
     pub(super) async fn at(
         core: &Core,
         request: &Fetch,
-        found: &[Result<Arc<Partition>, Failure>],
+        found: &[Result<Arc<Partition>, Error>],
         mut waited_for: Option<OwnedSemaphorePermit>,
         last: bool,
     ) -> Self {
@@ -66,7 +64,7 @@ impl Look {
                     }
                     reply
                 }
-                Err(failure) => failed(part, hint_epoch(failure), failure.clone()),
+                Err(failure) => failed(part, failure.clone()),
             };
             match &reply.outcome {
                 Ok(batches) => {
@@ -111,7 +109,7 @@ impl Look {
 async fn read(partition: &Partition, part: &FetchPart, asked: usize, last: bool) -> PartitionRead {
     let leader_epoch = match partition.serving_epoch() {
         Ok(epoch) => epoch,
-        Err(failure) => return failed(part, hint_epoch(&failure), failure),
+        Err(failure) => return failed(part, failure),
     };
     let log = partition.log();
     let high_watermark = log.high_watermark();
@@ -126,12 +124,12 @@ async fn read(partition: &Partition, part: &FetchPart, asked: usize, last: bool)
         Err(if certain && part.offset > end {
             out_of_range(part.offset, log_start_offset, end)
         } else {
-            ErrorCode::OffsetNotAvailable.into()
+            Error::OffsetNotAvailable
         })
     } else if part.offset > high_watermark {
         // The offset is appended but not committed: it will either be committed soon or be truncated.
         if last {
-            Err(ErrorCode::OffsetNotAvailable.into())
+            Err(Error::OffsetNotAvailable)
         } else {
             Ok(Vec::new())
         }
@@ -154,7 +152,8 @@ async fn read(partition: &Partition, part: &FetchPart, asked: usize, last: bool)
     }
 }
 
-fn failed(part: &FetchPart, leader_epoch: LeaderEpoch, failure: Failure) -> PartitionRead {
+fn failed(part: &FetchPart, failure: Error) -> PartitionRead {
+    let leader_epoch = failure.leader().map_or(LeaderEpoch(-1), |hint| hint.epoch);
     let unknown = Offset(-1);
     PartitionRead {
         key: part.key,

@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use floe_group::{Action, Event, StandaloneCommits, Ticket, TopicShape, Topics, offsets};
 use floe_metadata::{Command, LayoutChanges, LayoutCursor, Refusal, State, offsets_partition_of};
-use floe_model::{ErrorCode, GroupName, LeaderEpoch, MembershipKind, TopicId, TopicName};
-use floe_rpc::Failure;
+use floe_model::{GroupName, LeaderEpoch, MembershipKind, TopicId, TopicName};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
@@ -24,6 +23,7 @@ use tokio::sync::mpsc;
 use self::loaded_groups::LoadedGroups;
 use self::members::Occupancy;
 use crate::core::{CoordinatorRequest, Core, METADATA_TIMEOUT, MemberReply, OffsetsReplica, Reply};
+use crate::error::Error;
 use crate::metadata::ProposalError;
 
 /// Runs one tenure after the other. Runs until it is dropped.
@@ -38,7 +38,7 @@ pub(crate) async fn run(
         let Some(epoch) = serving else {
             tokio::select! {
                 changed = role.changed() => if changed.is_err() { return },
-                Some(ask) = asks.recv() => ask.refuse(ErrorCode::NotCoordinator),
+                Some(ask) = asks.recv() => ask.refuse(Error::NotCoordinator(None)),
             }
             continue;
         };
@@ -72,7 +72,7 @@ async fn refuse_until<T>(
     loop {
         tokio::select! {
             _ = &mut over => return,
-            Some(ask) = asks.recv() => ask.refuse(ErrorCode::NotCoordinator),
+            Some(ask) = asks.recv() => ask.refuse(Error::NotCoordinator(None)),
         }
     }
 }
@@ -134,7 +134,7 @@ async fn commit_epoch(
         let outcome = loop {
             tokio::select! {
                 outcome = &mut proposed => break outcome,
-                Some(ask) = asks.recv() => ask.refuse(ErrorCode::CoordinatorLoading),
+                Some(ask) = asks.recv() => ask.refuse(Error::CoordinatorLoading),
             }
         };
         match outcome {
@@ -246,7 +246,7 @@ impl Tenure {
                 Action::Answer(ticket, answer) => {
                     if let Some(reply) = self.waiting.remove(&ticket) {
                         // The member may have stopped waiting.
-                        drop(reply.send(Ok(answer)));
+                        drop(reply.send(answer.map_err(Error::Group)));
                     }
                 }
                 Action::Propose(proposed) => self.proposals.push(Box::pin(async move {
@@ -363,7 +363,7 @@ impl Tenure {
     }
 
     /// Loads the group with the kind that it had last, unless it is loaded already.
-    fn find_as_it_is(&mut self, name: &GroupName) -> Result<(), Failure> {
+    fn find_as_it_is(&mut self, name: &GroupName) -> Result<(), Error> {
         if self.groups.contains(name) {
             return Ok(());
         }
@@ -373,8 +373,8 @@ impl Tenure {
             .group(name)
             .map_or(MembershipKind::Classic, |record| record.kind);
         self.find(name, kind).map_err(|occupancy| match occupancy {
-            Occupancy::Members => ErrorCode::InvalidRequest.into(),
-            Occupancy::Settling => ErrorCode::CoordinatorLoading.into(),
+            Occupancy::Members => Error::InvalidRequest(None),
+            Occupancy::Settling => Error::CoordinatorLoading,
         })
     }
 
@@ -395,7 +395,7 @@ impl Tenure {
         let outcome = match group.standalone_commits() {
             StandaloneCommits::Pending => return,
             StandaloneCommits::Ready => Ok(()),
-            StandaloneCommits::HasMembers => Err(Failure::from(ErrorCode::GroupNotEmpty)),
+            StandaloneCommits::HasMembers => Err(Error::GroupNotEmpty),
         };
         for reply in self.standalone.remove(name).into_iter().flatten() {
             drop(reply.send(outcome.clone()));

@@ -7,6 +7,7 @@ use floe_model::GroupName;
 use floe_rpc::{Failure, GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
 
 use crate::Broker;
+use crate::error::Error;
 use crate::groups::offsets::committed;
 use crate::groups::wire_phase;
 use crate::list_offsets::search::time_of;
@@ -24,7 +25,7 @@ impl Broker {
         &self,
         request: PositionsRequest,
         is_shown: impl Fn(&GroupName) -> bool + Send + Sync,
-    ) -> Result<PositionsPage, Failure> {
+    ) -> Result<PositionsPage, Error> {
         let PositionsRequest { groups, after } = request;
         let is_wanted = |group: &GroupName| {
             let is_behind = after.as_ref().is_none_or(|after| group > after);
@@ -62,7 +63,7 @@ impl Broker {
     ///
     /// # Errors
     /// The whole request was refused.
-    pub async fn record_times(&self, request: RecordTimes) -> Result<Vec<RecordTime>, Failure> {
+    pub async fn record_times(&self, request: RecordTimes) -> Result<Vec<RecordTime>, Error> {
         self.check_serving()?;
         let mut times = Vec::with_capacity(request.places.len());
         for (key, offset) in request.places {
@@ -70,6 +71,7 @@ impl Broker {
                 Ok((partition, _)) => time_of(&partition, offset).await,
                 Err(failure) => Err(failure),
             };
+            let outcome = outcome.map_err(Failure::from);
             times.push(RecordTime { key, outcome });
         }
         Ok(times)

@@ -6,10 +6,10 @@
 use floe_group::offsets::{CommittedOffset, OffsetsState, Refusal};
 use floe_model::{GroupName, LeaderEpoch, MemberId, Offset, TopicIdPartition};
 use floe_raft::survivor::TERMS_AHEAD;
-use floe_rpc::{CommitOffsets, Failure};
+use floe_rpc::CommitOffsets;
 
 use crate::core::Core;
-use crate::error::offsets_refusal;
+use crate::error::Error;
 
 /// Moves a position back to the end of its leader epoch, if a recovery has truncated that epoch before the position.
 /// That requires the commit to name the epoch, and this node to have a replica of the partition.
@@ -54,7 +54,7 @@ fn end_at_recovery(core: &Core, key: &TopicIdPartition, epoch: LeaderEpoch) -> O
 pub(crate) fn check_token_holder(
     stored: &OffsetsState,
     request: &CommitOffsets,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     let Some(fence) = stored.fenced(&request.group) else {
         return Ok(());
     };
@@ -65,7 +65,7 @@ pub(crate) fn check_token_holder(
     let mut shown = request.offsets.iter();
     match shown.find(|(one, token)| token.is_some() && fence.tokens.get(&one.key) == token.as_ref())
     {
-        Some(&(ref one, given)) => Err(offsets_refusal(&Refusal::FencedToken {
+        Some(&(ref one, given)) => Err(Error::from(Refusal::FencedToken {
             partition: one.key,
             given,
             owner: None,

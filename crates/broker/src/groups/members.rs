@@ -7,34 +7,15 @@ use floe_group::consumer::{
     Heartbeat, HeartbeatReply, NativeHeartbeat, NativeHeartbeatReply, NativeJoin, NativeJoinReply,
 };
 use floe_group::{Answer, Claim, Client, Departure, Question, Refusal};
-use floe_model::{ErrorCode, FencingToken, GroupName, MemberId, TopicIdPartition};
+use floe_model::{FencingToken, GroupName, MemberId, TopicIdPartition};
 use floe_rpc::{
-    AssignedPartition, Assignor, Failure, GroupHeartbeat, GroupHeartbeatReply, JoinGroup,
-    JoinGroupReply, LeaveGroup,
+    AssignedPartition, Assignor, GroupHeartbeat, GroupHeartbeatReply, JoinGroup, JoinGroupReply,
+    LeaveGroup,
 };
 
 use crate::Broker;
 use crate::core::{CoordinatorRequest, OffsetsReplica};
-
-/// Why a group did not do as it was asked.
-#[derive(Clone, Debug, PartialEq, thiserror::Error)]
-pub enum GroupFailure {
-    /// The group says no.
-    #[error(transparent)]
-    Refused(#[from] Refusal),
-    /// The node cannot serve the request, at least for now.
-    #[error(transparent)]
-    Failed(#[from] Failure),
-}
-
-impl From<GroupFailure> for Failure {
-    fn from(failure: GroupFailure) -> Self {
-        match failure {
-            GroupFailure::Refused(refusal) => refusal.code().into(),
-            GroupFailure::Failed(failure) => failure,
-        }
-    }
-}
+use crate::error::Error;
 
 /// What became of a join.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,14 +31,14 @@ pub(crate) async fn ask(
     replica: &OffsetsReplica,
     group: GroupName,
     question: Question,
-) -> Result<Answer, GroupFailure> {
+) -> Result<Answer, Error> {
     let question = Box::new(question);
     let asked = replica.ask(|reply| CoordinatorRequest::Member {
         group,
         question,
         reply,
     });
-    Ok(asked.await??)
+    asked.await
 }
 
 impl Broker {
@@ -69,7 +50,7 @@ impl Broker {
         &self,
         group: GroupName,
         join: Join,
-    ) -> Result<JoinOutcome, GroupFailure> {
+    ) -> Result<JoinOutcome, Error> {
         match self.ask_group(group, Question::Join(join)).await? {
             Answer::Join(reply) => Ok(JoinOutcome::Joined(reply)),
             Answer::MemberIdRequired(id) => Ok(JoinOutcome::MemberIdRequired(id)),
@@ -85,7 +66,7 @@ impl Broker {
         &self,
         group: GroupName,
         sync: Sync,
-    ) -> Result<SyncReply, GroupFailure> {
+    ) -> Result<SyncReply, Error> {
         match self.ask_group(group, Question::Sync(sync)).await? {
             Answer::Sync(reply) => Ok(reply),
             answer => Err(unexpected(&answer)),
@@ -96,11 +77,7 @@ impl Broker {
     ///
     /// # Errors
     /// The generation does not stand, or another node coordinates.
-    pub async fn classic_heartbeat(
-        &self,
-        group: GroupName,
-        claim: Claim,
-    ) -> Result<(), GroupFailure> {
+    pub async fn classic_heartbeat(&self, group: GroupName, claim: Claim) -> Result<(), Error> {
         self.ask_group(group, Question::Heartbeat(claim)).await?;
         Ok(())
     }
@@ -113,7 +90,7 @@ impl Broker {
         &self,
         group: GroupName,
         departures: Vec<Departure>,
-    ) -> Result<Vec<Result<(), Refusal>>, GroupFailure> {
+    ) -> Result<Vec<Result<(), Refusal>>, Error> {
         match self.ask_group(group, Question::Leave(departures)).await? {
             Answer::Leave(outcomes) => Ok(outcomes),
             answer => Err(unexpected(&answer)),
@@ -129,7 +106,7 @@ impl Broker {
         &self,
         group: GroupName,
         beat: Heartbeat,
-    ) -> Result<HeartbeatReply, GroupFailure> {
+    ) -> Result<HeartbeatReply, Error> {
         let question = Question::ConsumerHeartbeat(beat);
         match self.ask_group(group, question).await? {
             Answer::ConsumerHeartbeat(reply) => Ok(reply),
@@ -141,7 +118,7 @@ impl Broker {
     ///
     /// # Errors
     /// Another node coordinates, or the request makes no sense.
-    pub async fn join_group(&self, request: JoinGroup) -> Result<JoinGroupReply, Failure> {
+    pub async fn join_group(&self, request: JoinGroup) -> Result<JoinGroupReply, Error> {
         let join = NativeJoin {
             member_id: member_id(request.member_id)?,
             client: Client {
@@ -154,7 +131,7 @@ impl Broker {
             assignor: match request.assignor {
                 Assignor::Range => floe_group::Assignor::Range,
                 Assignor::StickyCooperative => floe_group::Assignor::StickyCooperative,
-                Assignor::Members => return Err(ErrorCode::InvalidRequest.into()),
+                Assignor::Members => return Err(Error::InvalidRequest(None)),
             },
         };
         let question = Question::NativeJoin(join);
@@ -166,7 +143,7 @@ impl Broker {
                 heartbeat_interval_ms,
                 generation,
             }),
-            answer => Err(unexpected(&answer).into()),
+            answer => Err(unexpected(&answer)),
         }
     }
 
@@ -177,7 +154,7 @@ impl Broker {
     pub async fn group_heartbeat(
         &self,
         request: GroupHeartbeat,
-    ) -> Result<GroupHeartbeatReply, Failure> {
+    ) -> Result<GroupHeartbeatReply, Error> {
         let question = Question::NativeHeartbeat(NativeHeartbeat {
             member_id: member_id(request.member_id)?,
             generation: request.generation,
@@ -193,7 +170,7 @@ impl Broker {
                 assigned: self.name_partitions(partitions),
                 rebalancing,
             }),
-            answer => Err(unexpected(&answer).into()),
+            answer => Err(unexpected(&answer)),
         }
     }
 
@@ -201,17 +178,13 @@ impl Broker {
     ///
     /// # Errors
     /// Another node coordinates, or the group has no such member.
-    pub async fn leave_group(&self, request: LeaveGroup) -> Result<(), Failure> {
+    pub async fn leave_group(&self, request: LeaveGroup) -> Result<(), Error> {
         let question = Question::NativeLeave(member_id(request.member_id)?);
         self.ask_group(request.group, question).await?;
         Ok(())
     }
 
-    async fn ask_group(
-        &self,
-        group: GroupName,
-        question: Question,
-    ) -> Result<Answer, GroupFailure> {
+    async fn ask_group(&self, group: GroupName, question: Question) -> Result<Answer, Error> {
         self.check_serving()?;
         let (replica, _) = self.core.coordinators.of(&group)?;
         ask(&replica, group, question).await
@@ -235,11 +208,11 @@ impl Broker {
     }
 }
 
-pub(crate) fn unexpected(answer: &Answer) -> GroupFailure {
+pub(crate) fn unexpected(answer: &Answer) -> Error {
     tracing::error!(?answer, "a group answered another question");
-    GroupFailure::Failed(ErrorCode::Internal.into())
+    Error::Internal
 }
 
-fn member_id(id: String) -> Result<MemberId, Failure> {
-    MemberId::new(id).map_err(|_| ErrorCode::InvalidRequest.into())
+fn member_id(id: String) -> Result<MemberId, Error> {
+    MemberId::new(id).map_err(|_| Error::InvalidRequest(None))
 }

@@ -13,16 +13,15 @@ use floe_group::offsets::{Command as OffsetsCommand, OffsetsEffect};
 use floe_group::{Description, GroupState, MemberDescription};
 use floe_metadata::{Command, offsets_partition_of};
 use floe_model::{
-    ErrorCode, Generation, GroupName, LeaderEpoch, NodeAddress, NodeId, PartitionIndex,
-    RaftGroupId, TopicName,
+    Generation, GroupName, LeaderEpoch, NodeAddress, NodeId, PartitionIndex, RaftGroupId, TopicName,
 };
 use floe_rpc::{
-    Assignor, Failure, GroupDescription, GroupListing, GroupMember, GroupPhase, LeaderHint,
-    PartitionKey,
+    Assignor, GroupDescription, GroupListing, GroupMember, GroupPhase, LeaderHint, PartitionKey,
 };
 
 use crate::Broker;
 use crate::core::{Core, ListedGroup, METADATA_TIMEOUT, OffsetsReplica};
+use crate::error::Error;
 use crate::groups::offsets::committed;
 
 /// Deletes a group without members: from metadata, then by `command` from the offsets log. The
@@ -33,7 +32,7 @@ pub(crate) async fn delete(
     epoch: LeaderEpoch,
     group: GroupName,
     command: impl FnOnce(GroupName, Generation) -> OffsetsCommand,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     replica.standalone(group.clone()).await?;
     let deletion = Command::DeleteGroup {
         group: group.clone(),
@@ -54,11 +53,11 @@ pub(crate) fn check_known(
     core: &Core,
     replica: &OffsetsReplica,
     group: &GroupName,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     let is_recorded = core.metadata.state().group(group).is_some();
     match is_recorded || replica.state.lock().fenced(group).is_some() {
         true => Ok(()),
-        false => Err(ErrorCode::UnknownGroup.into()),
+        false => Err(Error::UnknownGroup),
     }
 }
 
@@ -67,15 +66,15 @@ impl Broker {
     ///
     /// # Errors
     /// No coordinator is known at the moment.
-    pub async fn find_coordinator(&self, group: GroupName) -> Result<NodeAddress, Failure> {
+    pub async fn find_coordinator(&self, group: GroupName) -> Result<NodeAddress, Error> {
         self.check_serving()?;
         let state = self.core.metadata.state();
         let raft_group = RaftGroupId::offsets(offsets_partition_of(&group));
         let (node, epoch) = self
             .leader_of(&state, raft_group)
-            .ok_or(ErrorCode::NotCoordinator)?;
+            .ok_or(Error::NotCoordinator(None))?;
         let hint = LeaderHint { node, epoch };
-        let unregistered = Failure::elsewhere(ErrorCode::NotCoordinator, Some(hint));
+        let unregistered = Error::NotCoordinator(Some(hint));
         let record = state.node(node).ok_or(unregistered)?;
         Ok(NodeAddress {
             node,
@@ -87,7 +86,7 @@ impl Broker {
     ///
     /// # Errors
     /// No coordinator is known at the moment.
-    pub async fn coordinator_of(&self, group: GroupName) -> Result<NodeId, Failure> {
+    pub async fn coordinator_of(&self, group: GroupName) -> Result<NodeId, Error> {
         Ok(self.find_coordinator(group).await?.node)
     }
 
@@ -95,12 +94,12 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping, or a coordinator here is not ready.
-    pub async fn listed_groups(&self) -> Result<Vec<ListedGroup>, Failure> {
+    pub async fn listed_groups(&self) -> Result<Vec<ListedGroup>, Error> {
         self.check_serving()?;
         let mut groups = Vec::new();
         for replica in self.core.coordinators.all() {
             if replica.is_taking_over() {
-                return Err(ErrorCode::CoordinatorLoading.into());
+                return Err(Error::CoordinatorLoading);
             }
             if replica.serving_epoch().is_ok() {
                 groups.extend(replica.list().await?);
@@ -114,7 +113,7 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping, or a coordinator here is not ready.
-    pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Failure> {
+    pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
         let listing = |one: ListedGroup| GroupListing {
             group: one.group,
             phase: wire_phase(one.state),
@@ -128,7 +127,7 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such group, or another node coordinates.
-    pub async fn group_description(&self, group: GroupName) -> Result<Description, Failure> {
+    pub async fn group_description(&self, group: GroupName) -> Result<Description, Error> {
         self.check_serving()?;
         let (replica, _) = self.core.coordinators.of(&group)?;
         replica.describe(group).await
@@ -138,7 +137,7 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such group, or another node coordinates.
-    pub async fn describe_group(&self, group: GroupName) -> Result<GroupDescription, Failure> {
+    pub async fn describe_group(&self, group: GroupName) -> Result<GroupDescription, Error> {
         let description = self.group_description(group.clone()).await?;
         let (replica, _) = self.core.coordinators.of(&group)?;
         let members = description.members.into_iter();
@@ -182,7 +181,7 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such group, it has members, or another node coordinates.
-    pub async fn delete_group(&self, group: GroupName) -> Result<(), Failure> {
+    pub async fn delete_group(&self, group: GroupName) -> Result<(), Error> {
         self.check_serving()?;
         let (replica, epoch) = self.core.coordinators.of(&group)?;
         check_known(&self.core, &replica, &group)?;

@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use floe_group::offsets::{self, CommittedOffset, Committer, OffsetCommit};
 use floe_group::{Answer, Claim, Question, Refusal};
-use floe_model::{ErrorCode, GroupName, LeaderEpoch, Offset, TopicIdPartition};
-use floe_rpc::{CommitOffsets, Failure, FetchOffsets};
+use floe_model::{GroupName, LeaderEpoch, Offset, TopicIdPartition};
+use floe_rpc::{CommitOffsets, FetchOffsets};
 
 use crate::Broker;
 use crate::core::{OffsetsReplica, Readership};
+use crate::error::Error;
 use crate::groups::check_known;
 use crate::groups::lost_offsets::{check_token_holder, limit_to_log};
-use crate::groups::members::{GroupFailure, ask, unexpected};
+use crate::groups::members::{ask, unexpected};
 
 /// Epoch on the wire that stands for none.
 const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
@@ -34,7 +35,7 @@ impl Broker {
     ///
     /// # Errors
     /// The committer is not who may commit, another node coordinates, or time is up.
-    pub async fn commit_offsets(&self, request: CommitOffsets) -> Result<(), Failure> {
+    pub async fn commit_offsets(&self, request: CommitOffsets) -> Result<(), Error> {
         self.check_serving()?;
         let (replica, epoch) = self.core.coordinators.of(&request.group)?;
         let committer = if request.member_id.is_empty() {
@@ -73,7 +74,7 @@ impl Broker {
         group: GroupName,
         claimant: Claimant,
         offsets: Vec<(TopicIdPartition, CommittedOffset)>,
-    ) -> Result<(), GroupFailure> {
+    ) -> Result<(), Error> {
         self.check_serving()?;
         let (replica, epoch) = self.core.coordinators.of(&group)?;
         let commit = |(partition, mut committed)| {
@@ -103,10 +104,10 @@ impl Broker {
                 ..
             } = &mut command
             else {
-                return Err(failure.into());
+                return Err(failure);
             };
             tries_left -= 1;
-            if failure.code != ErrorCode::IllegalGeneration || tries_left == 0 {
+            if !is_stale(&failure) || tries_left == 0 {
                 return Err(consumer_refusal(failure));
             }
             // The fence moved on between the coordinator's look and the log's: only the coordinator
@@ -122,7 +123,7 @@ impl Broker {
     pub async fn fetch_offsets(
         &self,
         request: FetchOffsets,
-    ) -> Result<Vec<floe_rpc::CommittedOffset>, Failure> {
+    ) -> Result<Vec<floe_rpc::CommittedOffset>, Error> {
         self.check_serving()?;
         let (replica, _) = self.core.coordinators.of(&request.group)?;
         replica.read_index().await?;
@@ -140,7 +141,7 @@ impl Broker {
     pub async fn stored_offsets(
         &self,
         group: &GroupName,
-    ) -> Result<BTreeMap<TopicIdPartition, CommittedOffset>, Failure> {
+    ) -> Result<BTreeMap<TopicIdPartition, CommittedOffset>, Error> {
         self.check_serving()?;
         let (replica, _) = self.core.coordinators.of(group)?;
         replica.read_index().await?;
@@ -154,11 +155,7 @@ impl Broker {
     ///
     /// # Errors
     /// It is no member, not in that epoch, or another node coordinates.
-    pub async fn check_offsets_reader(
-        &self,
-        group: GroupName,
-        claim: Claim,
-    ) -> Result<(), GroupFailure> {
+    pub async fn check_offsets_reader(&self, group: GroupName, claim: Claim) -> Result<(), Error> {
         self.check_serving()?;
         let (replica, _) = self.core.coordinators.of(&group)?;
         ask(&replica, group, Question::ReadOffsets(claim)).await?;
@@ -173,7 +170,7 @@ impl Broker {
         &self,
         group: GroupName,
         topics: Vec<String>,
-    ) -> Result<Readership, Failure> {
+    ) -> Result<Readership, Error> {
         let (replica, _) = self.core.coordinators.of(&group)?;
         check_known(&self.core, &replica, &group)?;
         replica.readership(group, topics).await
@@ -188,7 +185,7 @@ impl Broker {
         group: GroupName,
         readership: &Readership,
         partitions: BTreeSet<TopicIdPartition>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         self.check_serving()?;
         let (replica, epoch) = self.core.coordinators.of(&group)?;
         let command = match readership.generation {
@@ -205,9 +202,7 @@ impl Broker {
         match replica.command(epoch, &command).await {
             Ok(offsets::OffsetsEffect::Done) => Ok(()),
             // The group rebalances.
-            Err(failure) if failure.code == ErrorCode::IllegalGeneration => {
-                Err(ErrorCode::CoordinatorLoading.into())
-            }
+            Err(failure) if is_stale(&failure) => Err(Error::CoordinatorLoading),
             Err(failure) => Err(failure),
         }
     }
@@ -219,15 +214,13 @@ async fn committer(
     group: &GroupName,
     claimant: &Claimant,
     offsets: &[OffsetCommit],
-) -> Result<Committer, GroupFailure> {
+) -> Result<Committer, Error> {
     let group = group.clone();
     match claimant {
         Claimant::Standalone => match replica.standalone(group).await {
             Ok(()) => Ok(Committer::Standalone),
-            Err(failure) if failure.code == ErrorCode::GroupNotEmpty => {
-                Err(Refusal::UnknownMember.into())
-            }
-            Err(failure) => Err(failure.into()),
+            Err(Error::GroupNotEmpty) => Err(Refusal::UnknownMember.into()),
+            Err(failure) => Err(failure),
         },
         Claimant::Member(claim) => {
             let partitions = offsets.iter().map(|one| one.partition).collect();
@@ -239,12 +232,21 @@ async fn committer(
     }
 }
 
-/// The fence moved on between the coordinator's look and the log's.
-fn consumer_refusal(failure: Failure) -> GroupFailure {
-    match failure.code {
-        ErrorCode::IllegalGeneration => Refusal::StaleMemberEpoch.into(),
-        ErrorCode::UnknownMember => Refusal::UnknownMember.into(),
-        _ => failure.into(),
+/// Whether the offsets log refused a command because the group rebalanced after the coordinator had checked it.
+fn is_stale(error: &Error) -> bool {
+    use offsets::Refusal::{StaleGeneration, StaleMemberEpoch};
+    matches!(error, Error::Offsets(refusal)
+        if matches!(**refusal, StaleGeneration { .. } | StaleMemberEpoch { .. }))
+}
+
+/// Translates a refusal of the offsets log into the one that a KIP-848 consumer expects.
+fn consumer_refusal(error: Error) -> Error {
+    match &error {
+        _ if is_stale(&error) => Refusal::StaleMemberEpoch.into(),
+        Error::Offsets(refusal) if matches!(**refusal, offsets::Refusal::UnknownMember { .. }) => {
+            Refusal::UnknownMember.into()
+        }
+        _ => error,
     }
 }
 

@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_env::{DiskFault, Faults, SupervisorRequest};
-use floe_model::{ErrorCode, NodeId};
-use floe_rpc::{ChaosFault, ChaosHits, ChaosRequest, ChaosState, Excerpt, Failure, FailureDetail};
+use floe_model::NodeId;
+use floe_rpc::{ChaosFault, ChaosHits, ChaosRequest, ChaosState};
 
 use crate::Broker;
+use crate::error::Error;
 
 /// From the answer to the end of the process, so that the answer gets out.
 const ANSWER_TIME: Duration = Duration::from_millis(30);
@@ -20,7 +21,7 @@ impl Broker {
     ///
     /// # Errors
     /// `InvalidRequest` where faults are not allowed or not possible.
-    pub fn chaos(&self, request: ChaosRequest) -> Result<ChaosState, Failure> {
+    pub fn chaos(&self, request: ChaosRequest) -> Result<ChaosState, Error> {
         match request {
             ChaosRequest::Describe => {}
             ChaosRequest::Heal => self.faults()?.heal(),
@@ -33,7 +34,7 @@ impl Broker {
         Ok(self.chaos_state())
     }
 
-    fn inject(&self, fault: ChaosFault, length: Duration) -> Result<(), Failure> {
+    fn inject(&self, fault: ChaosFault, length: Duration) -> Result<(), Error> {
         let faults = self.faults()?;
         match fault {
             ChaosFault::Kill => self.ask_supervisor(SupervisorRequest::Kill { down: length })?,
@@ -56,12 +57,12 @@ impl Broker {
         Ok(())
     }
 
-    fn faults(&self) -> Result<&Faults, Failure> {
+    fn faults(&self) -> Result<&Faults, Error> {
         let faults = self.core.config.faults.as_ref();
         faults.ok_or_else(|| refused("faults are not allowed: chaos = false on this node"))
     }
 
-    fn ask_supervisor(&self, request: SupervisorRequest) -> Result<(), Failure> {
+    fn ask_supervisor(&self, request: SupervisorRequest) -> Result<(), Error> {
         let faults = self.faults()?.clone();
         if faults.supervisor().is_none() {
             return Err(refused("this node runs without a supervisor"));
@@ -109,7 +110,6 @@ impl Broker {
     }
 }
 
-fn refused(why: &str) -> Failure {
-    let detail = FailureDetail::Reason(Excerpt::new(why));
-    Failure::new(ErrorCode::InvalidRequest, detail)
+fn refused(why: &str) -> Error {
+    Error::invalid_request(why)
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 
 use floe_metadata::{Command, NodeRegistration};
-use floe_model::{ErrorCode, RaftGroupId};
+use floe_model::RaftGroupId;
 use floe_raft::{ClusterHandler, Voter};
 use floe_rpc::{
     ClusterReply, ClusterRequest, Failure, Founder, FoundingRecord, Payload, PeerIdentity,
@@ -15,6 +15,7 @@ use crate::cluster::inventory;
 use crate::cluster::node_facts;
 use crate::core::Core;
 use crate::core::METADATA_TIMEOUT;
+use crate::error::Error;
 use crate::health;
 use crate::operations::upgrade;
 
@@ -40,13 +41,15 @@ impl ClusterHandler for ClusterDesk {
     ) -> BoxFuture<'static, Result<ClusterReply, Failure>> {
         let core = self.core.get().and_then(Weak::upgrade);
         Box::pin(async move {
-            let core = core.ok_or(ErrorCode::NotController)?;
+            let core = core.ok_or(Error::NotController(None))?;
             match request {
                 ClusterRequest::ProbeSeed {
                     cluster_name: _,
                     seeds,
                 } => Ok(ClusterReply::Seed(seed_state(&core, &seeds))),
-                ClusterRequest::ProposeMetadata { command } => propose(&core, &from, command).await,
+                ClusterRequest::ProposeMetadata { command } => {
+                    Ok(propose(&core, &from, command).await?)
+                }
                 ClusterRequest::MetadataReadIndex => {
                     let index = core.controller.read_index_here().await?;
                     Ok(ClusterReply::ReadIndex { index })
@@ -80,7 +83,7 @@ impl ClusterHandler for ClusterDesk {
                     Ok(()) => Ok(ClusterReply::Done),
                     Err(failure) => {
                         tracing::warn!(cluster_level = %level, %failure, "disk not marked for a level");
-                        Err(ErrorCode::InvalidRequest.into())
+                        Err(Error::InvalidRequest(None).into())
                     }
                 },
                 ClusterRequest::ListReplicas { from } => {
@@ -100,7 +103,7 @@ async fn propose(
     core: &Core,
     from: &PeerIdentity,
     command: Payload,
-) -> Result<ClusterReply, Failure> {
+) -> Result<ClusterReply, Error> {
     let state = core.metadata.state();
     let known = state.node(from.node_id).map(|node| &node.registration);
     let known = known.filter(|known| known.node_uuid == from.node_uuid);
@@ -116,7 +119,7 @@ async fn propose(
         });
     }
     let passed_on = core.controller.propose_bytes(&command.0);
-    let timed_out = |_| Err(ErrorCode::Timeout.into());
+    let timed_out = |_| Err(Error::Timeout);
     let (index, outcome) = tokio::time::timeout(METADATA_TIMEOUT, passed_on)
         .await
         .unwrap_or_else(timed_out)?;

@@ -1,11 +1,11 @@
 //! What the leader of a partition knows beyond its records: where epochs ended, who writes; and
 //! what a node keeps of each partition.
 
-use floe_model::{ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicName};
-use floe_rpc::{Failure, PartitionKey};
+use floe_model::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicName};
+use floe_rpc::PartitionKey;
 
 use crate::Broker;
-use crate::error::out_of_range;
+use crate::error::{Error, out_of_range};
 use crate::partition::{ActiveProducer, Control};
 
 /// Where a leader epoch ended.
@@ -41,7 +41,7 @@ impl Broker {
         key: PartitionKey,
         current: Option<LeaderEpoch>,
         asked: LeaderEpoch,
-    ) -> Result<Option<EpochEnd>, Failure> {
+    ) -> Result<Option<EpochEnd>, Error> {
         self.check_serving()?;
         let (partition, epoch) = self.led_for_certain(key, current).await?;
         let end = partition.log().high_watermark();
@@ -60,7 +60,7 @@ impl Broker {
         key: PartitionKey,
         last: LeaderEpoch,
         offset: Offset,
-    ) -> Result<Option<EpochEnd>, Failure> {
+    ) -> Result<Option<EpochEnd>, Error> {
         self.check_serving()?;
         let (partition, epoch) = self.led(key).await?;
         let look = || {
@@ -72,7 +72,7 @@ impl Broker {
             return Ok(None);
         }
         if !partition.leads_for_certain(epoch).await {
-            return Err(ErrorCode::NotLeader.into());
+            return Err(Error::NotLeader(None));
         }
         match look() {
             Some(end) if agrees(&end) => Ok(None),
@@ -88,7 +88,7 @@ impl Broker {
     ///
     /// # Errors
     /// This node has no replica of the partition.
-    pub async fn producers(&self, key: PartitionKey) -> Result<Vec<ActiveProducer>, Failure> {
+    pub async fn producers(&self, key: PartitionKey) -> Result<Vec<ActiveProducer>, Error> {
         self.check_serving()?;
         if let Some(partition) = self.core.partitions.get(&key) {
             return Ok(partition.active_producers());
@@ -106,7 +106,7 @@ impl Broker {
         &self,
         key: PartitionKey,
         before: Option<Offset>,
-    ) -> Result<Offset, Failure> {
+    ) -> Result<Offset, Error> {
         self.check_serving()?;
         let (partition, _) = self.led(key).await?;
         let end = partition.log().high_watermark();
@@ -146,7 +146,7 @@ impl Broker {
         &self,
         topic: &TopicName,
         partition: PartitionIndex,
-    ) -> Result<Option<NodeId>, Failure> {
+    ) -> Result<Option<NodeId>, Error> {
         self.check_serving()?;
         let topic_id = self.known_topic(topic).await?;
         let state = self.core.metadata.state();
@@ -156,7 +156,7 @@ impl Broker {
         };
         let found = state
             .partition(&key)
-            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            .ok_or(Error::UnknownTopicOrPartition)?;
         let set = &found.replica_set;
         let leader = || self.leader_of(&state, set.raft_group).map(|(node, _)| node);
         if leader().is_some() && leader() == set.preferred_leader() {
@@ -173,7 +173,7 @@ impl Broker {
         }
         match leader() {
             Some(node) => Ok(Some(node)),
-            None => Err(ErrorCode::NotLeader.into()),
+            None => Err(Error::NotLeader(None)),
         }
     }
 

@@ -1,43 +1,79 @@
-//! Looks offsets up and moves log starts.
+//! Serves ListOffsets: finds the earliest offset, the latest offset or the offset for a timestamp.
+//!
+//! Invariant: a leader responds only after a majority has confirmed its leadership. A deposed leader could
+//! return an end offset below records that a consumer has already read, which would look like data loss.
 
 pub(crate) mod epochs;
 pub(crate) mod search;
 
-use floe_rpc::{Failure, ListOffsets, ListedOffset, OffsetAt, Trim};
+use floe_model::{LeaderEpoch, Offset};
+use floe_rpc::{PartitionKey, Trim};
 
 use crate::Broker;
-use crate::list_offsets::search::OffsetSought;
+use crate::error::Error;
 use crate::partition::Control;
 
+/// A request for one offset of one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListOffset {
+    /// The partition.
+    pub key: PartitionKey,
+    /// The leader epoch that the client knows. If set, a leader in another epoch refuses the request.
+    pub current_epoch: Option<LeaderEpoch>,
+    /// Which offset to find.
+    pub sought: OffsetSought,
+}
+
+/// Which offset a [`ListOffset`] request asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetSought {
+    /// The log start offset.
+    Start,
+    /// The high watermark.
+    End,
+    /// The first record with this timestamp or a later one, in milliseconds since the Unix epoch.
+    Timestamp(i64),
+    /// The first record with the largest timestamp in the log.
+    LargestTimestamp,
+}
+
+/// The result of a [`ListOffset`] request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FoundOffset {
+    /// The offset.
+    pub offset: Offset,
+    /// The timestamp of the record at that offset, if the search was by timestamp.
+    pub timestamp_ms: Option<i64>,
+    /// The leader epoch of the record at that offset, if known. At the end of the log it is the current epoch.
+    pub leader_epoch: Option<LeaderEpoch>,
+}
+
 impl Broker {
-    /// Looks up offsets by time or at the ends.
+    /// Finds an offset. Returns `None` if a search by timestamp matches no record.
     ///
     /// # Errors
-    /// The whole request was refused.
-    pub async fn list_offsets(&self, request: ListOffsets) -> Result<Vec<ListedOffset>, Failure> {
+    /// This node is not the confirmed leader of the partition, or the request names another leader epoch.
+    pub async fn list_offset(&self, request: ListOffset) -> Result<Option<FoundOffset>, Error> {
         self.check_serving()?;
-        let mut listed = Vec::with_capacity(request.parts.len());
-        for part in request.parts {
-            let sought = match part.at {
-                OffsetAt::Start => OffsetSought::Start,
-                OffsetAt::End => OffsetSought::End,
-                OffsetAt::Timestamp(at_ms) => OffsetSought::Timestamp(at_ms),
-            };
-            let found = self.find_offset(part.key, None, sought).await;
-            let outcome = found.map(|found| found.map(|found| found.offset));
-            listed.push(ListedOffset {
-                key: part.key,
-                outcome,
-            });
+        let leader = self.led_for_certain(request.key, request.current_epoch);
+        let (partition, epoch) = leader.await?;
+        match request.sought {
+            OffsetSought::Start => Ok(Some(search::log_start(&partition))),
+            OffsetSought::End => Ok(Some(FoundOffset {
+                offset: partition.log().high_watermark(),
+                timestamp_ms: None,
+                leader_epoch: Some(epoch),
+            })),
+            OffsetSought::Timestamp(at_ms) => search::record_at(&partition, at_ms).await,
+            OffsetSought::LargestTimestamp => search::largest(&partition).await,
         }
-        Ok(listed)
     }
 
     /// Moves the log start of partitions forward.
     ///
     /// # Errors
     /// The first partition that failed; the ones before it are trimmed.
-    pub async fn trim(&self, request: Trim) -> Result<(), Failure> {
+    pub async fn trim(&self, request: Trim) -> Result<(), Error> {
         self.check_serving()?;
         for (key, offset) in request.parts {
             let (partition, _) = self.led(key).await?;

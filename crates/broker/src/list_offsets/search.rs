@@ -1,14 +1,13 @@
-//! Finds a place in a log together with what is known of the record there.
+//! Searches the log of a partition for an offset by timestamp.
 //!
-//! Only a leader that a majority confirms answers: a position below what a reader already had
-//! would look like lost records.
+//! Records below the log start offset can still be in the first segment, so every search skips them.
 
+use floe_model::Offset;
 use floe_model::limits::BATCH_BYTES_MAX;
-use floe_model::{LeaderEpoch, Offset};
 use floe_record::{Limits, StampedBatch, records};
-use floe_rpc::{Failure, PartitionKey};
 
-use crate::Broker;
+use super::FoundOffset;
+use crate::error::Error;
 use crate::fetch::read_failure;
 use crate::partition::Partition;
 
@@ -20,59 +19,7 @@ const LIMITS: Limits = Limits {
     decompressed_bytes_max: 4 * BATCH_BYTES_MAX,
 };
 
-/// What to find.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OffsetSought {
-    /// The log start.
-    Start,
-    /// The high watermark.
-    End,
-    /// The first record with this timestamp or a later one, milliseconds since the epoch.
-    Timestamp(i64),
-    /// The first record with the largest timestamp of all.
-    LargestTimestamp,
-}
-
-/// A place in a log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FoundOffset {
-    /// Where.
-    pub offset: Offset,
-    /// Of the record there, if one was sought.
-    pub timestamp_ms: Option<i64>,
-    /// The epoch that the record there has or, at the end, will have; `None` when unknown.
-    pub leader_epoch: Option<LeaderEpoch>,
-}
-
-impl Broker {
-    /// Finds a place; `None` when no record is that late. `current` is the epoch that the caller
-    /// believes the leader to be in, if it knows one.
-    ///
-    /// # Errors
-    /// This node does not lead the partition for certain, or `current` is not its epoch.
-    pub async fn find_offset(
-        &self,
-        key: PartitionKey,
-        current: Option<LeaderEpoch>,
-        sought: OffsetSought,
-    ) -> Result<Option<FoundOffset>, Failure> {
-        self.check_serving()?;
-        let (partition, epoch) = self.led_for_certain(key, current).await?;
-        let found = match sought {
-            OffsetSought::Start => Some(log_start(&partition)),
-            OffsetSought::End => Some(FoundOffset {
-                offset: partition.log().high_watermark(),
-                timestamp_ms: None,
-                leader_epoch: Some(epoch),
-            }),
-            OffsetSought::Timestamp(at_ms) => record_at(&partition, at_ms).await?,
-            OffsetSought::LargestTimestamp => largest(&partition).await?,
-        };
-        Ok(found)
-    }
-}
-
-fn log_start(partition: &Partition) -> FoundOffset {
+pub(super) fn log_start(partition: &Partition) -> FoundOffset {
     let offset = partition.log_start_offset();
     let epochs = partition.epochs();
     let below = epochs.partition_point(|&(_, first)| first <= offset);
@@ -85,7 +32,10 @@ fn log_start(partition: &Partition) -> FoundOffset {
 }
 
 /// The first committed record at or after the log start whose timestamp is `at_ms` or later.
-async fn record_at(partition: &Partition, at_ms: i64) -> Result<Option<FoundOffset>, Failure> {
+pub(super) async fn record_at(
+    partition: &Partition,
+    at_ms: i64,
+) -> Result<Option<FoundOffset>, Error> {
     let log = partition.log();
     let found = log.offset_for_timestamp(at_ms).await;
     let Some((offset, timestamp_ms)) = found.map_err(|error| read_failure(partition, &error))?
@@ -114,7 +64,7 @@ async fn record_at(partition: &Partition, at_ms: i64) -> Result<Option<FoundOffs
 }
 
 /// When the first record from `from` on was made; none if nothing is committed there yet.
-pub(crate) async fn time_of(partition: &Partition, from: Offset) -> Result<Option<i64>, Failure> {
+pub(crate) async fn time_of(partition: &Partition, from: Offset) -> Result<Option<i64>, Error> {
     let log = partition.log();
     let (from, end) = (from.max(partition.log_start_offset()), log.high_watermark());
     if from >= end {
@@ -137,7 +87,7 @@ async fn first_kept_at(
     partition: &Partition,
     start: Offset,
     at_ms: i64,
-) -> Result<Option<(Offset, i64)>, Failure> {
+) -> Result<Option<(Offset, i64)>, Error> {
     let log = partition.log();
     let segments = log.segments();
     let mut from = start;
@@ -169,7 +119,7 @@ async fn first_kept_at(
 }
 
 /// Climbs from the largest timestamp of the written segments to that of the newest records.
-async fn largest(partition: &Partition) -> Result<Option<FoundOffset>, Failure> {
+pub(super) async fn largest(partition: &Partition) -> Result<Option<FoundOffset>, Error> {
     let mut sought_ms = latest_written(partition).await?;
     let mut largest = None;
     while let Some(found) = record_at(partition, sought_ms).await? {
@@ -194,7 +144,7 @@ async fn largest(partition: &Partition) -> Result<Option<FoundOffset>, Failure> 
 
 /// The largest timestamp of the records that are left in the written segments. Where records were
 /// deleted out of the first segment, the rest of it is read.
-async fn latest_written(partition: &Partition) -> Result<i64, Failure> {
+async fn latest_written(partition: &Partition) -> Result<i64, Error> {
     let (log, start) = (partition.log(), partition.log_start_offset());
     let segments = log.segments();
     let cut = segments.partition_point(|segment| segment.base_offset < start);

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::State;
-use floe_model::ErrorCode;
-use floe_rpc::Failure;
 use tokio::sync::{Notify, watch};
 
 use super::controller_client::ControllerClient;
+use crate::error::Error;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
 /// A round that takes longer has failed, and its callers may ask again.
@@ -42,14 +41,14 @@ impl Confirmer {
     }
 
     /// The metadata, with everything acknowledged before this call.
-    pub(crate) async fn confirm(&self, timeout: Duration) -> Result<Arc<State>, Failure> {
+    pub(crate) async fn confirm(&self, timeout: Duration) -> Result<Arc<State>, Error> {
         let mut rounds = self.rounds.subscribe();
         let next = rounds.borrow().begun + 1;
         self.wanted.notify_one();
         let served = tokio::time::timeout(timeout, rounds.wait_for(|rounds| rounds.ended >= next));
         match served.await {
-            Ok(Ok(rounds)) => rounds.state.clone().ok_or(ErrorCode::NotController.into()),
-            Ok(Err(_)) | Err(_) => Err(ErrorCode::NotController.into()),
+            Ok(Ok(rounds)) => rounds.state.clone().ok_or(Error::NotController(None)),
+            Ok(Err(_)) | Err(_) => Err(Error::NotController(None)),
         }
     }
     /// Makes the rounds. Runs until it is dropped.

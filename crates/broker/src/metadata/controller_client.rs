@@ -10,15 +10,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_metadata::{Command, MetadataEffect, Refusal};
-use floe_model::{ErrorCode, LogId, LogIndex, NodeId, RaftGroupId, RequestId};
+use floe_model::{LogId, LogIndex, NodeId, RaftGroupId, RequestId};
 use floe_raft::{CallError, Member, Proposal, ProposeError, RaftGroup, RaftNode, ReadIndexError};
 use floe_rpc::{
-    ClusterReply, ClusterRequest, Failure, LeaderHint, MetadataGroup, MetadataReplica, Payload,
-    WaitTarget,
+    ClusterReply, ClusterRequest, LeaderHint, MetadataGroup, MetadataReplica, Payload, WaitTarget,
 };
 
 use super::view::{MetadataView, MetadataWatch};
-use crate::error::{metadata_refusal, proposal_refusal, timed_out};
+use crate::error::{Error, timed_out};
 
 /// How long one node may take to answer before the leader is looked up again.
 const ATTEMPT: Duration = Duration::from_secs(2);
@@ -33,13 +32,13 @@ pub(crate) enum ProposalError {
     Refused(#[from] Refusal),
     /// It did not get there, or its outcome is unknown.
     #[error("no outcome: {0}")]
-    NoOutcome(#[from] Failure),
+    NoOutcome(#[from] Error),
 }
 
-impl From<ProposalError> for Failure {
+impl From<ProposalError> for Error {
     fn from(rejected: ProposalError) -> Self {
         match rejected {
-            ProposalError::Refused(refusal) => metadata_refusal(&refusal),
+            ProposalError::Refused(refusal) => refusal.into(),
             ProposalError::NoOutcome(failure) => failure,
         }
     }
@@ -121,7 +120,7 @@ impl ControllerClient {
         let attempts = async {
             let (index, outcome) = self.propose_bytes(&bytes).await?;
             self.view.applied(Some(index)).await;
-            Ok::<_, Failure>(outcome)
+            Ok::<_, Error>(outcome)
         };
         let outcome = tokio::time::timeout(timeout, attempts)
             .await
@@ -130,32 +129,29 @@ impl ControllerClient {
             Ok(outcome) => Ok(outcome?),
             Err(error) => {
                 tracing::error!(%error, "unreadable metadata outcome");
-                Err(Failure::from(ErrorCode::Internal).into())
+                Err(Error::Internal.into())
             }
         }
     }
 
     /// Proposes an encoded command until its outcome is known; the caller bounds the time.
-    pub(crate) async fn propose_bytes(
-        &self,
-        command: &Bytes,
-    ) -> Result<(LogIndex, Bytes), Failure> {
+    pub(crate) async fn propose_bytes(&self, command: &Bytes) -> Result<(LogIndex, Bytes), Error> {
         loop {
             match self.propose_once(command).await {
                 Ok(done) => return Ok(done),
-                Err(failure) if failure.code.is_retriable() => self.pause().await,
+                Err(failure) if failure.is_retriable() => self.pause().await,
                 Err(failure) => return Err(failure),
             }
         }
     }
 
     /// Waits until the state here holds everything acknowledged before the call.
-    pub(crate) async fn confirm(&self, timeout: Duration) -> Result<MetadataView, Failure> {
+    pub(crate) async fn confirm(&self, timeout: Duration) -> Result<MetadataView, Error> {
         let attempts = async {
             loop {
                 match self.read_index_once().await {
                     Ok(index) => break Ok(self.view.applied(index).await),
-                    Err(failure) if failure.code.is_retriable() => self.pause().await,
+                    Err(failure) if failure.is_retriable() => self.pause().await,
                     Err(failure) => break Err(failure),
                 }
             }
@@ -166,57 +162,57 @@ impl ControllerClient {
     }
 
     /// Answers another node's proposal. Only the controller does, and only what every node reads.
-    pub(crate) async fn propose_here(&self, command: Bytes) -> Result<(LogIndex, Bytes), Failure> {
+    pub(crate) async fn propose_here(&self, command: Bytes) -> Result<(LogIndex, Bytes), Error> {
         self.check_readable(&command)?;
-        let group = self.group.get().ok_or(ErrorCode::NotController)?;
+        let group = self.group.get().ok_or(Error::NotController(None))?;
         let role = group.role();
         let epoch = role.serving_epoch().ok_or_else(|| self.not_controller())?;
         match group.propose(epoch, Proposal::Control(command)).await {
             Ok(applied) => Ok((applied.log_id.index, applied.outcome)),
             Err(ProposeError::NotLeader { .. }) => Err(self.not_controller()),
-            Err(error) => Err(proposal_refusal(&error)),
+            Err(error) => Err(error.into()),
         }
     }
 
-    fn check_readable(&self, command: &Bytes) -> Result<(), Failure> {
+    fn check_readable(&self, command: &Bytes) -> Result<(), Error> {
         let (_, command) = floe_metadata::decode(command).map_err(|error| {
             tracing::warn!(%error, "unreadable metadata command refused");
-            Failure::from(ErrorCode::InvalidRequest)
+            Error::InvalidRequest(None)
         })?;
         let (current, wanted) = (self.view.state().level(), command.level());
         if wanted > current {
-            return Err(metadata_refusal(&Refusal::BelowLevel { current, wanted }));
+            return Err(Refusal::BelowLevel { current, wanted }.into());
         }
         Ok(())
     }
 
     /// Answers another node's read: how far its state must be. Only the controller does.
-    pub(crate) async fn read_index_here(&self) -> Result<Option<LogIndex>, Failure> {
-        let group = self.group.get().ok_or(ErrorCode::NotController)?;
+    pub(crate) async fn read_index_here(&self) -> Result<Option<LogIndex>, Error> {
+        let group = self.group.get().ok_or(Error::NotController(None))?;
         match group.read_index().await {
             Ok(()) => Ok(self.view.view().applied),
             Err(ReadIndexError::NotLeader { .. }) => Err(self.not_controller()),
-            Err(ReadIndexError::NoQuorum) => Err(ErrorCode::NotController.into()),
-            Err(ReadIndexError::ShuttingDown) => Err(ErrorCode::ShuttingDown.into()),
+            Err(ReadIndexError::NoQuorum) => Err(Error::NotController(None)),
+            Err(ReadIndexError::ShuttingDown) => Err(Error::ShuttingDown),
         }
     }
 
     /// The metadata group as its leader sees it.
-    pub(crate) async fn describe(&self) -> Result<MetadataGroup, Failure> {
-        let leader = self.leader().ok_or(ErrorCode::NotController)?;
+    pub(crate) async fn describe(&self) -> Result<MetadataGroup, Error> {
+        let leader = self.leader().ok_or(Error::NotController(None))?;
         if leader == self.node_id {
             return self.describe_here();
         }
         let request = ClusterRequest::DescribeMetadataGroup;
         match self.call(leader, request).await? {
             ClusterReply::MetadataGroup(group) => Ok(group),
-            _ => Err(ErrorCode::Internal.into()),
+            _ => Err(Error::Internal),
         }
     }
 
     /// Answers whoever asks for the state of the group. Only the controller does.
-    pub(crate) fn describe_here(&self) -> Result<MetadataGroup, Failure> {
-        let group = self.group.get().ok_or(ErrorCode::NotController)?;
+    pub(crate) fn describe_here(&self) -> Result<MetadataGroup, Error> {
+        let group = self.group.get().ok_or(Error::NotController(None))?;
         let epoch = group.role().serving_epoch();
         let epoch = epoch.ok_or_else(|| self.not_controller())?;
         let end = |last: Option<LogId>| last.map_or(LogIndex(0), |last| last.index.next());
@@ -238,8 +234,8 @@ impl ControllerClient {
         })
     }
 
-    async fn propose_once(&self, command: &Bytes) -> Result<(LogIndex, Bytes), Failure> {
-        let leader = self.leader().ok_or(ErrorCode::NotController)?;
+    async fn propose_once(&self, command: &Bytes) -> Result<(LogIndex, Bytes), Error> {
+        let leader = self.leader().ok_or(Error::NotController(None))?;
         if leader == self.node_id {
             return self.propose_here(command.clone()).await;
         }
@@ -248,31 +244,31 @@ impl ControllerClient {
         };
         match self.call(leader, request).await? {
             ClusterReply::Proposed { index, outcome } => Ok((index, outcome.0)),
-            _ => Err(ErrorCode::Internal.into()),
+            _ => Err(Error::Internal),
         }
     }
 
-    async fn read_index_once(&self) -> Result<Option<LogIndex>, Failure> {
-        let leader = self.leader().ok_or(ErrorCode::NotController)?;
+    async fn read_index_once(&self) -> Result<Option<LogIndex>, Error> {
+        let leader = self.leader().ok_or(Error::NotController(None))?;
         if leader == self.node_id {
             return self.read_index_here().await;
         }
         match self.call(leader, ClusterRequest::MetadataReadIndex).await? {
             ClusterReply::ReadIndex { index } => Ok(index),
-            _ => Err(ErrorCode::Internal.into()),
+            _ => Err(Error::Internal),
         }
     }
 
-    async fn call(&self, to: NodeId, request: ClusterRequest) -> Result<ClusterReply, Failure> {
+    async fn call(&self, to: NodeId, request: ClusterRequest) -> Result<ClusterReply, Error> {
         self.raft
             .cluster_call(to, request, ATTEMPT)
             .await
             .map_err(|error| match error {
-                CallError::Failed { failure, .. } => failure,
+                CallError::Failed { failure, .. } => Error::FromPeer(failure),
                 CallError::NotAPeer(_) | CallError::Down(_) | CallError::Refused { .. } => {
-                    ErrorCode::NotController.into()
+                    Error::NotController(None)
                 }
-                CallError::NoAnswer(_) => ErrorCode::Timeout.into(),
+                CallError::NoAnswer(_) => Error::Timeout,
             })
     }
 
@@ -295,7 +291,7 @@ impl ControllerClient {
         }
     }
 
-    fn not_controller(&self) -> Failure {
+    fn not_controller(&self) -> Error {
         let role = self.group.get().map(RaftGroup::role);
         let hint = role.and_then(|role| {
             role.leader.map(|node| LeaderHint {
@@ -303,6 +299,6 @@ impl ControllerClient {
                 epoch: role.epoch,
             })
         });
-        Failure::elsewhere(ErrorCode::NotController, hint)
+        Error::NotController(hint)
     }
 }

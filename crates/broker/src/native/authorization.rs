@@ -13,7 +13,7 @@ use std::time::Duration;
 use floe_access::{Asker, Credential, Need, Operation, Phase, Resource, ResourceKind};
 use floe_env::Tls;
 use floe_metadata::State;
-use floe_model::{ErrorCode, GroupName, TopicId, TopicName};
+use floe_model::{GroupName, TopicId, TopicName};
 use floe_rpc::{
     Caller, CommittedOffset, Failure, FetchPartReply, GroupDescription, GroupPositions,
     PartitionKey, ReadGate, TopicInfo, TopicsRequest,
@@ -21,6 +21,7 @@ use floe_rpc::{
 use tokio_util::sync::CancellationToken;
 
 use crate::core::METADATA_TIMEOUT;
+use crate::error::Error;
 use crate::{AuditedChange, Broker, Judgement, OpenSession, ProducerAccount, SESSION_ENDED};
 
 /// A node as one client may use it.
@@ -117,7 +118,7 @@ impl ClientService {
             None => Some(fetch.await),
         };
         let Some(replies) = replies.filter(|_| !self.asker.has_session_ended()) else {
-            let ended = |key| refuse(key, Failure::denied(SESSION_ENDED));
+            let ended = |key| refuse(key, Error::Denied(SESSION_ENDED.to_owned()).into());
             return Ok(keys.into_iter().map(ended).collect());
         };
         let mut replies = replies?;
@@ -127,7 +128,7 @@ impl ClientService {
             let refused = self.refused_topics(Operation::Read, ids).await;
             for reply in &mut replies {
                 if let Some(failure) = refused.get(&reply.key.topic_id) {
-                    *reply = refuse(reply.key, failure.clone());
+                    *reply = refuse(reply.key, failure.clone().into());
                 }
             }
         }
@@ -149,12 +150,12 @@ impl ClientService {
         &self,
         operation: Operation,
         resource: Resource<'_>,
-    ) -> Result<&Broker, Failure> {
+    ) -> Result<&Broker, Error> {
         self.with_one(&[Need::With(operation, resource)]).await
     }
 
     /// For what needs one of these rights.
-    pub(crate) async fn with_one(&self, needs: &[Need<'_>]) -> Result<&Broker, Failure> {
+    pub(crate) async fn with_one(&self, needs: &[Need<'_>]) -> Result<&Broker, Error> {
         if !self.is_free() {
             self.broker.authorize_one(&self.asker, needs).await?;
         }
@@ -162,7 +163,7 @@ impl ClientService {
     }
 
     /// For what needs all of these rights.
-    pub(crate) async fn with_all(&self, needs: &[Need<'_>]) -> Result<&Broker, Failure> {
+    pub(crate) async fn with_all(&self, needs: &[Need<'_>]) -> Result<&Broker, Error> {
         if !self.is_free() {
             for need in needs {
                 let need = std::slice::from_ref(need);
@@ -173,13 +174,13 @@ impl ClientService {
     }
 
     /// For what breaks nodes: only superusers, once the cluster is closed.
-    pub(crate) fn as_superuser(&self) -> Result<&Broker, Failure> {
+    pub(crate) fn as_superuser(&self) -> Result<&Broker, Error> {
         let is_closed = !self.is_free() && self.broker.access_phase() != Some(Phase::Prepared);
         if is_closed && !self.broker.access().is_superuser(&self.asker) {
             let reason = format!("{} is no superuser", self.asker);
             let broker = &self.broker;
             broker.audit_denial(&self.asker, "inject_fault", "the cluster", &reason);
-            return Err(Failure::denied(reason));
+            return Err(Error::Denied(reason));
         }
         Ok(&self.broker)
     }
@@ -220,7 +221,7 @@ impl ClientService {
         &self,
         operation: Operation,
         ids: impl IntoIterator<Item = TopicId>,
-    ) -> Result<&Broker, Failure> {
+    ) -> Result<&Broker, Error> {
         if !self.is_free() {
             let ids = ids.into_iter().collect();
             let refused = self.refused_topics(operation, ids).await;
@@ -232,7 +233,7 @@ impl ClientService {
     }
 
     /// For deleting a topic.
-    pub(crate) async fn for_topic_deletion(&self, id: TopicId) -> Result<&Broker, Failure> {
+    pub(crate) async fn for_topic_deletion(&self, id: TopicId) -> Result<&Broker, Error> {
         if self.is_free() {
             return Ok(&self.broker);
         }
@@ -259,7 +260,7 @@ impl ClientService {
     pub(crate) async fn with_named_topics(
         &self,
         request: &TopicsRequest,
-    ) -> Result<&Broker, Failure> {
+    ) -> Result<&Broker, Error> {
         let names = request.names.as_deref().unwrap_or_default();
         if self.is_free() || names.is_empty() {
             return Ok(&self.broker);
@@ -305,7 +306,7 @@ impl ClientService {
         for (place, part) in parts.into_iter().enumerate() {
             let key = key(&part);
             match refused_topics.get(&key.topic_id) {
-                Some(failure) => refused.push((place, refuse(key, failure.clone()))),
+                Some(failure) => refused.push((place, refuse(key, failure.clone().into()))),
                 None => allowed.push(part),
             }
         }
@@ -324,21 +325,21 @@ impl ClientService {
         &self,
         operation: Operation,
         ids: BTreeSet<TopicId>,
-    ) -> BTreeMap<TopicId, Failure> {
+    ) -> BTreeMap<TopicId, Error> {
         let core = &self.broker.core;
-        let (mut state, mut unknown) = (core.metadata.state(), ErrorCode::UnknownTopicOrPartition);
+        let (mut state, mut unknown) = (core.metadata.state(), Error::UnknownTopicOrPartition);
         if ids.iter().any(|id| state.topic(id).is_none()) {
             match core.confirmer.confirm(METADATA_TIMEOUT / 4).await {
                 Ok(newest) => state = newest,
                 // Another node may know the topic.
-                Err(_) => unknown = ErrorCode::NotLeader,
+                Err(_) => unknown = Error::NotLeader(None),
             }
         }
         let (mut known, mut refused) = (Vec::new(), BTreeMap::new());
         for id in ids {
             match state.topic(&id) {
                 Some(topic) => known.push((id, &topic.name)),
-                None => drop(refused.insert(id, unknown.into())),
+                None => drop(refused.insert(id, unknown.clone())),
             }
         }
         let needs: Vec<_> = known
@@ -359,7 +360,7 @@ impl ClientService {
         refused
     }
 
-    fn denied(&self, operation: Operation, topic: &TopicName, is_certain: bool) -> Failure {
+    fn denied(&self, operation: Operation, topic: &TopicName, is_certain: bool) -> Error {
         crate::Denial {
             asker: self.asker.to_string(),
             operation,

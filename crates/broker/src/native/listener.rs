@@ -111,7 +111,11 @@ fn answer(
     }
     let (core, begun) = (Arc::clone(core), core.env.clock.now());
     let api = request.name().trim_start_matches("ClientApi.").to_owned();
-    let is_produce = matches!(request, ClientApiRequest::Produce { .. });
+    // Failures of produce and fetch requests are counted where they occur.
+    let is_counted = matches!(
+        request,
+        ClientApiRequest::Produce { .. } | ClientApiRequest::Fetch { .. }
+    );
     // Polled at once, and so queues records in the order in which requests arrive.
     let answered = match core.metadata.has_quotas() {
         true => throttle::answer(service.clone(), context, request).left_future(),
@@ -123,11 +127,10 @@ fn answer(
     };
     async move {
         let answer = answered.await;
-        // Produce counts its failures itself, for callers of every protocol.
         if let Some(failure) = answer.as_ref().ok().and_then(failure_of)
-            && !is_produce
+            && !is_counted
         {
-            core.metrics.failed(&api, failure);
+            core.metrics.failed_with_code(&api, failure.code);
         }
         core.metrics
             .answered(api, core.env.clock.now().saturating_sub(begun));

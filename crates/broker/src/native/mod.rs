@@ -2,6 +2,8 @@
 
 pub(crate) mod authentication;
 pub(crate) mod authorization;
+mod errors;
 pub(crate) mod listener;
+mod requests;
 pub(crate) mod service;
 pub(crate) mod throttle;

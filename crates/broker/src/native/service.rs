@@ -13,19 +13,19 @@ use floe_rpc::{
     GroupListing, JoinGroup, JoinGroupReply, LeaveGroup, ListOffsets, ListedOffset, MoveOrder,
     MovePlan, NodeFindings, NodeOrder, NodeState, NodeStats, OrderMoves, PositionsPage,
     PositionsRequest, Produce, ProducePartReply, ProducerIdentity, RecordTime, RecordTimes,
-    SetReplication, TopicInfo, Topics, TopicsRequest, Trim, UpgradeCluster, WireBatch,
+    SetReplication, TopicInfo, Topics, TopicsRequest, Trim, UpgradeCluster,
 };
 use tarpc::context::Context;
 
 use crate::Broker;
-use crate::fetch::PartitionRead;
 use crate::native::authorization::{ClientService, TO_PRODUCE, to_create};
+use crate::native::requests::{list_offsets, produced_bytes};
 
 const CLUSTER: Resource<'static> = Resource::Cluster;
 
 impl ClientApi for ClientService {
     async fn describe_cluster(self, _: Context) -> Result<ClusterInfo, Failure> {
-        self.for_all().describe_cluster().await
+        Ok(self.for_all().describe_cluster().await?)
     }
 
     async fn topics(self, _: Context, request: TopicsRequest) -> Result<Topics, Failure> {
@@ -81,13 +81,13 @@ impl ClientApi for ClientService {
         let topic = Resource::Topic(name.as_str());
         let broker = self.with(Operation::Describe, topic).await?;
         broker.check_serving()?;
-        broker.current_topic(&name).await
+        Ok(broker.current_topic(&name).await?)
     }
 
     async fn delete_topic(self, _: Context, topic_id: TopicId) -> Result<TopicName, Failure> {
         let broker = self.for_topic_deletion(topic_id).await?;
         let change = self.audit("delete_topic", self.topic_resource(topic_id));
-        change.record(broker.delete_topic_with_id(topic_id).await)
+        Ok(change.record(broker.delete_topic_with_id(topic_id).await)?)
     }
 
     async fn elect_leaders(self, _: Context, request: ElectLeaders) -> Result<u32, Failure> {
@@ -98,7 +98,7 @@ impl ClientApi for ClientService {
             .audit("elect_leaders", resource)
             .with_some("partition", request.partition.map(|index| index.0))
             .with_some("leader", request.to.map(|node| node.0));
-        change.record(broker.elect_leaders(request).await)
+        Ok(change.record(broker.elect_leaders(request).await)?)
     }
 
     async fn set_replication(self, _: Context, request: SetReplication) -> Result<u32, Failure> {
@@ -106,11 +106,11 @@ impl ClientApi for ClientService {
         let change = self
             .audit("reassign_replicas", Resource::Topic(request.topic.as_str()))
             .with("replication_factor", request.replication);
-        change.record(broker.set_replication(request).await)
+        Ok(change.record(broker.set_replication(request).await)?)
     }
 
     async fn init_producer(self, _: Context) -> Result<ProducerIdentity, Failure> {
-        self.with_one(&TO_PRODUCE).await?.init_producer().await
+        Ok(self.with_one(&TO_PRODUCE).await?.init_producer().await?)
     }
 
     async fn produce(self, _: Context, request: Produce) -> Result<Vec<ProducePartReply>, Failure> {
@@ -121,7 +121,7 @@ impl ClientApi for ClientService {
         } = request;
         // Later requests stay in the socket until this one is queued, which keeps their order.
         let not_reading = self.read_gate.close().await;
-        let (broker, size_bytes) = (self.for_all(), crate::produce::size_bytes(&parts));
+        let (broker, size_bytes) = (self.for_all(), produced_bytes(&parts));
         let admitting = broker.admit_produce(&self.producer, size_bytes, timeout_ms, || usize::MAX);
         let admission = admitting.await;
         let produce = |broker: &Broker, parts| {
@@ -130,9 +130,9 @@ impl ClientApi for ClientService {
                 timeout_ms,
                 parts,
             };
-            let produced = broker.produce_admitted(request, admission);
+            let produced = broker.produce(request.into(), admission);
             drop(not_reading);
-            produced
+            async move { Ok(produced.await?.into_iter().map(Into::into).collect()) }
         };
         let refuse = |key, failure| ProducePartReply {
             key,
@@ -149,14 +149,6 @@ impl ClientApi for ClientService {
             bytes_max,
             parts,
         } = request;
-        let packed = |batches: Vec<_>| batches.iter().map(WireBatch::from_batch).collect();
-        let reply = |read: PartitionRead| FetchPartReply {
-            key: read.key,
-            log_start_offset: read.log_start_offset,
-            high_watermark: read.high_watermark,
-            leader_epoch: read.leader_epoch,
-            outcome: read.outcome.map(packed),
-        };
         let fetch = |broker: &Broker, parts| {
             let request = Fetch {
                 wait_ms_max,
@@ -166,12 +158,9 @@ impl ClientApi for ClientService {
             };
             let broker = broker.clone();
             async move {
-                Ok(broker
-                    .fetch(request)
-                    .await?
-                    .into_iter()
-                    .map(reply)
-                    .collect())
+                let read = broker.fetch(request.into()).await;
+                let read = read.inspect_err(|error| broker.core.metrics.failed("fetch", error))?;
+                Ok(read.into_iter().map(Into::into).collect())
             }
         };
         let refuse = |key, failure| FetchPartReply {
@@ -193,7 +182,7 @@ impl ClientApi for ClientService {
     ) -> Result<Vec<ListedOffset>, Failure> {
         let list = |broker: &Broker, parts| {
             let broker = broker.clone();
-            async move { broker.list_offsets(ListOffsets { parts }).await }
+            async move { Ok(list_offsets(&broker, parts).await?) }
         };
         let refuse = |key, failure| ListedOffset {
             key,
@@ -217,13 +206,13 @@ impl ClientApi for ClientService {
         for change in changes {
             change.record_ref(&result);
         }
-        result
+        Ok(result?)
     }
 
     async fn find_coordinator(self, _: Context, group: GroupName) -> Result<NodeAddress, Failure> {
         let named = Resource::Group(group.as_str());
         let broker = self.with(Operation::Describe, named).await?;
-        broker.find_coordinator(group.clone()).await
+        Ok(broker.find_coordinator(group.clone()).await?)
     }
 
     async fn join_group(self, _: Context, request: JoinGroup) -> Result<JoinGroupReply, Failure> {
@@ -235,7 +224,7 @@ impl ClientApi for ClientService {
             .map(|(operation, on)| Need::With(operation, on))
             .collect();
         let broker = self.with_all(&needs).await?;
-        broker.join_group(request.clone()).await
+        Ok(broker.join_group(request.clone()).await?)
     }
 
     async fn group_heartbeat(
@@ -245,13 +234,13 @@ impl ClientApi for ClientService {
     ) -> Result<GroupHeartbeatReply, Failure> {
         let group = Resource::Group(request.group.as_str());
         let broker = self.with(Operation::Read, group).await?;
-        broker.group_heartbeat(request.clone()).await
+        Ok(broker.group_heartbeat(request.clone()).await?)
     }
 
     async fn leave_group(self, _: Context, request: LeaveGroup) -> Result<(), Failure> {
         let group = Resource::Group(request.group.as_str());
         let broker = self.with(Operation::Read, group).await?;
-        broker.leave_group(request.clone()).await
+        Ok(broker.leave_group(request.clone()).await?)
     }
 
     async fn commit_offsets(self, _: Context, request: CommitOffsets) -> Result<(), Failure> {
@@ -260,7 +249,7 @@ impl ClientApi for ClientService {
         let topics = request.offsets.iter().map(|offset| offset.0.key.topic_id);
         let broker = self.with_topics(Operation::Read, topics).await?;
         if !request.member_id.is_empty() {
-            return broker.commit_offsets(request).await;
+            return Ok(broker.commit_offsets(request).await?);
         }
         let offsets = request.offsets.iter().map(|(offset, _)| offset);
         let change = offsets.fold(self.audit("reset_offsets", group), |change, offset| {
@@ -270,7 +259,7 @@ impl ClientApi for ClientService {
                 offset.offset.0,
             )
         });
-        change.record(broker.commit_offsets(request).await)
+        Ok(change.record(broker.commit_offsets(request).await)?)
     }
 
     async fn fetch_offsets(
@@ -305,12 +294,12 @@ impl ClientApi for ClientService {
         let named = Resource::Group(group.as_str());
         let broker = self.with(Operation::Delete, named).await?;
         let change = self.audit("delete_group", named);
-        change.record(broker.delete_group(group.clone()).await)
+        Ok(change.record(broker.delete_group(group.clone()).await)?)
     }
 
     async fn node_stats(self, _: Context) -> Result<NodeStats, Failure> {
         let broker = self.with(Operation::Describe, CLUSTER).await?;
-        broker.node_stats().await
+        Ok(broker.node_stats().await?)
     }
 
     async fn upgrade_cluster(
@@ -325,12 +314,12 @@ impl ClientApi for ClientService {
             .audit("upgrade_cluster", CLUSTER)
             .with("without_nodes", without)
             .unless(request.is_question);
-        change.record(broker.upgrade_cluster(request).await)
+        Ok(change.record(broker.upgrade_cluster(request).await)?)
     }
 
     async fn node_states(self, _: Context) -> Result<Vec<NodeState>, Failure> {
         let broker = self.with(Operation::Describe, CLUSTER).await?;
-        broker.node_states().await
+        Ok(broker.node_states().await?)
     }
 
     async fn order_moves(self, _: Context, request: OrderMoves) -> Result<MovePlan, Failure> {
@@ -355,7 +344,7 @@ impl ClientApi for ClientService {
                 change.failed(format!("{} replicas cannot be moved", plan.stuck_total));
                 Ok(plan)
             }
-            result => change.record(result),
+            result => Ok(change.record(result)?),
         }
     }
 
@@ -363,14 +352,14 @@ impl ClientApi for ClientService {
         let broker = self.as_superuser()?;
         let node = format!("node {}", broker.node_id());
         let change = match &request {
-            ChaosRequest::Describe => return broker.chaos(request),
+            ChaosRequest::Describe => return Ok(broker.chaos(request)?),
             ChaosRequest::Heal => self.audit("heal_faults", node),
             ChaosRequest::Inject { fault, length_ms } => self
                 .audit("inject_fault", node)
                 .with("fault", fault)
                 .with("length_ms", length_ms),
         };
-        change.record(broker.chaos(request))
+        Ok(change.record(broker.chaos(request))?)
     }
 
     async fn group_positions(
@@ -397,7 +386,7 @@ impl ClientApi for ClientService {
     ) -> Result<Vec<RecordTime>, Failure> {
         let look = |broker: &Broker, places| {
             let broker = broker.clone();
-            async move { broker.record_times(RecordTimes { places }).await }
+            async move { Ok(broker.record_times(RecordTimes { places }).await?) }
         };
         let refuse = |key, failure| RecordTime {
             key,
@@ -419,17 +408,17 @@ impl ClientApi for ClientService {
         question: AccessQuestion,
     ) -> Result<AccessReport, Failure> {
         let broker = self.with(Operation::Describe, CLUSTER).await?;
-        broker.describe_access(question).await
+        Ok(broker.describe_access(question).await?)
     }
 
     async fn describe_user(self, _: Context, name: UserName) -> Result<AccessReport, Failure> {
         let broker = self.with(Operation::Describe, CLUSTER).await?;
-        broker.describe_user(&name).await
+        Ok(broker.describe_user(&name).await?)
     }
 
     async fn alter_access(self, _: Context, request: AccessEdits) -> Result<(), Failure> {
         let (broker, asker) = self.for_edits();
-        broker.alter_or_close(asker, request.edits).await
+        Ok(broker.alter_or_close(asker, request.edits).await?)
     }
 }
 

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use floe_access::QuotaKey;
 use floe_rpc::{
-    ClientApi as _, ClientApiRequest, ClientApiResponse, Context, FetchPartReply, Produce,
-    Serve as _, ServerError,
+    ClientApi as _, ClientApiRequest, ClientApiResponse, Context, FetchPartReply, Serve as _,
+    ServerError,
 };
 
-use crate::core::above_quota;
+use crate::error::Error;
 use crate::native::authorization::ClientService;
+use crate::native::requests::produced_bytes;
 
 /// Native clients do not name themselves.
 const CLIENT_ID: &str = "";
@@ -34,18 +35,21 @@ pub(crate) async fn answer(
         ClientApiRequest::Produce { request } => {
             if charge(QuotaKey::ProducerByteRate, 0.0) > HOLD_MAX {
                 hold(HOLD_MAX).await;
-                let busy = above_quota();
-                broker.core.metrics.failed("produce", &busy);
-                return Ok(ClientApiResponse::Produce(Err(busy)));
+                broker.core.metrics.failed("produce", &Error::AboveQuota);
+                return Ok(ClientApiResponse::Produce(Err(Error::AboveQuota.into())));
             }
-            answer_at += charge(QuotaKey::ProducerByteRate, written_bytes(request) as f64);
+            answer_at += charge(
+                QuotaKey::ProducerByteRate,
+                produced_bytes(&request.parts) as f64,
+            );
         }
         ClientApiRequest::Fetch { request } => {
             // Before the records are read: they would hold memory that other readers wait for.
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
             hold(wait).await;
             if wait > HOLD_MAX {
-                return Ok(ClientApiResponse::Fetch(Err(above_quota())));
+                broker.core.metrics.failed("fetch", &Error::AboveQuota);
+                return Ok(ClientApiResponse::Fetch(Err(Error::AboveQuota.into())));
             }
             request.bytes_max = broker.fetch_bytes_max(user, CLIENT_ID, request.bytes_max);
         }
@@ -65,11 +69,6 @@ async fn hold(wait: Duration) {
     if !wait.is_zero() {
         tokio::time::sleep(wait.min(HOLD_MAX)).await;
     }
-}
-
-fn written_bytes(request: &Produce) -> usize {
-    let batches = request.parts.iter().flat_map(|part| &part.batches);
-    batches.map(|batch| batch.len()).sum()
 }
 
 fn read_bytes(parts: &[FetchPartReply]) -> usize {

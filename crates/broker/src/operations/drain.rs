@@ -9,17 +9,16 @@ use std::sync::Arc;
 
 use floe_metadata::plan::{self, Cause, Forecast, Move};
 use floe_metadata::{Command, NodeWish, RaftGroupOwner, Refusal, State, apply};
-use floe_model::{ErrorCode, Level, NodeId, RaftGroupId, RequestId};
+use floe_model::{Level, NodeId, RaftGroupId, RequestId};
 use floe_rpc::{
-    CopyOf, Excerpt, Failure, FailureDetail, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves,
-    PlannedMove, StuckCopy,
+    CopyOf, Excerpt, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
 };
 
 use crate::Broker;
 use crate::cluster::inventory;
 use crate::cluster::node_facts;
 use crate::core::METADATA_TIMEOUT;
-use crate::error::metadata_refusal;
+use crate::error::Error;
 
 /// Moves that one answer names.
 const MOVES_NAMED: usize = 10_000;
@@ -31,7 +30,7 @@ impl Broker {
     ///
     /// # Errors
     /// The controller did not answer: what is left on a node must not be guessed.
-    pub async fn node_states(&self) -> Result<Vec<NodeState>, Failure> {
+    pub async fn node_states(&self) -> Result<Vec<NodeState>, Error> {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
         let now = core.env.clock.now();
@@ -71,7 +70,7 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such node, or the controller did not answer.
-    pub async fn order_moves(&self, request: OrderMoves) -> Result<MovePlan, Failure> {
+    pub async fn order_moves(&self, request: OrderMoves) -> Result<MovePlan, Error> {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
         let command = match request.what {
@@ -82,7 +81,7 @@ impl Broker {
             MoveOrder::Balance { is_on } => Command::SetBalancing { is_on },
         };
         let mut wanted = State::clone(&state);
-        apply(&mut wanted, command.clone()).map_err(|refusal| metadata_refusal(&refusal))?;
+        apply(&mut wanted, command.clone())?;
         let wanted = Arc::new(wanted);
         let mut forecast = inventory::plan(core, &wanted, plan::forecast).await?;
         // The controller carries the order out, and an older build does not even out counts.
@@ -101,7 +100,7 @@ impl Broker {
         Ok(plan)
     }
 
-    async fn propose_order(&self, id: RequestId, command: &Command) -> Result<(), Failure> {
+    async fn propose_order(&self, id: RequestId, command: &Command) -> Result<(), Error> {
         let proposed = self
             .core
             .controller
@@ -114,15 +113,14 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such node, it runs, it has replicas or a vote, or the controller did not answer.
-    pub async fn unregister_node(&self, node_id: NodeId) -> Result<(), Failure> {
+    pub async fn unregister_node(&self, node_id: NodeId) -> Result<(), Error> {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
         let node = state.node(node_id);
-        let node = node.ok_or_else(|| metadata_refusal(&Refusal::UnknownNode { node_id }))?;
+        let node = node.ok_or(Refusal::UnknownNode { node_id })?;
         let instead = |why: &str| {
             let text = format!("node {node_id} {why}; type: floe node remove {node_id}");
-            let reason = FailureDetail::Reason(Excerpt::new(text));
-            Failure::new(ErrorCode::InvalidRequest, reason)
+            Error::invalid_request(text)
         };
         if core.is_running(node_id) {
             return Err(instead("runs"));

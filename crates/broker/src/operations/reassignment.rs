@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use floe_metadata::{Command, Partition, Refusal, Topic};
 use floe_model::{NodeId, PartitionIndex, TopicIdPartition, TopicName};
-use floe_rpc::Failure;
 
 use crate::Broker;
+use crate::error::Error;
 use crate::metadata::ProposalError;
 use crate::topics::plan::{LIMIT_MAX, LIMIT_MIN};
 
@@ -39,7 +39,7 @@ impl Broker {
         partition: PartitionIndex,
         nodes: Option<Vec<NodeId>>,
         limit: Duration,
-    ) -> Result<bool, Failure> {
+    ) -> Result<bool, Error> {
         self.check_serving()?;
         let topic_id = self.current_topic(topic).await?;
         let partition = TopicIdPartition {
@@ -60,7 +60,7 @@ impl Broker {
     ///
     /// # Errors
     /// The controller did not answer: a move that is not known here must not pass for finished.
-    pub async fn moves(&self) -> Result<Vec<PartitionMove>, Failure> {
+    pub async fn moves(&self) -> Result<Vec<PartitionMove>, Error> {
         let state = self.confirmed_metadata().await?;
         let moves = state.topics_by_name().flat_map(|topic| {
             let partitions = topic.partitions.iter();

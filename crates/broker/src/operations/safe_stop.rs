@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use floe_metadata::{Replica, State};
-use floe_model::{ErrorCode, Incarnation, Level, NodeId, RaftGroupId, ReplicaId};
+use floe_model::{Incarnation, Level, NodeId, RaftGroupId, ReplicaId};
 use floe_raft::{Member, RaftGroup};
-use floe_rpc::{ClusterReply, ClusterRequest, Failure, PeerIdentity, StopVerdict};
+use floe_rpc::{ClusterReply, ClusterRequest, PeerIdentity, StopVerdict};
 use futures::future::join_all;
 
 use crate::Broker;
 use crate::core::{Core, Turn};
+use crate::error::Error;
 
 /// For what one node is asked by the controller.
 const ANSWER: Duration = Duration::from_secs(2);
@@ -31,9 +32,9 @@ impl Broker {
     ///
     /// # Errors
     /// The controller is not known or did not answer.
-    pub async fn may_stop(&self, takes_turn: bool) -> Result<StopVerdict, Failure> {
+    pub async fn may_stop(&self, takes_turn: bool) -> Result<StopVerdict, Error> {
         let core = &self.core;
-        let controller = core.live_controller().ok_or(ErrorCode::NotController)?;
+        let controller = core.live_controller().ok_or(Error::NotController(None))?;
         if !core.understands_turns(controller) {
             return Ok(StopVerdict {
                 unasked: vec![controller],
@@ -43,10 +44,10 @@ impl Broker {
         let request = ClusterRequest::MayStop { takes_turn };
         match core.raft.cluster_call(controller, request, VERDICT).await {
             Ok(ClusterReply::MayStop(verdict)) => Ok(verdict),
-            Ok(_) => Err(ErrorCode::Internal.into()),
+            Ok(_) => Err(Error::Internal),
             Err(error) => {
                 tracing::info!(%controller, %error, "not told whether this node may stop");
-                Err(ErrorCode::NotController.into())
+                Err(Error::NotController(None))
             }
         }
     }
@@ -58,9 +59,9 @@ impl Core {
         &self,
         asker: &PeerIdentity,
         takes_turn: bool,
-    ) -> Result<StopVerdict, Failure> {
+    ) -> Result<StopVerdict, Error> {
         if !self.controller.is_here() {
-            return Err(ErrorCode::NotController.into());
+            return Err(Error::NotController(None));
         }
         let now = self.env.clock.now();
         let of_another = |node| StopVerdict {

@@ -11,13 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::{Command, State};
-use floe_model::{ErrorCode, Level, NodeId};
-use floe_rpc::{
-    ClusterLevel, ClusterReply, ClusterRequest, Excerpt, Failure, FailureDetail, NodeLevel,
-    UpgradeCluster,
-};
+use floe_model::{Level, NodeId};
+use floe_rpc::{ClusterLevel, ClusterReply, ClusterRequest, NodeLevel, UpgradeCluster};
 
 use crate::core::{Core, METADATA_TIMEOUT};
+use crate::error::Error;
 use crate::{Broker, NodeFailure};
 
 /// How long a node may take to mark its disk.
@@ -116,7 +114,7 @@ impl Broker {
     ///
     /// # Errors
     /// Nodes are in the way; the failure names them.
-    pub async fn upgrade_cluster(&self, request: UpgradeCluster) -> Result<ClusterLevel, Failure> {
+    pub async fn upgrade_cluster(&self, request: UpgradeCluster) -> Result<ClusterLevel, Error> {
         self.check_serving()?;
         let core = &self.core;
         let newest = core.config.level_newest;
@@ -130,7 +128,7 @@ impl Broker {
             let raised = raise(core, next, &without).await;
             raised.map_err(|obstacles| refused(obstacles.to_string()))?;
             if core.metadata.state().level() < next {
-                return Err(ErrorCode::NotController.into());
+                return Err(Error::NotController(None));
             }
         }
         let state = core.metadata.state();
@@ -145,9 +143,8 @@ impl Broker {
     }
 }
 
-fn refused(reason: String) -> Failure {
-    let detail = FailureDetail::Reason(Excerpt::new(reason));
-    Failure::new(ErrorCode::InvalidRequest, detail)
+fn refused(reason: String) -> Error {
+    Error::invalid_request(reason)
 }
 
 fn node_level(core: &Core, node: NodeId) -> NodeLevel {

@@ -25,17 +25,16 @@ use floe_env::Env;
 use floe_journal::RaftGroupLog;
 use floe_metadata::{State, TopicConfig};
 use floe_model::{
-    ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, RaftGroupId, Sequence,
-    TopicIdPartition, TopicName,
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, RaftGroupId, Sequence, TopicIdPartition,
+    TopicName,
 };
 use floe_raft::{Proposal, RaftGroup, Role, RoleState};
-use floe_rpc::Failure;
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-use crate::error::{not_leader, proposal_refusal};
+use crate::error::{Error, not_leader};
 use crate::partition::produce_policy::TopicRules;
 
 pub(crate) use control::Control;
@@ -168,14 +167,14 @@ impl Partition {
     }
 
     /// The epoch in which this replica may serve, or who may.
-    pub(crate) fn serving_epoch(&self) -> Result<LeaderEpoch, Failure> {
+    pub(crate) fn serving_epoch(&self) -> Result<LeaderEpoch, Error> {
         let role = self.role();
         role.serving_epoch()
             .ok_or_else(|| not_leader(role.leader, role.epoch))
     }
 
     /// Whether batches may be offered: this replica leads, or was elected and is about to.
-    pub(crate) fn check_elected(&self) -> Result<(), Failure> {
+    pub(crate) fn check_elected(&self) -> Result<(), Error> {
         let role = self.role();
         match role.state {
             RoleState::Leader { .. } => Ok(()),
@@ -212,14 +211,14 @@ impl Partition {
 
     /// Appends a control entry and waits until it is applied. After a timeout the
     /// entry may still be applied: that of a partition without a majority ends only when one is there again.
-    pub(crate) async fn control(&self, control: Control) -> Result<(), Failure> {
+    pub(crate) async fn control(&self, control: Control) -> Result<(), Error> {
         let epoch = self.serving_epoch()?;
         let proposal = Proposal::Control(control.encode());
         let applied = tokio::time::timeout(CONTROL_LIMIT, self.raft.propose(epoch, proposal));
         match applied.await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(proposal_refusal(&error)),
-            Err(_) => Err(ErrorCode::Timeout.into()),
+            Ok(Err(error)) => Err(error.into()),
+            Err(_) => Err(Error::Timeout),
         }
     }
 }

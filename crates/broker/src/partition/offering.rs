@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_raft::RoleState;
-use floe_rpc::Failure;
 use tokio::sync::oneshot;
 
 use super::Partition;
 use super::sequencer::{Offer, OfferOutcome, Sequencer};
+use crate::error::Error;
 
 /// Longest wait for a new leader that does not get ready. Then clients look for another.
 const EARLY_LIMIT: Duration = Duration::from_millis(500);
@@ -22,7 +22,7 @@ const EARLY_LIMIT: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(crate) struct RequestOutcome {
     pub(crate) offered: Vec<OfferOutcome>,
-    pub(crate) refusal: Option<Failure>,
+    pub(crate) refusal: Option<Error>,
 }
 
 /// The answer to an offer.
@@ -91,7 +91,7 @@ impl Partition {
         let now = self.env.clock.now();
         let entered = self
             .serving_epoch()
-            .and_then(|epoch| Ok(sequencer.enter(epoch, now)?));
+            .and_then(|epoch| sequencer.enter(epoch, now));
         if let Err(failure) = entered {
             for identity in offers.iter().filter_map(|offer| offer.identity) {
                 sequencer.remember_refused(identity, now);
@@ -108,8 +108,8 @@ impl Partition {
             for offer in offers {
                 match sequencer.offer(offer, &state.producers, now) {
                     Ok(one) => offered.push(one),
-                    Err(code) => {
-                        refusal = Some(code.into());
+                    Err(error) => {
+                        refusal = Some(error);
                         break;
                     }
                 }

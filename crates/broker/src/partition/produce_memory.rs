@@ -23,7 +23,7 @@ pub struct ProducerAccount {
 pub(crate) struct ProduceMemory {
     // Dropped first, so that the connection that is woken finds the memory free.
     _permit: OwnedSemaphorePermit,
-    _charge: Option<Charge>,
+    _charge: Charge,
 }
 
 struct Charge {
@@ -38,15 +38,6 @@ impl Drop for Charge {
             .held_bytes
             .fetch_sub(self.size_bytes, Ordering::AcqRel);
         account.released.notify_one();
-    }
-}
-
-impl From<OwnedSemaphorePermit> for ProduceMemory {
-    fn from(permit: OwnedSemaphorePermit) -> Self {
-        Self {
-            _permit: permit,
-            _charge: None,
-        }
     }
 }
 
@@ -67,10 +58,10 @@ impl ProducerAccount {
         self.held_bytes.fetch_add(size_bytes, Ordering::AcqRel);
         ProduceMemory {
             _permit: permit,
-            _charge: Some(Charge {
+            _charge: Charge {
                 account: Arc::clone(self),
                 size_bytes,
-            }),
+            },
         }
     }
 }

@@ -10,15 +10,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::{ErrorCode, LeaderEpoch};
+use floe_model::LeaderEpoch;
 use floe_raft::{AppliedEntry, LocallyDurableEntry, Proposal, ProposeError};
 use futures::future::{BoxFuture, Either, select};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::oneshot;
 
+use super::Partition;
 use super::sequencer::{BatchId, NextEntry, Sequencer};
-use super::{Partition, proposal_refusal};
+use crate::error::Error;
 
 /// An entry between proposal and outcome.
 struct EntryInFlight {
@@ -171,8 +172,8 @@ fn settle(
     match outcome {
         Ok(applied) => sequencer.committed(ids, applied.base_offset, epoch),
         Err(ProposeError::Unknown) => {
-            sequencer.unknown(ids, &ErrorCode::Timeout.into(), epoch, now);
+            sequencer.unknown(ids, &Error::Timeout, epoch, now);
         }
-        Err(error) => sequencer.refused(ids, &proposal_refusal(&error), epoch, now),
+        Err(error) => sequencer.refused(ids, &error.into(), epoch, now),
     }
 }

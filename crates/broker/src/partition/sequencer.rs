@@ -12,15 +12,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_model::limits::{ENTRY_BATCHES_MAX, ENTRY_BYTES_MAX};
-use floe_model::{Acks, ErrorCode, LeaderEpoch, Offset, ProducerId};
+use floe_model::{Acks, LeaderEpoch, Offset, ProducerId};
 use floe_record::StampedBatch;
-use floe_rpc::Failure;
 use tokio::sync::oneshot;
 
 use super::missing::MissingBatches;
 use super::offering::EarlyRequest;
 use super::produce_memory::ProduceMemory;
 use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, judge};
+use crate::error::Error;
 
 /// Entries of one partition between proposal and outcome. More than one, so that the disk never
 /// waits for the network where there is much to write.
@@ -43,7 +43,7 @@ pub(crate) struct BatchPlace {
 }
 
 /// Told once, when the batch is where the asker wanted it.
-pub(crate) type Answer = oneshot::Receiver<Result<BatchPlace, Failure>>;
+pub(crate) type Answer = oneshot::Receiver<Result<BatchPlace, Error>>;
 
 /// What came of offering a batch.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ pub(crate) struct NextEntry {
 
 struct Waiter {
     acks: Acks,
-    answer: oneshot::Sender<Result<BatchPlace, Failure>>,
+    answer: oneshot::Sender<Result<BatchPlace, Error>>,
 }
 
 struct AcceptedBatch {
@@ -109,13 +109,13 @@ pub(crate) struct Sequencer {
 impl Sequencer {
     /// Takes `epoch` as the one to work in. What was queued in an earlier one is refused: it was
     /// judged against a state that may have changed.
-    pub(crate) fn enter(&mut self, epoch: LeaderEpoch, now: Duration) -> Result<(), ErrorCode> {
+    pub(crate) fn enter(&mut self, epoch: LeaderEpoch, now: Duration) -> Result<(), Error> {
         if epoch < self.epoch {
             // Read before the leadership moved on.
-            return Err(ErrorCode::NotLeader);
+            return Err(Error::NotLeader(None));
         }
         if epoch > self.epoch {
-            self.refuse_queue(&ErrorCode::NotLeader.into(), now);
+            self.refuse_queue(&Error::NotLeader(None), now);
             self.overlay.clear();
             self.epoch = epoch;
             self.closed = false;
@@ -123,7 +123,7 @@ impl Sequencer {
         }
         self.paused &= self.entries_in_flight > 0;
         if self.closed || self.paused {
-            Err(ErrorCode::NotLeader)
+            Err(Error::NotLeader(None))
         } else {
             Ok(())
         }
@@ -135,7 +135,7 @@ impl Sequencer {
         offer: Offer,
         producers: &Producers,
         now: Duration,
-    ) -> Result<OfferOutcome, ErrorCode> {
+    ) -> Result<OfferOutcome, Error> {
         if let Some(identity) = &offer.identity {
             let id = identity.producer_id;
             let none = VecDeque::new();
@@ -154,11 +154,11 @@ impl Sequencer {
                     self.missing.placed(identity);
                     return self.join(id, offer.acks);
                 }
-                Verdict::Fenced => return Err(ErrorCode::ProducerFenced),
+                Verdict::Fenced => return Err(Error::ProducerFenced),
                 Verdict::OutOfOrder => {
                     return Err(match self.missing.is_missing_before(identity, now) {
-                        true => ErrorCode::NotLeader,
-                        false => ErrorCode::OutOfOrderSequence,
+                        true => Error::NotLeader(None),
+                        false => Error::OutOfOrderSequence,
                     });
                 }
             }
@@ -177,13 +177,13 @@ impl Sequencer {
         &mut self,
         identity: &BatchIdentity,
         now: Duration,
-    ) -> Result<(), ErrorCode> {
+    ) -> Result<(), Error> {
         if self.missing.may_be_next(identity, self.epoch, now) {
             self.missing.forget(identity);
             return Ok(());
         }
         self.missing.refused(*identity, now);
-        Err(ErrorCode::NotLeader)
+        Err(Error::NotLeader(None))
     }
 
     /// Whether an entry may be proposed.
@@ -273,7 +273,7 @@ impl Sequencer {
     pub(crate) fn refused(
         &mut self,
         ids: &[BatchId],
-        failure: &Failure,
+        failure: &Error,
         epoch: LeaderEpoch,
         now: Duration,
     ) {
@@ -294,7 +294,7 @@ impl Sequencer {
     pub(crate) fn unknown(
         &mut self,
         ids: &[BatchId],
-        failure: &Failure,
+        failure: &Error,
         epoch: LeaderEpoch,
         now: Duration,
     ) {
@@ -308,16 +308,16 @@ impl Sequencer {
             }
         }
         if epoch == self.epoch {
-            self.refuse_queue(&ErrorCode::NotLeader.into(), now);
+            self.refuse_queue(&Error::NotLeader(None), now);
         }
     }
 
     /// The leader may no longer serve: queued batches are refused, and those in flight have an unknown
     /// outcome. In the same epoch nothing is accepted until all of them are settled.
     pub(crate) fn let_go(&mut self, now: Duration) {
-        self.refuse_queue(&ErrorCode::NotLeader.into(), now);
+        self.refuse_queue(&Error::NotLeader(None), now);
         for accepted in std::mem::take(&mut self.accepted).into_values() {
-            accepted.answer(&Err(ErrorCode::Timeout.into()));
+            accepted.answer(&Err(Error::Timeout));
         }
         self.overlay.clear();
         self.paused = true;
@@ -352,9 +352,9 @@ impl Sequencer {
     }
 
     /// Makes a retry wait for the outcome of the same batch that is already on its way.
-    fn join(&mut self, id: BatchId, acks: Acks) -> Result<OfferOutcome, ErrorCode> {
+    fn join(&mut self, id: BatchId, acks: Acks) -> Result<OfferOutcome, Error> {
         // A batch whose outcome is unknown has closed the epoch; its producer asks again.
-        let accepted = self.accepted.get_mut(&id).ok_or(ErrorCode::NotLeader)?;
+        let accepted = self.accepted.get_mut(&id).ok_or(Error::NotLeader(None))?;
         let (answer, waiting) = oneshot::channel();
         // The local write may already have been signalled, so wait for the commit instead.
         let acks = if acks == Acks::None {
@@ -392,7 +392,7 @@ impl Sequencer {
         }
     }
 
-    fn refuse_queue(&mut self, failure: &Failure, now: Duration) {
+    fn refuse_queue(&mut self, failure: &Error, now: Duration) {
         self.queued_bytes = 0;
         for (id, _) in std::mem::take(&mut self.queue) {
             self.remember_overlaid(id, now);
@@ -416,7 +416,7 @@ impl AcceptedBatch {
             .any(|waiter| waiter.acks == Acks::Leader)
     }
 
-    fn answer(self, outcome: &Result<BatchPlace, Failure>) {
+    fn answer(self, outcome: &Result<BatchPlace, Error>) {
         // The room is freed first, because a producer sends its next batch as soon as it is answered.
         drop(self.admitted);
         for waiter in self.waiters {

@@ -9,17 +9,15 @@ pub(crate) mod validation;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::{Acks, ErrorCode, LeaderEpoch, Offset};
+use bytes::Bytes;
+use floe_model::{Acks, LeaderEpoch, Offset};
 use floe_record::BatchHeader;
-use floe_rpc::{
-    Failure, PartitionKey, Payload, Produce, ProducePart, ProducePartReply, ProduceReceipt,
-    WaitTarget,
-};
+use floe_rpc::{PartitionKey, WaitTarget};
 use futures::FutureExt as _;
 
 use crate::Broker;
 use crate::broker::Location;
-use crate::error::{no_produce_room, timed_out};
+use crate::error::{Error, timed_out};
 use crate::partition::{
     BatchIdentity, BatchPlace, Offer, OfferAnswer, OfferOutcome, Partition, ProduceMemory,
     ProducerAccount, RequestOutcome,
@@ -30,6 +28,46 @@ use crate::produce::validation::Intake;
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
 /// Offset that stands for one that is not known.
 const NO_OFFSET: Offset = Offset(-1);
+
+/// A request to append record batches to partitions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Produce {
+    /// Which replicas must have the batches before the response is sent.
+    pub acks: Acks,
+    /// How long to wait for those replicas.
+    pub timeout_ms: u32,
+    /// The batches, by partition.
+    pub parts: Vec<ProducePart>,
+}
+
+/// The batches of a [`Produce`] request for one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProducePart {
+    /// The partition.
+    pub key: PartitionKey,
+    /// Record batches in Kafka's v2 format, in the order in which they are appended.
+    pub batches: Vec<Bytes>,
+}
+
+/// The result of one [`ProducePart`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProducePartReply {
+    /// The partition.
+    pub key: PartitionKey,
+    /// An error applies to the first batch that failed and to all later batches of the part.
+    pub outcome: Result<ProduceReceipt, Error>,
+}
+
+/// Where the batches of a [`ProducePart`] were appended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProduceReceipt {
+    /// The base offset of each batch. A duplicate batch reports the offset of the original.
+    pub base_offsets: Vec<Offset>,
+    /// The epoch of the leader that appended the batches.
+    pub leader_epoch: LeaderEpoch,
+    /// The timestamp that the broker gave the records, if the topic uses `LogAppendTime`.
+    pub append_time_ms: Option<i64>,
+}
 
 /// A part of a request after its batches were offered.
 struct OfferedPart {
@@ -45,14 +83,14 @@ struct OfferedPart {
 }
 
 enum PartRefusal {
-    Final(Failure),
+    Final(Error),
     /// Not in this node's metadata, which may be behind.
     Unknown,
 }
 
 /// The result of a request's wait for the node's memory.
 pub struct ProduceAdmission {
-    memory: Result<ProduceMemory, Failure>,
+    memory: Result<ProduceMemory, Error>,
     waited: Duration,
 }
 
@@ -94,7 +132,10 @@ impl Broker {
         let waited = self.core.env.clock.now().saturating_sub(begun);
         self.core.metrics.throttled.inc_by(waited.as_secs_f64());
         ProduceAdmission {
-            memory: memory.map_err(|_| self.no_produce_room()),
+            memory: memory.map_err(|_| Error::ProduceBudgetExhausted {
+                in_use_bytes: room.bytes_in_use(),
+                limit_bytes: room.bytes_max(),
+            }),
             waited,
         }
     }
@@ -104,47 +145,25 @@ impl Broker {
     ///
     /// # Errors
     /// The whole request was refused; nothing was written.
-    pub fn produce_admitted(
+    pub fn produce(
         &self,
         request: Produce,
         admission: ProduceAdmission,
-    ) -> impl Future<Output = Result<Vec<ProducePartReply>, Failure>> + Send + 'static + use<> {
+    ) -> impl Future<Output = Result<Vec<ProducePartReply>, Error>> + Send + 'static + use<> {
         let acks = request.acks;
         let limit = timeout_of(request.timeout_ms).saturating_sub(admission.waited);
-        let count = |failure: &Failure| self.core.metrics.failed("produce", failure);
+        let count = |failure: &Error| self.core.metrics.failed("produce", failure);
         let offered = self.offer_parts(request, admission.memory);
         let offered = offered.inspect_err(count);
         let broker = self.clone();
         async move { Ok(broker.settle_parts(offered?, acks, limit).await) }
     }
 
-    /// Like [`produce_admitted`](Self::produce_admitted), for a caller without a connection, which does not
-    /// wait for memory.
-    ///
-    /// # Errors
-    /// The whole request was refused; nothing was written.
-    pub fn produce(
-        &self,
-        request: Produce,
-    ) -> impl Future<Output = Result<Vec<ProducePartReply>, Failure>> + Send + 'static + use<> {
-        let permit = self.core.produce.budget.take(size_bytes(&request.parts));
-        let admission = ProduceAdmission {
-            memory: permit.map(Into::into).ok_or_else(|| self.no_produce_room()),
-            waited: Duration::ZERO,
-        };
-        self.produce_admitted(request, admission)
-    }
-
-    fn no_produce_room(&self) -> Failure {
-        let room = &self.core.produce.budget;
-        no_produce_room(room.bytes_in_use(), room.bytes_max())
-    }
-
     fn offer_parts(
         &self,
         request: Produce,
-        memory: Result<ProduceMemory, Failure>,
-    ) -> Result<Vec<OfferedPart>, Failure> {
+        memory: Result<ProduceMemory, Error>,
+    ) -> Result<Vec<OfferedPart>, Error> {
         self.check_serving()?;
         let admitted = memory.map(Arc::new).inspect_err(|_| {
             for part in &request.parts {
@@ -174,7 +193,9 @@ impl Broker {
                 outcome = self.settle_part(part, acks) => outcome,
                 () = &mut deadline => Err(timed_out(WaitTarget::Majority, limit)),
             };
-            self.core.metrics.produced(&outcome);
+            if let Err(error) = &outcome {
+                self.core.metrics.failed("produce", error);
+            }
             replies.push(ProducePartReply { key, outcome });
         }
         replies
@@ -221,7 +242,7 @@ impl Broker {
         &self,
         partition: &Arc<Partition>,
         intake: &Intake,
-        batches: Vec<Payload>,
+        batches: Vec<Bytes>,
         acks: Acks,
         admitted: &Arc<ProduceMemory>,
     ) -> (OfferAnswer, Option<PartRefusal>) {
@@ -262,7 +283,7 @@ impl Broker {
         Intake::new(rules, now_ms, request_bytes)
     }
 
-    async fn settle_part(&self, part: OfferedPart, acks: Acks) -> Result<ProduceReceipt, Failure> {
+    async fn settle_part(&self, part: OfferedPart, acks: Acks) -> Result<ProduceReceipt, Error> {
         let nobody_waits = acks == Acks::None;
         let judged = match part.offering {
             OfferAnswer::Judged(judged) => judged,
@@ -270,7 +291,7 @@ impl Broker {
                 RequestOutcome::default()
             }
             OfferAnswer::Early(judged) => judged.await.unwrap_or_else(|_| RequestOutcome {
-                refusal: Some(ErrorCode::Timeout.into()),
+                refusal: Some(Error::Timeout),
                 ..RequestOutcome::default()
             }),
         };
@@ -295,9 +316,9 @@ impl Broker {
                     placed
                 }
                 // Dropped without an answer only when the node stops.
-                OfferOutcome::Waiting(answer) => answer
-                    .await
-                    .unwrap_or_else(|_| Err(ErrorCode::Timeout.into()))?,
+                OfferOutcome::Waiting(answer) => {
+                    answer.await.unwrap_or_else(|_| Err(Error::Timeout))?
+                }
             };
             base_offsets.push(base_offset);
             leader_epoch = epoch;
@@ -311,7 +332,7 @@ impl Broker {
             Some(PartRefusal::Final(failure)) => Err(confirm(part.partition, failure).await),
             // If the partition is known by now, the client must retry: the batches were not kept.
             Some(PartRefusal::Unknown) => Err(match self.resolve(part.key).await {
-                Ok(_) => ErrorCode::NotLeader.into(),
+                Ok(_) => Error::NotLeader(None),
                 Err(failure) => failure,
             }),
         }
@@ -322,13 +343,13 @@ fn timeout_of(timeout_ms: u32) -> Duration {
     Duration::from_millis(timeout_ms.into()).min(TIMEOUT_MAX)
 }
 
-pub(crate) fn size_bytes(parts: &[ProducePart]) -> usize {
+fn size_bytes(parts: &[ProducePart]) -> usize {
     let batches = parts.iter().flat_map(|part| &part.batches);
     batches.map(|batch| batch.len()).sum()
 }
 
 /// Who sent these batches, as far as they say and before they are checked.
-fn identities(batches: &[Payload]) -> impl Iterator<Item = BatchIdentity> {
+fn identities(batches: &[Bytes]) -> impl Iterator<Item = BatchIdentity> {
     batches
         .iter()
         .filter_map(|batch| BatchIdentity::of(&BatchHeader::read(batch).ok()?))
@@ -337,14 +358,11 @@ fn identities(batches: &[Payload]) -> impl Iterator<Item = BatchIdentity> {
 /// A verdict about a producer's sequence stands only if this node led when it was made: a leader
 /// that was replaced unnoticed does not know what its successor appended, and a producer that
 /// believed it would send under a new identity what is in the log already.
-async fn confirm(partition: Option<(Arc<Partition>, LeaderEpoch)>, failure: Failure) -> Failure {
-    let judged = matches!(
-        failure.code,
-        ErrorCode::UnknownProducer | ErrorCode::OutOfOrderSequence | ErrorCode::ProducerFenced
-    );
+async fn confirm(partition: Option<(Arc<Partition>, LeaderEpoch)>, failure: Error) -> Error {
+    let judged = matches!(failure, Error::OutOfOrderSequence | Error::ProducerFenced);
     match partition {
         Some((partition, epoch)) if judged && !partition.leads_for_certain(epoch).await => {
-            ErrorCode::NotLeader.into()
+            Error::NotLeader(None)
         }
         Some(_) | None => failure,
     }

@@ -7,10 +7,11 @@
 use std::time::Duration;
 
 use floe_metadata::{Command, MetadataEffect};
-use floe_model::{ErrorCode, ProducerEpoch, ProducerId};
-use floe_rpc::{Failure, ProducerIdentity};
+use floe_model::{ProducerEpoch, ProducerId};
+use floe_rpc::ProducerIdentity;
 
 use crate::Broker;
+use crate::error::Error;
 
 /// Ids taken at once. What a node does not hand out before it stops is never used.
 const BLOCK: u32 = 1000;
@@ -24,7 +25,7 @@ impl Broker {
     ///
     /// # Errors
     /// The controller did not answer, or no ids are left.
-    pub async fn init_producer(&self) -> Result<ProducerIdentity, Failure> {
+    pub async fn init_producer(&self) -> Result<ProducerIdentity, Error> {
         self.check_serving()?;
         let ids = &self.core.produce.producer_ids;
         let taken = ids.lock().next();
@@ -35,7 +36,7 @@ impl Broker {
                 let controller = &self.core.controller;
                 let block = controller.propose(&command, CONTROLLER_TIMEOUT).await?;
                 let MetadataEffect::ProducerIds { first, count } = block else {
-                    return Err(ErrorCode::Internal.into());
+                    return Err(Error::Internal);
                 };
                 // Two may fetch a block at once; the one that is replaced is never used.
                 *ids.lock() = first.0 + 1..first.0 + i64::from(count);

@@ -7,19 +7,20 @@
 
 use std::sync::Arc;
 
-use floe_model::ErrorCode;
+use bytes::Bytes;
 use floe_record::{
     BatchBuilder, BatchError, BatchHeader, Compression, Record, StampedBatch, TimestampType,
     records, validate,
 };
-use floe_rpc::{Failure, Payload};
 
-use crate::error::{batch_failure, batch_fault, record_faults};
+use crate::error::{BatchFault, Error, RecordFault};
 use crate::partition::BatchIdentity;
 use crate::partition::produce_policy::TopicRules;
 
 /// What producers send for records without a time.
 const NO_TIMESTAMP: i64 = -1;
+/// An error names at most this many records of a batch, which bounds the size of the response.
+const RECORDS_REPORTED_MAX: usize = 16_384;
 
 /// The rules of one topic for one request.
 pub(crate) struct Intake {
@@ -56,21 +57,16 @@ impl Intake {
     pub(crate) fn take(
         &self,
         place: usize,
-        batch: Payload,
-    ) -> Result<(StampedBatch, Option<BatchIdentity>), Failure> {
-        let refused = |error: BatchError| batch_failure(place, &error);
-        let fault = |code, fault| Err(batch_fault(place, code, fault));
-        let batch = StampedBatch::split(batch.0).map_err(refused)?;
+        batch: Bytes,
+    ) -> Result<(StampedBatch, Option<BatchIdentity>), Error> {
+        let refused = |error: BatchError| invalid(place, error.into());
+        let batch = StampedBatch::split(batch).map_err(refused)?;
         let header = validate(&batch, &self.rules.limits).map_err(refused)?;
         if header.is_control() || header.is_transactional() {
-            let text = "control and transactional batches are not taken from producers";
-            return fault(ErrorCode::InvalidRequest, text);
+            return Err(invalid(place, BatchFault::Transactional));
         }
         if header.timestamp_type() == TimestampType::LogAppendTime {
-            return fault(
-                ErrorCode::InvalidTimestamp,
-                "producers do not set append time",
-            );
+            return Err(invalid(place, BatchFault::LogAppendTime));
         }
         let rules = &*self.rules;
         let recompress = rules
@@ -100,34 +96,33 @@ impl Intake {
         batch: StampedBatch,
         header: &BatchHeader,
         recompress: Option<Compression>,
-    ) -> Result<StampedBatch, Failure> {
-        let refused = |error: BatchError| batch_failure(place, &error);
+    ) -> Result<StampedBatch, Error> {
+        let refused = |error: BatchError| invalid(place, error.into());
         let records = records(&batch, &self.rules.limits).map_err(refused)?;
         let times = self.timestamps_ms();
         let times = times.map_or(i64::MIN..=i64::MAX, |(earliest, latest)| earliest..=latest);
-        let refuse = |code, fault, is_at_fault: &dyn Fn(&Record) -> bool| {
+        let check = |fault, is_at_fault: &dyn Fn(&Record) -> bool| {
             let numbered = (0..).zip(&records);
-            let places = numbered.filter(|(_, (_, record))| is_at_fault(record));
-            record_faults(place, code, fault, places.map(|(index, _)| index))
+            let at_fault = numbered.filter(|(_, (_, record))| is_at_fault(record));
+            let indexes = at_fault.map(|(index, _)| index).take(RECORDS_REPORTED_MAX);
+            let indexes: Vec<u32> = indexes.collect();
+            match indexes.is_empty() {
+                true => Ok(()),
+                false => Err(invalid(place, BatchFault::Records { fault, indexes })),
+            }
         };
-        refuse(
-            ErrorCode::InvalidTimestamp,
-            "a timestamp too far from the node's time",
-            &|record| record.timestamp_ms != NO_TIMESTAMP && !times.contains(&record.timestamp_ms),
-        )?;
-        refuse(
-            ErrorCode::InvalidRecord,
-            "a record without a key in a compacted topic",
-            &|record| self.rules.requires_keys && record.key.is_none(),
-        )?;
-        let is_packed = header.compression().ok() != Some(Compression::None);
+        check(RecordFault::Timestamp, &|record| {
+            record.timestamp_ms != NO_TIMESTAMP && !times.contains(&record.timestamp_ms)
+        })?;
+        check(RecordFault::MissingKey, &|record| {
+            self.rules.requires_keys && record.key.is_none()
+        })?;
+        let is_compressed = header.compression().ok() != Some(Compression::None);
         let largest = self.rules.decompressed_record_bytes_max;
-        let largest = largest.filter(|_| is_packed).unwrap_or(usize::MAX);
-        refuse(
-            ErrorCode::InvalidRecord,
-            "a record larger than max.decompressed.message.bytes",
-            &|record| record.size_bytes_max() > largest,
-        )?;
+        let largest = largest.filter(|_| is_compressed).unwrap_or(usize::MAX);
+        check(RecordFault::TooLarge, &|record| {
+            record.size_bytes_max() > largest
+        })?;
         let Some(compression) = recompress else {
             return Ok(batch);
         };
@@ -152,17 +147,20 @@ impl Intake {
     }
 }
 
+fn invalid(index: usize, fault: BatchFault) -> Error {
+    let fault = Box::new(fault);
+    Error::InvalidBatch { index, fault }
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
 
     use std::collections::BTreeMap;
 
-    use bytes::Bytes;
     use floe_metadata::TopicConfig;
-    use floe_model::Level;
+    use floe_model::{ErrorCode, Level};
     use floe_record::Limits;
-    use floe_rpc::{FailureDetail, RecordPlaces};
 
     use super::*;
 
@@ -177,7 +175,7 @@ mod tests {
         Intake::new(Arc::new(rules), NOW_MS, 0)
     }
 
-    fn batch(key: Option<&'static str>, timestamp_ms: i64, compression: Compression) -> Payload {
+    fn batch(key: Option<&'static str>, timestamp_ms: i64, compression: Compression) -> Bytes {
         let mut builder = BatchBuilder::new(compression);
         builder.push(&Record {
             timestamp_ms,
@@ -185,18 +183,18 @@ mod tests {
             value: Some(Bytes::from("v")),
             headers: Vec::new(),
         });
-        builder.build().into()
+        builder.build()
     }
 
-    fn refused(intake: &Intake, batch: Payload) -> ErrorCode {
-        intake.take(0, batch).unwrap_err().code
+    fn refused(intake: &Intake, batch: Bytes) -> ErrorCode {
+        intake.take(0, batch).unwrap_err().code()
     }
 
     #[test]
     fn an_ordinary_topic_stores_the_bytes_as_they_came() {
         let sent = batch(None, 5, Compression::Zstd);
         let (stored, _) = intake(&[]).take(0, sent.clone()).unwrap();
-        assert_eq!(stored.to_bytes(), sent.0);
+        assert_eq!(stored.to_bytes(), sent);
     }
 
     #[test]
@@ -232,11 +230,9 @@ mod tests {
                 headers: Vec::new(),
             });
         }
-        let failure = compacted.take(0, builder.build().into()).unwrap_err();
-        let Some(FailureDetail::Records { places, .. }) = failure.detail.as_deref() else {
-            panic!("{failure}");
-        };
-        assert_eq!(*places, RecordPlaces::new([1, 3]));
+        let failure = compacted.take(0, builder.build()).unwrap_err();
+        let (fault, indexes) = (RecordFault::MissingKey, vec![1, 3]);
+        assert_eq!(failure, invalid(0, BatchFault::Records { fault, indexes }));
     }
 
     #[test]
@@ -259,8 +255,8 @@ mod tests {
     #[test]
     fn producers_may_not_claim_append_time() {
         let sent = batch(None, 5, Compression::None);
-        let claimed = StampedBatch::split(sent.0).unwrap().with_append_time(7);
-        let claimed = claimed.to_bytes().into();
+        let claimed = StampedBatch::split(sent).unwrap().with_append_time(7);
+        let claimed = claimed.to_bytes();
         assert_eq!(refused(&intake(&[]), claimed), ErrorCode::InvalidTimestamp);
     }
 
@@ -285,9 +281,9 @@ mod tests {
 
     #[test]
     fn a_batch_that_misstates_its_largest_timestamp_is_stored_with_the_right_one() {
-        let sent = StampedBatch::split(batch(None, 5, Compression::Gzip).0).unwrap();
+        let sent = StampedBatch::split(batch(None, 5, Compression::Gzip)).unwrap();
         for claimed in [-1, 4, i64::MAX] {
-            let claimed = sent.with_max_timestamp(claimed).to_bytes().into();
+            let claimed = sent.with_max_timestamp(claimed).to_bytes();
             let (stored, _) = intake(&[]).take(0, claimed).unwrap();
             assert!(stored.crc_is_valid());
             assert_eq!(stored.to_bytes(), sent.to_bytes());
@@ -303,7 +299,7 @@ mod tests {
             value: Some(Bytes::from(vec![0; 2 << 20])),
             headers: Vec::new(),
         });
-        let sent: Payload = builder.build().into();
+        let sent = builder.build();
         assert!(intake(&[]).take(0, sent.clone()).is_ok());
         let plain = intake(&[("compression.type", "uncompressed")]);
         assert_eq!(refused(&plain, sent), ErrorCode::BatchTooLarge);
@@ -312,7 +308,7 @@ mod tests {
     #[test]
     fn a_compressed_record_that_gets_too_large_is_refused_and_a_plain_one_is_not() {
         let bounded = intake(&[("max.decompressed.message.bytes", "5000")]);
-        let of = |length, compression| -> Payload {
+        let of = |length, compression| -> Bytes {
             let mut builder = BatchBuilder::new(compression);
             for length in [1, length] {
                 builder.push(&Record {
@@ -322,10 +318,10 @@ mod tests {
                     headers: Vec::new(),
                 });
             }
-            builder.build().into()
+            builder.build()
         };
         let refused = bounded.take(0, of(5000, Compression::Zstd)).unwrap_err();
-        assert_eq!(refused.code, ErrorCode::InvalidRecord);
+        assert_eq!(refused.code(), ErrorCode::InvalidRecord);
         assert!(refused.to_string().contains("record 1"), "{refused}");
         assert!(bounded.take(0, of(4900, Compression::Zstd)).is_ok());
         assert!(bounded.take(0, of(5000, Compression::None)).is_ok());
@@ -340,6 +336,6 @@ mod tests {
         assert_eq!(stored.header().compression().unwrap(), Compression::Zstd);
         let same = batch(Some("k"), 5, Compression::Zstd);
         let (stored, _) = zstd.take(0, same.clone()).unwrap();
-        assert_eq!(stored.to_bytes(), same.0);
+        assert_eq!(stored.to_bytes(), same);
     }
 }

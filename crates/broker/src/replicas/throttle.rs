@@ -4,10 +4,10 @@
 
 use floe_metadata::{Command, MoveRate, State};
 use floe_model::NodeId;
-use floe_rpc::Failure;
 
 use crate::Broker;
 use crate::core::METADATA_TIMEOUT;
+use crate::error::Error;
 
 impl Broker {
     /// What was said of a node, or with `None` of all that have no rates of their own.
@@ -24,7 +24,7 @@ impl Broker {
         &self,
         node: Option<NodeId>,
         edit: impl FnOnce(&mut MoveRate) + Send,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
         let before = said_of(&state, node);

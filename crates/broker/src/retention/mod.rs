@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::LayoutCursor;
-use floe_rpc::Failure;
 
 use self::age::JumpWatch;
 use self::contents::{Contents, RetentionBounds};
 use crate::core::Core;
+use crate::error::Error;
 use crate::groups::expiry;
 use crate::partition::{Control, Partition};
 
@@ -76,7 +76,7 @@ async fn enforce(core: &Core, partition: &Partition, moment: Moment) -> Option<i
 }
 
 /// Moves the log start behind what the topic's settings no longer keep, if this is the leader.
-async fn trim(partition: &Partition, keep: &RetentionBounds) -> Result<(), Failure> {
+async fn trim(partition: &Partition, keep: &RetentionBounds) -> Result<(), Error> {
     if partition.serving_epoch().is_err() {
         return Ok(());
     }

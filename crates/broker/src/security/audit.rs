@@ -8,11 +8,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use floe_access::{Asker, Protocol};
-use floe_model::ErrorCode;
-use floe_rpc::Failure;
 
 use crate::Broker;
 use crate::core::{AuditLine, Core, Origin, Rejection};
+use crate::error::Error;
 
 /// Reports how many lines the rate limits suppressed. Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -84,16 +83,16 @@ impl AuditedChange {
     ///
     /// # Errors
     /// The error of `result`.
-    pub fn record<T>(self, result: Result<T, Failure>) -> Result<T, Failure> {
+    pub fn record<T>(self, result: Result<T, Error>) -> Result<T, Error> {
         self.record_ref(&result);
         result
     }
 
     /// Logs the result. After a retriable error the change may still take effect.
-    pub fn record_ref<T, E: Clone + Into<Failure>>(self, result: &Result<T, E>) {
+    pub fn record_ref<T, E: Clone + Into<Error>>(self, result: &Result<T, E>) {
         match result.as_ref().map_err(|error| error.clone().into()) {
             Ok(_) => self.succeeded(),
-            Err(failure) if failure.code.is_retriable() || failure.code == ErrorCode::Timeout => {
+            Err(failure) if failure.is_retriable() => {
                 self.left_unknown(failure);
             }
             Err(failure) => self.failed(failure),

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{Access, Asker, Need, Operation, Phase, Resource};
-use floe_model::ErrorCode;
-use floe_rpc::Failure;
 
 use crate::Broker;
 use crate::core::LetThroughRequest;
+use crate::error::Error;
 
 /// How long a refusal waits for the controller.
 pub(crate) const CONFIRM_LIMIT: Duration = Duration::from_millis(2_500);
@@ -31,12 +30,12 @@ pub struct Denial {
     pub is_certain: bool,
 }
 
-impl From<Denial> for Failure {
+impl From<Denial> for Error {
     fn from(denial: Denial) -> Self {
         if !denial.is_certain {
-            return ErrorCode::NotController.into();
+            return Error::NotController(None);
         }
-        Self::denied(denial)
+        Self::Denied(denial.to_string())
     }
 }
 
@@ -85,7 +84,7 @@ impl Broker {
     ///
     /// # Errors
     /// The controller does not answer.
-    pub async fn newest_access(&self) -> Result<Arc<Access>, Failure> {
+    pub async fn newest_access(&self) -> Result<Arc<Access>, Error> {
         let state = self.core.confirmer.confirm(CONFIRM_LIMIT).await?;
         Ok(Arc::clone(state.access()))
     }

@@ -11,10 +11,10 @@ use floe_access::{
     Resource, Rule, UserName,
 };
 use floe_metadata::Command;
-use floe_model::{ErrorCode, Level};
-use floe_rpc::Failure;
+use floe_model::Level;
 
 use crate::core::METADATA_TIMEOUT;
+use crate::error::Error;
 use crate::security::authorization::CONFIRM_LIMIT;
 use crate::security::enforcement::refused;
 use crate::{AuditedChange, Broker, SESSION_ENDED};
@@ -33,7 +33,7 @@ impl Broker {
         &self,
         asker: &Asker,
         mut edits: Vec<AccessEdit>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         self.check_serving()?;
         self.await_level(Level::ACCESS).await;
         let confirmed = self.confirmed_for(asker, &edits).await;
@@ -68,11 +68,11 @@ impl Broker {
         &self,
         asker: &Asker,
         edits: &[AccessEdit],
-    ) -> Result<Arc<Access>, Failure> {
+    ) -> Result<Arc<Access>, Error> {
         let local = self.access();
         if !edits.is_empty() && edits.iter().all(|edit| local.may_edit(asker, edit)) {
             let view = self.core.controller.confirm(CONFIRM_LIMIT).await;
-            let view = view.map_err(|_| ErrorCode::NotController)?;
+            let view = view.map_err(|_| Error::NotController(None))?;
             return Ok(Arc::clone(view.state.access()));
         }
         self.newest_access().await
@@ -85,7 +85,7 @@ impl Broker {
         access: &Access,
         asker: &Asker,
         edits: &[AccessEdit],
-    ) -> Result<Option<(UserName, Credential)>, Failure> {
+    ) -> Result<Option<(UserName, Credential)>, Error> {
         let has_ended = asker.has_session_ended();
         let is_denied = |edit: &&AccessEdit| has_ended || !access.may_edit(asker, edit);
         let Some(denied) = edits.iter().find(is_denied) else {
@@ -98,14 +98,14 @@ impl Broker {
         };
         let (action, resource) = action_and_resource(access, denied);
         self.audit_denial(asker, action, &resource, &reason);
-        Err(Failure::denied(reason))
+        Err(Error::Denied(reason))
     }
 
     async fn propose_edits(
         &self,
         edits: Vec<AccessEdit>,
         own_password: Option<(UserName, Credential)>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         for edit in &edits {
             if let AccessEdit::AddRule(rule) = edit {
                 let checked = rule.check_wildcard();

@@ -10,13 +10,11 @@ use std::time::Duration;
 
 use floe_access::{AccessEdit, Asker, Phase, UserName};
 use floe_env::Port;
-use floe_model::{ErrorCode, Level, NodeId};
-use floe_rpc::{
-    AccessQuestion, AccessReport, Excerpt, Failure, FailureDetail, LetThroughInfo, PeerGuard,
-    QuotaInfo, UserInfo,
-};
+use floe_model::{Level, NodeId};
+use floe_rpc::{AccessQuestion, AccessReport, LetThroughInfo, PeerGuard, QuotaInfo, UserInfo};
 
 use crate::core::Core;
+use crate::error::Error;
 use crate::{Broker, NodeFailure};
 
 /// How long a node without a controller waits before it trusts its own metadata, if that metadata has no users.
@@ -124,7 +122,7 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping.
-    pub async fn describe_access(&self, question: AccessQuestion) -> Result<AccessReport, Failure> {
+    pub async fn describe_access(&self, question: AccessQuestion) -> Result<AccessReport, Error> {
         self.access_report(question, None).await
     }
 
@@ -132,7 +130,7 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping.
-    pub async fn describe_user(&self, name: &UserName) -> Result<AccessReport, Failure> {
+    pub async fn describe_user(&self, name: &UserName) -> Result<AccessReport, Error> {
         self.access_report(AccessQuestion::default(), Some(name))
             .await
     }
@@ -141,7 +139,7 @@ impl Broker {
         &self,
         question: AccessQuestion,
         only: Option<&UserName>,
-    ) -> Result<AccessReport, Failure> {
+    ) -> Result<AccessReport, Error> {
         self.check_serving()?;
         // An answer that is behind is better than none.
         let access = self.newest_access().await.unwrap_or_else(|_| self.access());
@@ -193,7 +191,7 @@ impl Broker {
         &self,
         asker: &Asker,
         edits: Vec<AccessEdit>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         if edits.contains(&AccessEdit::SetClosed { is_closed: true }) {
             if asker.user.is_none() {
                 let reason = "who closes a cluster logs in as a superuser, or would be locked out";
@@ -206,9 +204,8 @@ impl Broker {
     }
 }
 
-pub(crate) fn refused(reason: impl Into<String>) -> Failure {
-    let detail = FailureDetail::Reason(Excerpt::new(reason));
-    Failure::new(ErrorCode::InvalidRequest, detail)
+pub(crate) fn refused(reason: impl Into<String>) -> Error {
+    Error::invalid_request(reason)
 }
 
 impl Core {

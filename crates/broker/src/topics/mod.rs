@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_metadata::{Command, MetadataEffect, NewTopic, State, Topic, places_alive};
-use floe_model::{ErrorCode, Level, NodeId, RaftGroupId, RequestId, TopicId, TopicName};
+use floe_model::{Level, NodeId, RaftGroupId, RequestId, TopicId, TopicName};
 use floe_rpc::{
-    AlterTopic, ClusterReply, ClusterRequest, CreateTopic, ElectLeaders, Failure, PartitionInfo,
-    TopicInfo, Topics, TopicsRequest, WaitTarget,
+    AlterTopic, ClusterReply, ClusterRequest, CreateTopic, ElectLeaders, PartitionInfo, TopicInfo,
+    Topics, TopicsRequest, WaitTarget,
 };
 
 use crate::Broker;
 use crate::cluster::lookup::has_been_led;
 use crate::core::METADATA_TIMEOUT;
-use crate::error::timed_out;
+use crate::error::{Error, timed_out};
 use crate::topics::reserved_names::{is_reserved, refuse_reserved};
 
 /// Longest wait that a request may ask for.
@@ -30,7 +30,7 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping, or a missing topic could not be made.
-    pub async fn topics(&self, request: TopicsRequest) -> Result<Topics, Failure> {
+    pub async fn topics(&self, request: TopicsRequest) -> Result<Topics, Error> {
         self.check_serving()?;
         if let Some(names) = &request.names {
             let creates = self.core.config.auto_create_topics.unwrap_or(false);
@@ -60,7 +60,7 @@ impl Broker {
     ///
     /// # Errors
     /// The node is stopping, or the topic could not be made.
-    pub async fn create_for_kafka(&self, name: &TopicName) -> Result<(), Failure> {
+    pub async fn create_for_kafka(&self, name: &TopicName) -> Result<(), Error> {
         self.check_serving()?;
         let creates = self.core.config.creates_topics_for_kafka();
         self.find_missing(std::slice::from_ref(name), creates).await
@@ -70,7 +70,7 @@ impl Broker {
     ///
     /// # Errors
     /// It exists, its layout or settings are refused, or time is up; then it may appear yet.
-    pub async fn create_topic(&self, request: CreateTopic) -> Result<TopicInfo, Failure> {
+    pub async fn create_topic(&self, request: CreateTopic) -> Result<TopicInfo, Error> {
         self.check_serving()?;
         refuse_reserved(&request.name)?;
         let limit = Duration::from_millis(request.timeout_ms.into()).min(TIMEOUT_MAX);
@@ -79,7 +79,7 @@ impl Broker {
             .unwrap_or_else(|_| Err(timed_out(WaitTarget::Leaders, limit)))
     }
 
-    async fn create(&self, request: CreateTopic, limit: Duration) -> Result<TopicInfo, Failure> {
+    async fn create(&self, request: CreateTopic, limit: Duration) -> Result<TopicInfo, Error> {
         let chosen = request.topic_id;
         let topic_id = chosen.unwrap_or_else(|| TopicId(self.core.env.rng.bytes16()));
         let name = request.name.clone();
@@ -98,7 +98,7 @@ impl Broker {
         let proposed = controller.propose_request(request_id, &command, limit);
         let topic_id = match proposed.await {
             Ok(MetadataEffect::TopicCreated { topic_id, .. }) => topic_id,
-            Ok(_) => return Err(ErrorCode::Internal.into()),
+            Ok(_) => return Err(Error::Internal),
             Err(rejected) => {
                 tracing::info!(topic = %name, reason = %rejected, "topic not created");
                 return Err(rejected.into());
@@ -166,7 +166,7 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such topic, the change is refused, or time is up.
-    pub async fn alter_topic(&self, request: AlterTopic) -> Result<TopicInfo, Failure> {
+    pub async fn alter_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
         self.check_serving()?;
         let topic_id = self.current_topic(&request.name).await?;
         let command = self.topic_alteration(topic_id, request.configs, request.partitions);
@@ -182,7 +182,7 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such topic, or the controller did not answer.
-    pub async fn delete_topic(&self, topic: TopicName) -> Result<TopicId, Failure> {
+    pub async fn delete_topic(&self, topic: TopicName) -> Result<TopicId, Error> {
         self.check_serving()?;
         let topic_id = self.current_topic(&topic).await?;
         self.delete_topic_with_id(topic_id).await?;
@@ -193,14 +193,14 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such topic or partition.
-    pub async fn elect_leaders(&self, request: ElectLeaders) -> Result<u32, Failure> {
+    pub async fn elect_leaders(&self, request: ElectLeaders) -> Result<u32, Error> {
         self.check_serving()?;
         let state = self.core.metadata.state();
         let topics: Vec<&Topic> = match &request.topic {
             Some(name) => vec![
                 state
                     .topic_named(name)
-                    .ok_or(ErrorCode::UnknownTopicOrPartition)?,
+                    .ok_or(Error::UnknownTopicOrPartition)?,
             ],
             None => state.topics().collect(),
         };
@@ -270,7 +270,7 @@ impl Broker {
     }
 
     /// Confirms with the controller that topics unknown here do not exist, and creates them if `create` is set.
-    async fn find_missing(&self, names: &[TopicName], create: bool) -> Result<(), Failure> {
+    async fn find_missing(&self, names: &[TopicName], create: bool) -> Result<(), Error> {
         let state = self.core.metadata.state();
         if names.iter().all(|name| state.topic_named(name).is_some()) {
             return Ok(());
@@ -298,7 +298,7 @@ impl Broker {
     }
 
     /// Waits until every partition of the topic has a leader. The caller bounds the time.
-    async fn when_led(&self, topic_id: TopicId) -> Result<TopicInfo, Failure> {
+    async fn when_led(&self, topic_id: TopicId) -> Result<TopicInfo, Error> {
         let led = |topic: &Topic| topic.partitions.iter().all(|one| has_been_led(one));
         let view = self
             .core
@@ -308,7 +308,7 @@ impl Broker {
         // Deleted meanwhile.
         let topic = state
             .topic(&topic_id)
-            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            .ok_or(Error::UnknownTopicOrPartition)?;
         Ok(self.topic_info(&state, topic))
     }
 

@@ -11,10 +11,10 @@ use std::time::Duration;
 use floe_metadata::{
     Command, ConfigEdit, MetadataEffect, NewTopic, Refusal, State, TopicConfig, apply,
 };
-use floe_model::{ErrorCode, NodeId, TopicId, TopicName};
-use floe_rpc::Failure;
+use floe_model::{NodeId, TopicId, TopicName};
 
 use crate::core::METADATA_TIMEOUT;
+use crate::error::Error;
 use crate::metadata::ProposalError;
 use crate::topics::reserved_names::refuse_reserved;
 use crate::{Broker, NodeConfig};
@@ -83,7 +83,7 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such topic.
-    pub async fn newest_topic_config(&self, name: &TopicName) -> Result<TopicConfig, Failure> {
+    pub async fn newest_topic_config(&self, name: &TopicName) -> Result<TopicConfig, Error> {
         self.check_serving()?;
         let confirmed = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await;
         let state = match confirmed {
@@ -93,7 +93,7 @@ impl Broker {
         };
         let topic = state
             .topic_named(name)
-            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            .ok_or(Error::UnknownTopicOrPartition)?;
         Ok(topic.config.clone())
     }
 
@@ -102,11 +102,7 @@ impl Broker {
     ///
     /// # Errors
     /// It exists, its layout or settings are refused, or the controller did not answer.
-    pub async fn make_topic(
-        &self,
-        plan: TopicPlan,
-        intent: Intent,
-    ) -> Result<PlannedTopic, Failure> {
+    pub async fn make_topic(&self, plan: TopicPlan, intent: Intent) -> Result<PlannedTopic, Error> {
         self.check_serving()?;
         refuse_reserved(&plan.name)?;
         let ours = TopicId(self.core.env.rng.bytes16());
@@ -144,7 +140,7 @@ impl Broker {
         count: u32,
         nodes: Option<Vec<Vec<NodeId>>>,
         intent: Intent,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         self.check_serving()?;
         let topic_id = self.current_topic(name).await?;
         let command = match nodes {
@@ -170,7 +166,7 @@ impl Broker {
         replace: bool,
         edits: BTreeMap<String, ConfigEdit>,
         intent: Intent,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         self.check_serving()?;
         let topic_id = self.current_topic(name).await?;
         let command = Command::EditTopicConfig {
@@ -186,7 +182,7 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such topic, or the controller did not answer.
-    pub async fn delete_topic_with_id(&self, topic_id: TopicId) -> Result<TopicName, Failure> {
+    pub async fn delete_topic_with_id(&self, topic_id: TopicId) -> Result<TopicName, Error> {
         self.check_serving()?;
         let mut state = self.core.metadata.state();
         if state.topic(&topic_id).is_none() {
@@ -194,7 +190,7 @@ impl Broker {
         }
         let topic = state
             .topic(&topic_id)
-            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            .ok_or(Error::UnknownTopicOrPartition)?;
         let name = topic.name.clone();
         let at_ms = self.core.clock.wall_ms();
         let command = Command::DeleteTopic { topic_id, at_ms };
@@ -211,14 +207,14 @@ impl Broker {
     }
 
     /// The id of a topic; that there is none is believed only when the controller confirms it.
-    pub async fn known_topic(&self, name: &TopicName) -> Result<TopicId, Failure> {
+    pub async fn known_topic(&self, name: &TopicName) -> Result<TopicId, Error> {
         if let Some(topic_id) = self.topic_id_named(name) {
             return Ok(topic_id);
         }
         let state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
         let topic = state
             .topic_named(name)
-            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            .ok_or(Error::UnknownTopicOrPartition)?;
         Ok(topic.topic_id)
     }
 
@@ -227,25 +223,25 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such topic, or the controller did not answer.
-    pub async fn known_topic_name(&self, topic_id: &TopicId) -> Result<TopicName, Failure> {
+    pub async fn known_topic_name(&self, topic_id: &TopicId) -> Result<TopicName, Error> {
         let state = self.core.metadata.state();
         if let Some(topic) = state.topic(topic_id) {
             return Ok(topic.name.clone());
         }
         let state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
         let topic = state.topic(topic_id);
-        let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let topic = topic.ok_or(Error::UnknownTopicOrPartition)?;
         Ok(topic.name.clone())
     }
 
     /// The id of the topic that has this name in confirmed metadata, for callers about to change it. A node
     /// that was away may know only a deleted topic of the same name, and would change or delete the wrong
     /// one.
-    pub(crate) async fn current_topic(&self, name: &TopicName) -> Result<TopicId, Failure> {
+    pub(crate) async fn current_topic(&self, name: &TopicName) -> Result<TopicId, Error> {
         let state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
         let topic = state
             .topic_named(name)
-            .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            .ok_or(Error::UnknownTopicOrPartition)?;
         Ok(topic.topic_id)
     }
 
@@ -290,11 +286,11 @@ impl Broker {
     }
 }
 
-fn planned(state: &State, topic_id: &TopicId) -> Result<PlannedTopic, Failure> {
+fn planned(state: &State, topic_id: &TopicId) -> Result<PlannedTopic, Error> {
     let topic = state
         .topic(topic_id)
         // Deleted meanwhile.
-        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        .ok_or(Error::UnknownTopicOrPartition)?;
     Ok(PlannedTopic {
         topic_id: topic.topic_id,
         partitions: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),

@@ -1,12 +1,12 @@
 //! Changes how many replicas a topic has.
 
 use floe_metadata::{Command, Refusal, replication};
-use floe_model::{ErrorCode, TopicIdPartition};
-use floe_rpc::{Failure, SetReplication};
+use floe_model::TopicIdPartition;
+use floe_rpc::SetReplication;
 
 use crate::Broker;
 use crate::core::METADATA_TIMEOUT;
-use crate::error::metadata_refusal;
+use crate::error::Error;
 
 impl Broker {
     /// Gives every partition of a topic so many replicas. Answers how many partitions change; their leaders
@@ -14,17 +14,17 @@ impl Broker {
     ///
     /// # Errors
     /// There is no such topic, there are too few nodes, or its settings promise more.
-    pub async fn set_replication(&self, request: SetReplication) -> Result<u32, Failure> {
+    pub async fn set_replication(&self, request: SetReplication) -> Result<u32, Error> {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
         let topic = state.topic_named(&request.topic);
-        let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        let topic = topic.ok_or(Error::UnknownTopicOrPartition)?;
         let alive = state
             .nodes()
             .filter(|node| core.is_alive(node.registration.node_id));
         let max = alive.count() as u32;
         let given = request.replication;
-        let refused = || metadata_refusal(&Refusal::InvalidReplication { given, max });
+        let refused = || Error::from(Refusal::InvalidReplication { given, max });
         let count = usize::try_from(given).map_err(|_| refused())?;
         let placed = replication::resized(&state, topic, count, |node| core.is_alive(node));
         let placed = placed.filter(|_| count > 0).ok_or_else(refused)?;

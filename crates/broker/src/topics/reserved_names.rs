@@ -1,8 +1,9 @@
 //! Names that no topic gets. A Kafka broker keeps groups, transactions and metadata in topics of
 //! these names, and clients take what they find there for that; here it is kept elsewhere.
 
-use floe_model::{ErrorCode, TopicName};
-use floe_rpc::{Excerpt, Failure, FailureDetail};
+use floe_model::TopicName;
+
+use crate::error::Error;
 
 const NAMES: [&str; 4] = [
     "__cluster_metadata",
@@ -16,12 +17,11 @@ pub(crate) fn is_reserved(name: &TopicName) -> bool {
 }
 
 /// Refuses to make a topic of a reserved name.
-pub(crate) fn refuse_reserved(name: &TopicName) -> Result<(), Failure> {
+pub(crate) fn refuse_reserved(name: &TopicName) -> Result<(), Error> {
     if !is_reserved(name) {
         return Ok(());
     }
     let text =
         "the name is reserved for a Kafka broker's own state, which is not kept in topics here";
-    let detail = FailureDetail::Reason(Excerpt::new(text));
-    Err(Failure::new(ErrorCode::InvalidName, detail))
+    Err(Error::InvalidTopicName(text))
 }

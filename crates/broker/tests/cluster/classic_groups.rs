@@ -2,16 +2,16 @@
 //! is stale does not pass, and kinds of groups do not mix while there are members.
 
 use floe_broker::Broker;
-use floe_broker::api::{Claim, Claimant, GroupFailure, GroupState, Refusal};
+use floe_broker::api::{Claim, Claimant, Error, GroupState, Refusal};
 use floe_model::{ErrorCode, Generation, LeaderEpoch, MembershipKind, Offset};
 use floe_rpc::{Assignor, JoinGroup};
 
 use crate::harness::{Cluster, create_topic, eventually, topic_name};
 use crate::members::{claim, commit, group, join, joined, leave, somewhere, stored, synced};
 
-fn refused(outcome: Result<(), GroupFailure>) -> Refusal {
+fn refused(outcome: Result<(), Error>) -> Refusal {
     match outcome {
-        Err(GroupFailure::Refused(why)) => why,
+        Err(Error::Group(why)) => why,
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -164,7 +164,7 @@ async fn kinds_of_groups_do_not_mix_until_the_group_is_empty_and_share_its_offse
         assignor: Assignor::default(),
     };
     let clash = broker.join_group(native.clone()).await.unwrap_err();
-    assert_eq!(clash.code, ErrorCode::InvalidRequest);
+    assert_eq!(clash.code(), ErrorCode::InvalidRequest);
     let snapshot = broker.group_description(group()).await.unwrap();
     assert_eq!(
         (snapshot.kind, snapshot.state),
@@ -189,9 +189,6 @@ async fn kinds_of_groups_do_not_mix_until_the_group_is_empty_and_share_its_offse
     let classic = broker
         .join_classic_group(group(), join(None, "b", None))
         .await;
-    assert_eq!(
-        classic,
-        Err(GroupFailure::Refused(Refusal::InconsistentProtocol))
-    );
+    assert_eq!(classic, Err(Error::Group(Refusal::InconsistentProtocol)));
     cluster.stop().await;
 }

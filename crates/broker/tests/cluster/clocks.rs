@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use floe_broker::api::Claimant;
+use floe_broker::api::{Claimant, Produce, ProducePart, ProduceReceipt};
 use floe_broker::{Broker, PartitionStatus};
 use floe_model::{Acks, NodeId, Offset};
-use floe_rpc::{PartitionKey, Produce, ProducePart, ProduceReceipt};
+use floe_rpc::PartitionKey;
 
-use crate::harness::{Cluster, batch_of, eventually, key_of, topic_name};
+use crate::harness::{Cluster, batch_of, eventually, key_of, send_produce, topic_name};
 use crate::members::{commit, stored};
 use crate::retention::{create, fill_of, lead, now_ms, often};
 
@@ -22,13 +22,13 @@ fn replica(broker: &Broker, topic: &str) -> PartitionStatus {
 }
 
 async fn produce(broker: &Broker, key: PartitionKey, timestamp_ms: i64) -> Option<ProduceReceipt> {
-    let batches = vec![batch_of(timestamp_ms, &["value"], None).into()];
+    let batches = vec![batch_of(timestamp_ms, &["value"], None)];
     let request = Produce {
         acks: Acks::Quorum,
         timeout_ms: 5_000,
         parts: vec![ProducePart { key, batches }],
     };
-    let mut replies = broker.produce(request).await.ok()?;
+    let mut replies = send_produce(broker, request).await.ok()?;
     replies.remove(0).outcome.ok()
 }
 

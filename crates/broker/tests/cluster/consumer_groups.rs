@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use floe_broker::Broker;
 use floe_broker::api::consumer::{Heartbeat, HeartbeatReply};
-use floe_broker::api::{Claimant, GroupFailure, GroupState, JoinOutcome, Refusal};
+use floe_broker::api::{Claimant, Error, GroupState, JoinOutcome, Refusal};
 use floe_model::{ErrorCode, Generation, GroupName, MembershipKind, Offset, TopicIdPartition};
 use floe_rpc::Assignor;
 
@@ -33,7 +33,7 @@ pub(crate) fn beat(id: &str, member_epoch: i32, owned: Partitions) -> Heartbeat 
     }
 }
 
-async fn beaten(cluster: &Cluster, beat: Heartbeat) -> Result<HeartbeatReply, GroupFailure> {
+async fn beaten(cluster: &Cluster, beat: Heartbeat) -> Result<HeartbeatReply, Error> {
     beaten_in(cluster, &group(), beat).await
 }
 
@@ -42,7 +42,7 @@ pub(crate) async fn beaten_in(
     cluster: &Cluster,
     group: &GroupName,
     beat: Heartbeat,
-) -> Result<HeartbeatReply, GroupFailure> {
+) -> Result<HeartbeatReply, Error> {
     let ask = |broker: Broker| {
         let (group, beat) = (group.clone(), beat.clone());
         async move { broker.consumer_heartbeat(group, beat).await }
@@ -77,9 +77,9 @@ pub(crate) fn as_member(id: &str, epoch: i32) -> Claimant {
     Claimant::Member(claim(id, Generation(epoch)))
 }
 
-fn refused<T: std::fmt::Debug>(outcome: Result<T, GroupFailure>) -> Refusal {
+fn refused<T: std::fmt::Debug>(outcome: Result<T, Error>) -> Refusal {
     match outcome {
-        Err(GroupFailure::Refused(why)) => why,
+        Err(Error::Group(why)) => why,
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -109,7 +109,7 @@ async fn epochs_and_partitions_outlive_the_coordinator_and_zombies_cannot_commit
     let outcome = commit(&cluster, &topic, as_member("z", epoch), 1).await;
     assert_eq!(refused(outcome), Refusal::UnknownMember);
     let outsider = commit(&cluster, &topic, Claimant::Standalone, 1).await;
-    assert_eq!(outsider, Err(GroupFailure::Refused(Refusal::UnknownMember)));
+    assert_eq!(outsider, Err(Error::Group(Refusal::UnknownMember)));
     commit(&cluster, &topic, as_member("b", epoch), 6)
         .await
         .unwrap();
@@ -161,7 +161,7 @@ async fn a_silent_member_is_out_and_its_partitions_go_to_the_others() {
     cluster.stop().await;
 }
 
-async fn classic_joined(cluster: &Cluster, id: &str) -> Result<JoinOutcome, GroupFailure> {
+async fn classic_joined(cluster: &Cluster, id: &str) -> Result<JoinOutcome, Error> {
     let ask = |broker: Broker| async move {
         let join = join(None, id, None);
         broker.join_classic_group(group(), join).await
@@ -191,7 +191,7 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
         .await
         .unwrap();
     let clash = classic_joined(&cluster, "c").await;
-    let inconsistent = GroupFailure::Refused(Refusal::InconsistentProtocol);
+    let inconsistent = Error::Group(Refusal::InconsistentProtocol);
     assert_eq!(clash, Err(inconsistent));
     let described = broker.group_description(group()).await.unwrap();
     assert_eq!(
@@ -203,7 +203,7 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
     assert_eq!(native.members[0].topics, [topic_name("orders")]);
     assert_eq!(native.members[0].partitions.len(), 1);
     let delete = broker.delete_group(group()).await.unwrap_err();
-    assert_eq!(delete.code, ErrorCode::GroupNotEmpty);
+    assert_eq!(delete.code(), ErrorCode::GroupNotEmpty);
 
     let left = beaten(&cluster, beat("a", -1, Partitions::new()))
         .await

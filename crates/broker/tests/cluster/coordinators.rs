@@ -87,7 +87,7 @@ async fn a_new_coordinator_answers_with_nothing_older_than_the_last_commit() {
         loop {
             match broker.stored_offsets(&group()).await {
                 Ok(stored) => return stored,
-                Err(failure) => assert!(failure.code.is_retriable(), "{failure}"),
+                Err(failure) => assert!(failure.is_retriable(), "{failure}"),
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

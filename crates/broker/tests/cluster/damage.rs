@@ -4,10 +4,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use floe_broker::api::Error;
 use floe_broker::{Broker, NodeConfig, NotReadyReason};
 use floe_model::{ErrorCode, LogIndex, NodeId, Offset, RaftGroupId, ReplicaId};
 use floe_raft::RaftGroup;
-use floe_rpc::{Failure, PartitionKey, Severity};
+use floe_rpc::{PartitionKey, Severity};
 
 use crate::findings::finding;
 use crate::harness::{Cluster, PATIENCE, batch, create_topic, eventually, fetch, key_of, read_all};
@@ -30,7 +31,7 @@ async fn a_leader_that_cannot_read_its_disk_lets_another_lead() {
     rot(&cluster.segments(leader, PARTITION)[0], 100 << 10);
     // Entries leave the memory of the leader as others come.
     let refused = eventually_refused(&broker, key).await;
-    assert_eq!(refused.code, ErrorCode::NotLeader);
+    assert_eq!(refused.code(), ErrorCode::NotLeader);
     // It refuses at once and leads no more a moment later.
     eventually("another to lead", || async {
         cluster.leader(key).await.0 != leader
@@ -205,7 +206,7 @@ fn rot(path: &Path, position: u64) {
 }
 
 /// Reads the first record until that fails, as it must once the memory does not hold it.
-async fn eventually_refused(broker: &Broker, key: PartitionKey) -> Failure {
+async fn eventually_refused(broker: &Broker, key: PartitionKey) -> Error {
     let refused = async {
         loop {
             if let Err(failure) = fetch(broker, key, Offset(0), 0).await {

@@ -7,11 +7,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use floe_broker::Broker;
+use floe_broker::api::Error;
 use floe_model::{ErrorCode, GroupName, NodeId, Offset};
 use floe_rpc::{
-    AssignedPartition, Assignor, CommitOffsets, CommittedOffset, Failure, FetchOffsets,
-    GroupHeartbeat, GroupHeartbeatReply, GroupPhase, JoinGroup, LeaveGroup, Ownership,
-    PartitionKey, TopicInfo,
+    AssignedPartition, Assignor, CommitOffsets, CommittedOffset, FetchOffsets, GroupHeartbeat,
+    GroupHeartbeatReply, GroupPhase, JoinGroup, LeaveGroup, Ownership, PartitionKey, TopicInfo,
 };
 
 use crate::harness::{
@@ -58,7 +58,7 @@ impl Member {
     }
 
     /// One heartbeat: holds exactly what the last answer named.
-    async fn beat(&mut self, cluster: &Cluster) -> Result<(), Failure> {
+    async fn beat(&mut self, cluster: &Cluster) -> Result<(), Error> {
         let held = self.assigned().iter().map(|one| one.key).collect();
         let generation = self
             .last
@@ -116,15 +116,15 @@ impl Member {
 pub(crate) async fn somewhere<T, F>(
     cluster: &Cluster,
     ask: impl Fn(Broker) -> F,
-) -> Result<T, Failure>
+) -> Result<T, Error>
 where
-    F: Future<Output = Result<T, Failure>>,
+    F: Future<Output = Result<T, Error>>,
 {
     let patience = async {
         loop {
             for broker in cluster.brokers() {
                 match ask(broker).await {
-                    Err(failure) if failure.code.is_retriable() => {}
+                    Err(failure) if failure.is_retriable() => {}
                     answer => return answer,
                 }
             }
@@ -134,7 +134,7 @@ where
     tokio::time::timeout(PATIENCE, patience).await.unwrap()
 }
 
-pub(crate) async fn commit(cluster: &Cluster, request: CommitOffsets) -> Result<(), Failure> {
+pub(crate) async fn commit(cluster: &Cluster, request: CommitOffsets) -> Result<(), Error> {
     let ask = |broker: Broker| {
         let request = request.clone();
         async move { broker.commit_offsets(request).await }
@@ -246,7 +246,7 @@ async fn a_member_paused_past_its_session_can_neither_commit_nor_read() {
     let (_, leader) = cluster.leader(key).await;
     let mut read = fetch_request(key, Offset(0), 0);
     read.parts[0].owner = Some(zombie.owner(key));
-    let replies = leader.fetch(read.clone()).await.unwrap();
+    let replies = leader.fetch(read.clone().into()).await.unwrap();
     assert_eq!(
         replies[0].outcome.as_ref().unwrap().len(),
         1,
@@ -267,10 +267,10 @@ async fn a_member_paused_past_its_session_can_neither_commit_nor_read() {
     );
     assert_eq!(code(zombie.beat(&cluster).await), ErrorCode::UnknownMember);
     let (_, leader) = cluster.leader(key).await;
-    let replies = leader.fetch(read.clone()).await.unwrap();
+    let replies = leader.fetch(read.clone().into()).await.unwrap();
     assert_eq!(code(replies[0].outcome.clone()), ErrorCode::FencedToken);
     read.parts[0].owner = Some(heir.owner(key));
-    let replies = leader.fetch(read).await.unwrap();
+    let replies = leader.fetch(read.into()).await.unwrap();
     assert_eq!(replies[0].outcome.as_ref().unwrap().len(), 1);
     assert_eq!(committed(&cluster, key).await, None);
     cluster.stop().await;

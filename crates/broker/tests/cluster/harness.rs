@@ -1,18 +1,20 @@
 //! Nodes in one process, on free ports of loopback and in temporary directories.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_broker::{Broker, Node, NodeConfig, NodeFailure, Seed, start_node};
+use floe_broker::api::{Error, ListOffset, OffsetSought, Produce, ProducePart, ProducePartReply};
+use floe_broker::{Broker, Node, NodeConfig, NodeFailure, ProduceAdmission, Seed, start_node};
 use floe_env::{DiskFault, Env, Faults, ReservedPort};
 use floe_model::{
     Acks, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, RaftGroupId, Sequence, TopicName,
 };
 use floe_record::{BatchBuilder, Compression, Limits, Record, records};
 use floe_rpc::{
-    ClientConnection, CreateTopic, Failure, Fetch, FetchPart, PartitionKey, Produce, ProducePart,
-    ProducerIdentity, TopicInfo, connect_client,
+    ClientConnection, CreateTopic, Fetch, FetchPart, PartitionKey, ProducerIdentity, TopicInfo,
+    connect_client,
 };
 pub(crate) use floe_testkit::eventually;
 use tempfile::TempDir;
@@ -271,16 +273,7 @@ impl Cluster {
         eventually("a leader", || async {
             for (id, node) in &self.nodes {
                 let broker = node.broker();
-                let offsets = floe_rpc::ListOffsets {
-                    parts: vec![floe_rpc::ListOffsetsPart {
-                        key,
-                        at: floe_rpc::OffsetAt::End,
-                    }],
-                };
-                let Ok(listed) = broker.list_offsets(offsets).await else {
-                    continue;
-                };
-                if listed[0].outcome.is_ok() {
+                if broker.list_offset(end_of(key)).await.is_ok() {
                     *found.lock().unwrap() = Some((*id, broker));
                     return true;
                 }
@@ -298,7 +291,7 @@ impl Cluster {
                 for broker in self.brokers() {
                     match produce(&broker, key, batch.clone()).await {
                         Ok(offset) => return offset,
-                        Err(failure) if failure.code.is_retriable() => {}
+                        Err(failure) if failure.is_retriable() => {}
                         Err(failure) => panic!("produce failed: {failure:?}"),
                     }
                 }
@@ -385,7 +378,7 @@ pub(crate) async fn produce(
     broker: &Broker,
     key: PartitionKey,
     batch: Bytes,
-) -> Result<Offset, Failure> {
+) -> Result<Offset, Error> {
     produce_with(broker, key, batch, Acks::Quorum).await
 }
 
@@ -394,18 +387,44 @@ pub(crate) async fn produce_with(
     key: PartitionKey,
     batch: Bytes,
     acks: Acks,
-) -> Result<Offset, Failure> {
+) -> Result<Offset, Error> {
     let parts = vec![ProducePart {
         key,
-        batches: vec![batch.into()],
+        batches: vec![batch],
     }];
     let request = Produce {
         acks,
         timeout_ms: 5_000,
         parts,
     };
-    let mut replies = broker.produce(request).await?;
+    let mut replies = send_produce(broker, request).await?;
     Ok(replies.remove(0).outcome?.base_offsets[0])
+}
+
+/// Sends a request as a new connection would: waits for memory, then produces.
+pub(crate) async fn send_produce(
+    broker: &Broker,
+    request: Produce,
+) -> Result<Vec<ProducePartReply>, Error> {
+    let admission = admit(broker, &request).await;
+    broker.produce(request, admission).await
+}
+
+pub(crate) async fn admit(broker: &Broker, request: &Produce) -> ProduceAdmission {
+    let batches = request.parts.iter().flat_map(|part| &part.batches);
+    let (account, size_bytes) = (Arc::default(), batches.map(Bytes::len).sum());
+    broker
+        .admit_produce(&account, size_bytes, request.timeout_ms, || usize::MAX)
+        .await
+}
+
+/// A request for the high watermark.
+pub(crate) fn end_of(key: PartitionKey) -> ListOffset {
+    ListOffset {
+        key,
+        current_epoch: None,
+        sought: OffsetSought::End,
+    }
 }
 
 pub(crate) fn fetch_request(key: PartitionKey, offset: Offset, wait_ms_max: u32) -> Fetch {
@@ -428,9 +447,9 @@ pub(crate) async fn fetch(
     key: PartitionKey,
     offset: Offset,
     wait_ms_max: u32,
-) -> Result<Vec<(Offset, String)>, Failure> {
+) -> Result<Vec<(Offset, String)>, Error> {
     let mut replies = broker
-        .fetch(fetch_request(key, offset, wait_ms_max))
+        .fetch(fetch_request(key, offset, wait_ms_max).into())
         .await?;
     let limits = Limits {
         batch_bytes_max: 8 << 20,
@@ -457,14 +476,14 @@ pub(crate) async fn read_all(cluster: &Cluster, key: PartitionKey) -> Vec<(Offse
         match fetch(&broker, key, next, 0).await {
             Ok(more) if more.is_empty() => return all,
             Ok(more) => all.extend(more),
-            Err(failure) if failure.code.is_retriable() => {}
+            Err(failure) if failure.is_retriable() => {}
             Err(failure) => panic!("fetch failed: {failure:?}"),
         }
     }
 }
 
-pub(crate) fn code<T: std::fmt::Debug>(outcome: Result<T, Failure>) -> ErrorCode {
-    outcome.unwrap_err().code
+pub(crate) fn code<T: std::fmt::Debug>(outcome: Result<T, Error>) -> ErrorCode {
+    outcome.unwrap_err().code()
 }
 
 pub(crate) fn no_epoch() -> LeaderEpoch {

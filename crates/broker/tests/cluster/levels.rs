@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use floe_access::{AccessEdit, Asker, Phase, UserName};
-use floe_broker::api::{ConfigEdit, Intent};
+use floe_broker::api::{ConfigEdit, Error, Intent};
 use floe_broker::{NodeConfig, NodeFailure, NotReadyReason};
 use floe_model::{ErrorCode, Level, NodeId, Offset};
-use floe_rpc::{ClusterLevel, Failure, UpgradeCluster};
+use floe_rpc::{ClusterLevel, UpgradeCluster};
 
 use crate::harness::{Cluster, PATIENCE, batch, create_topic, eventually, key_of, read_all};
 
@@ -17,7 +17,7 @@ fn old(config: &mut NodeConfig) {
 
 fn new(_: &mut NodeConfig) {}
 
-async fn upgrade(cluster: &Cluster, node: u32, without: &[u32]) -> Result<ClusterLevel, Failure> {
+async fn upgrade(cluster: &Cluster, node: u32, without: &[u32]) -> Result<ClusterLevel, Error> {
     let request = UpgradeCluster {
         without: without.iter().copied().map(NodeId).collect(),
         is_question: false,
@@ -47,7 +47,7 @@ async fn nodes_are_updated_one_by_one_and_can_go_back_until_the_level_rises() {
         );
     }
     let refused = upgrade(&cluster, 1, &[]).await.unwrap_err();
-    assert_eq!(refused.code, ErrorCode::InvalidRequest);
+    assert_eq!(refused.code(), ErrorCode::InvalidRequest);
     assert!(
         refused
             .to_string()
@@ -168,7 +168,7 @@ async fn directories_of_level_3_open_and_take_users_once_the_level_rises() {
     upgrade(&cluster, 1, &[]).await.unwrap();
     let stranger = Asker::stranger([127, 0, 0, 1].into());
     let refused = cluster.broker(2).alter_access(&stranger, edits()).await;
-    assert!(refused.unwrap_err().denial().is_some());
+    assert!(matches!(refused, Err(Error::Denied(_))));
     broker.alter_access(&administrator, edits()).await.unwrap();
     assert_eq!(broker.access_phase(), Some(Phase::Prepared));
     drop(broker);

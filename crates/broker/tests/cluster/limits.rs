@@ -3,18 +3,29 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use floe_broker::api::{Produce, ProducePart};
 use floe_env::Env;
 use floe_model::{ErrorCode, GroupName, NodeId, Offset};
 use floe_rpc::{
-    CommitOffsets, CommittedOffset, FailureDetail, Produce, ProducePart, connect_client,
+    CommitOffsets, CommittedOffset, Failure, FailureDetail, PartitionKey, connect_client,
 };
 use tokio::task::JoinSet;
 
 use crate::deaf::connect_deaf;
 use crate::harness::{
-    Cluster, PATIENCE, batch, create_topic, eventually, fetch, fetch_request, key_of, no_epoch,
-    produce,
+    Cluster, PATIENCE, admit, batch, create_topic, eventually, fetch, fetch_request, key_of,
+    no_epoch, produce, send_produce,
 };
+
+/// A request that takes more than half of a produce budget of 64 KiB.
+fn large_produce(key: PartitionKey, timeout_ms: u32) -> Produce {
+    let batches = vec![batch(&[&"x".repeat(40 << 10)], None)];
+    Produce {
+        acks: floe_model::Acks::Quorum,
+        timeout_ms,
+        parts: vec![ProducePart { key, batches }],
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_beyond_the_limit_is_closed_and_a_free_place_is_used_again() {
@@ -39,32 +50,24 @@ async fn produce_beyond_the_memory_of_a_node_is_busy_and_says_how_much_there_is(
     let cluster = Cluster::start_with(1, |config| config.produce_bytes_max = 64 << 10).await;
     let broker = cluster.broker(1);
     let topic = create_topic(&broker, "orders", 1).await;
-    let half = "x".repeat(40 << 10);
-    let request = || Produce {
-        acks: floe_model::Acks::Quorum,
-        timeout_ms: 30_000,
-        parts: vec![ProducePart {
-            key: key_of(&topic, 0),
-            batches: vec![batch(&[&half], None).into()],
-        }],
-    };
-    // Batches are taken in by the call itself; the bytes are held until it is answered.
-    let (first, second) = (broker.produce(request()), broker.produce(request()));
-    let refused = second.await.unwrap_err();
-    assert_eq!(refused.code, ErrorCode::Busy);
+    let request = |timeout_ms| large_produce(key_of(&topic, 0), timeout_ms);
+    // An admitted request holds its memory until it has been answered.
+    let first = admit(&broker, &request(30_000)).await;
+    let refused = send_produce(&broker, request(1)).await.unwrap_err();
+    assert_eq!(refused.code(), ErrorCode::Busy);
     let Some(FailureDetail::ProduceInProgress {
         in_use_bytes,
         limit_bytes,
-    }) = refused.detail.as_deref()
+    }) = Failure::from(refused).detail.map(|detail| *detail)
     else {
-        panic!("no facts: {refused}");
+        panic!("the error has no details");
     };
-    assert_eq!(*limit_bytes, 64 << 10);
-    assert!(*in_use_bytes > 40 << 10);
-    let placed = first.await.unwrap().remove(0).outcome.unwrap();
-    assert_eq!(placed.base_offsets, [Offset(0)]);
-    let again = broker.produce(request()).await.unwrap().remove(0).outcome;
-    assert_eq!(again.unwrap().base_offsets, [Offset(1)]);
+    assert_eq!(limit_bytes, 64 << 10);
+    assert!(in_use_bytes > 40 << 10);
+    let first = broker.produce(request(30_000), first).await.unwrap();
+    assert_eq!(first[0].outcome.as_ref().unwrap().base_offsets, [Offset(0)]);
+    let again = send_produce(&broker, request(30_000)).await.unwrap();
+    assert_eq!(again[0].outcome.as_ref().unwrap().base_offsets, [Offset(1)]);
     cluster.stop().await;
 }
 
@@ -77,7 +80,7 @@ async fn readers_wait_for_the_memory_of_answers_that_others_have_not_taken() {
     for text in ["a", "b"] {
         cluster.produce(key, &batch(&[text], None)).await;
     }
-    let held = broker.fetch(fetch_request(key, Offset(0), 0)).await;
+    let held = broker.fetch(fetch_request(key, Offset(0), 0).into()).await;
     assert!(
         !held.as_ref().unwrap()[0]
             .outcome
@@ -179,19 +182,10 @@ async fn metrics_have_these_names() {
     assert!(fetch(&leader, key, Offset(99), 0).await.is_err());
     let nowhere = produce(&leader, key_of(&topic, 9), batch(&["a"], None)).await;
     assert!(nowhere.is_err(), "counted as an error");
-    let big = "x".repeat(40 << 10);
-    let held = [0, 1].map(|_| {
-        let parts = vec![ProducePart {
-            key,
-            batches: vec![batch(&[&big], None).into()],
-        }];
-        leader.produce(Produce {
-            acks: floe_model::Acks::Quorum,
-            timeout_ms: 30_000,
-            parts,
-        })
-    });
-    drop(held);
+    let held = admit(&leader, &large_produce(key, 30_000)).await;
+    let refused = send_produce(&leader, large_produce(key, 1)).await;
+    assert!(refused.is_err(), "counted as back pressure");
+    drop(leader.produce(large_produce(key, 30_000), held));
     let commit = CommitOffsets {
         group: GroupName::new("billing").unwrap(),
         member_id: String::new(),

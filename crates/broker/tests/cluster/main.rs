@@ -35,11 +35,10 @@ mod wrong_places;
 use std::time::Duration;
 
 use floe_broker::NodeConfig;
-use floe_broker::api::OffsetSought;
 use floe_model::{Acks, ErrorCode, Offset};
 use floe_rpc::FetchPart;
 use harness::{
-    Cluster, PATIENCE, batch, code, create_topic, eventually, fetch, fetch_request, key_of,
+    Cluster, PATIENCE, batch, code, create_topic, end_of, eventually, fetch, fetch_request, key_of,
     produce, produce_with, read_all,
 };
 
@@ -90,8 +89,8 @@ async fn three_nodes_form_replicate_and_answer_with_the_leader() {
             eventually("the follower to name the leader", async || {
                 let failure = produce(&follower, key, batch(&["y"], None)).await;
                 let failure = failure.unwrap_err();
-                assert_eq!(failure.code, ErrorCode::NotLeader);
-                failure.leader.is_some_and(|hint| hint.node == leader)
+                assert_eq!(failure.code(), ErrorCode::NotLeader);
+                failure.leader().is_some_and(|hint| hint.node == leader)
             })
             .await;
         }
@@ -133,7 +132,7 @@ async fn a_long_poll_of_several_partitions_ends_with_a_record_in_any_of_them() {
         })
         .collect();
     for written in [2, 1, 0] {
-        let mut waiting = std::pin::pin!(broker.fetch(request.clone()));
+        let mut waiting = std::pin::pin!(broker.fetch(request.clone().into()));
         let early = tokio::time::timeout(Duration::from_millis(200), &mut waiting).await;
         assert!(early.is_err(), "there is nothing to answer with");
         let key = key_of(&topic, written);
@@ -176,7 +175,7 @@ async fn a_leader_that_was_cut_off_does_not_name_the_end_that_it_knows() {
     };
     let gone_on = tokio::time::timeout(PATIENCE, gone_on).await;
     assert_eq!(gone_on.unwrap(), Offset(1));
-    let end = former.find_offset(key, None, OffsetSought::End).await;
+    let end = former.list_offset(end_of(key)).await;
     assert!(
         code(end).is_retriable(),
         "its client is to look for another"

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use floe_broker::Broker;
 use floe_broker::api::classic::{Join, JoinReply, Protocol, Sync};
-use floe_broker::api::{
-    Claim, Claimant, Client, CommittedOffset, Departure, GroupFailure, JoinOutcome, Refusal,
-};
+use floe_broker::api::{Claim, Claimant, Client, CommittedOffset, Departure, Error, JoinOutcome};
 use floe_model::{Generation, GroupName, LeaderEpoch, MemberId, Offset, TopicIdPartition};
 use floe_rpc::TopicInfo;
 
@@ -54,16 +52,15 @@ pub(crate) fn claim(id: &str, generation: Generation) -> Claim {
 pub(crate) async fn somewhere<T, F>(
     cluster: &Cluster,
     ask: impl Fn(Broker) -> F,
-) -> Result<T, GroupFailure>
+) -> Result<T, Error>
 where
-    F: Future<Output = Result<T, GroupFailure>>,
+    F: Future<Output = Result<T, Error>>,
 {
     let patience = async {
         loop {
             for broker in cluster.brokers() {
                 match ask(broker).await {
-                    Err(GroupFailure::Failed(failure)) if failure.code.is_retriable() => {}
-                    Err(GroupFailure::Refused(Refusal::Loading | Refusal::NotCoordinator)) => {}
+                    Err(failure) if failure.is_retriable() => {}
                     answer => return answer,
                 }
             }
@@ -87,7 +84,7 @@ pub(crate) async fn synced(
     cluster: &Cluster,
     claim: Claim,
     bytes: &[(&str, u8)],
-) -> Result<Vec<u8>, GroupFailure> {
+) -> Result<Vec<u8>, Error> {
     let sync = Sync {
         claim,
         protocol_type: Some("consumer".to_owned()),
@@ -111,7 +108,7 @@ pub(crate) async fn commit_to(
     (topic, partition): (&TopicInfo, usize),
     claimant: Claimant,
     offset: i64,
-) -> Result<(), GroupFailure> {
+) -> Result<(), Error> {
     let id = TopicIdPartition {
         topic_id: topic.topic_id,
         partition: topic.partitions[partition].partition,
@@ -138,7 +135,7 @@ pub(crate) async fn commit(
     topic: &TopicInfo,
     claimant: Claimant,
     offset: i64,
-) -> Result<(), GroupFailure> {
+) -> Result<(), Error> {
     commit_to(cluster, &group(), (topic, 0), claimant, offset).await
 }
 

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use floe_broker::Broker;
-use floe_broker::api::PartitionMove;
+use floe_broker::api::{Error, PartitionMove};
 use floe_model::{ErrorCode, NodeId, Offset, PartitionIndex, RaftGroupId};
 use floe_raft::RaftGroup;
 use floe_rpc::{PartitionKey, ProducerIdentity, TopicInfo};
@@ -22,7 +22,7 @@ const LIMIT: Duration = Duration::from_secs(10);
 /// The group of the first partition.
 const PARTITION: RaftGroupId = RaftGroupId(1000);
 
-async fn order(cluster: &Cluster, nodes: Option<&[NodeId]>) -> Result<bool, floe_rpc::Failure> {
+async fn order(cluster: &Cluster, nodes: Option<&[NodeId]>) -> Result<bool, Error> {
     let broker = cluster.brokers().remove(0);
     let nodes = nodes.map(<[_]>::to_vec);
     broker

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use floe_broker::api::{Intent, TopicPlan};
+use floe_broker::api::{Error, Intent, TopicPlan};
 use floe_broker::{Broker, NodeConfig, NodeFailure};
 use floe_model::{NodeId, RequestId};
-use floe_rpc::{Failure, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves};
+use floe_rpc::{MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves};
 use futures::FutureExt as _;
 
 use crate::harness::{Cluster, PATIENCE, create_topic, eventually, key_of, topic_name};
@@ -24,7 +24,7 @@ async fn order(
     node: NodeId,
     order: NodeOrder,
     is_question: bool,
-) -> Result<MovePlan, Failure> {
+) -> Result<MovePlan, Error> {
     static REQUESTS: AtomicU8 = AtomicU8::new(0);
     let request = OrderMoves {
         what: MoveOrder::Node { node, order },

@@ -129,7 +129,7 @@ async fn batches_for_a_new_leader_wait_until_it_serves_and_keep_their_order() {
                 match tokio::join!(send("a"), send("b"), send("c")) {
                     (Ok(a), Ok(b), Ok(c)) => return (a, b, c),
                     (Err(failure), ..) | (_, Err(failure), _) | (.., Err(failure)) => {
-                        let leader = failure.leader.map(|hint| hint.node);
+                        let leader = failure.leader().map(|hint| hint.node);
                         assert_ne!(leader, Some(id), "sent back to the node that was asked");
                     }
                 }
@@ -317,7 +317,7 @@ async fn a_node_that_is_no_seed_joins_and_takes_replicas() {
         .await
         .unwrap_err();
     assert!(
-        missed.leader.is_some(),
+        missed.leader().is_some(),
         "it knows topics from before it came"
     );
     create_topic(&broker, "after", 8).await;

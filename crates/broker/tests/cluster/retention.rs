@@ -7,7 +7,9 @@ use std::time::Duration;
 use floe_broker::{Broker, NodeConfig, PartitionStatus};
 use floe_env::{Clock as _, RealClock};
 use floe_model::{ErrorCode, NodeId, Offset, RequestId};
-use floe_rpc::{AlterTopic, CreateTopic, ElectLeaders, FailureDetail, PartitionKey, TopicInfo};
+use floe_rpc::{
+    AlterTopic, CreateTopic, ElectLeaders, Failure, FailureDetail, PartitionKey, TopicInfo,
+};
 
 use crate::harness::{Cluster, batch, batch_of, eventually, fetch, key_of, topic_name};
 
@@ -100,13 +102,13 @@ async fn what_exceeds_the_size_of_a_topic_goes_on_all_replicas_and_stays_gone() 
 
     let (leader, broker) = cluster.leader(key).await;
     let gone = fetch(&broker, key, Offset(0), 0).await.unwrap_err();
-    assert_eq!(gone.code, ErrorCode::OffsetOutOfRange);
+    assert_eq!(gone.code(), ErrorCode::OffsetOutOfRange);
     let facts = FailureDetail::OffsetRange {
         offset: Offset(0),
         log_start_offset: start,
         log_end_offset: Offset(24),
     };
-    assert_eq!(gone.detail.as_deref(), Some(&facts));
+    assert_eq!(Failure::from(gone).detail.as_deref(), Some(&facts));
     assert_eq!(fetch(&broker, key, start, 0).await.unwrap()[0].0, start);
 
     // Another leader, and the former one after a restart, begin no earlier.

@@ -6,7 +6,7 @@ use floe_broker::Broker;
 use floe_broker::api::Intent;
 use floe_model::{ErrorCode, NodeId, Offset, PartitionIndex, RequestId};
 use floe_rpc::{
-    AlterTopic, CreateTopic, ElectLeaders, FailureDetail, OffsetAt, TopicsRequest, Trim,
+    AlterTopic, CreateTopic, ElectLeaders, Failure, FailureDetail, OffsetAt, TopicsRequest, Trim,
 };
 use floe_rpc::{ListOffsets, ListOffsetsPart};
 
@@ -50,7 +50,7 @@ async fn a_node_that_heard_nothing_lately_deletes_the_topic_that_has_the_name_no
     eventually("the deletion", || async {
         match at_deaf.delete_topic(topic_name("orders")).await {
             Ok(deleted) => assert_eq!(deleted, now.topic_id, "of the two lives of the name"),
-            Err(failure) => return failure.code == ErrorCode::UnknownTopicOrPartition,
+            Err(failure) => return failure.code() == ErrorCode::UnknownTopicOrPartition,
         }
         true
     })
@@ -124,9 +124,9 @@ async fn a_topic_is_made_once_and_only_as_it_can_be() {
         ..again.clone()
     };
     let failure = broker.create_topic(too_many).await.unwrap_err();
-    assert_eq!(failure.code, ErrorCode::InvalidReplication);
+    assert_eq!(failure.code(), ErrorCode::InvalidReplication);
     let facts = FailureDetail::Replication { given: 4, max: 3 };
-    assert_eq!(failure.detail.as_deref(), Some(&facts));
+    assert_eq!(Failure::from(failure).detail.as_deref(), Some(&facts));
     let odd = BTreeMap::from([("retention.ms".to_owned(), "soon".to_owned())]);
     let odd = CreateTopic {
         name: topic_name("odd"),
@@ -134,7 +134,7 @@ async fn a_topic_is_made_once_and_only_as_it_can_be() {
         ..again
     };
     let failure = broker.create_topic(odd).await.unwrap_err();
-    assert_eq!(failure.code, ErrorCode::InvalidConfig);
+    assert_eq!(failure.code(), ErrorCode::InvalidConfig);
     assert!(failure.to_string().contains("'retention.ms'"), "{failure}");
     assert!(failure.to_string().contains("'soon'"), "{failure}");
     cluster.stop().await;
@@ -232,7 +232,7 @@ async fn a_trim_moves_the_log_start_for_every_reader() {
     for value in ["a", "b", "c"] {
         cluster.produce(key, &batch(&[value], None)).await;
     }
-    let (_, leader) = cluster.leader(key).await;
+    let (node, leader) = cluster.leader(key).await;
     leader
         .trim(Trim {
             parts: vec![(key, Offset(2))],
@@ -249,12 +249,14 @@ async fn a_trim_moves_the_log_start_for_every_reader() {
         OffsetAt::Timestamp(9_999),
     ]
     .map(|at| ListOffsetsPart { key, at });
-    let listed = leader
-        .list_offsets(ListOffsets {
-            parts: parts.into(),
-        })
-        .await
-        .unwrap();
+    let request = ListOffsets {
+        parts: parts.into(),
+    };
+    let client = cluster.connect(node).await;
+    let listed = client.call(PATIENCE, |api, context| async move {
+        api.list_offsets(context, request).await
+    });
+    let listed = listed.await.unwrap().unwrap();
     let listed: Vec<_> = listed.into_iter().map(|one| one.outcome.unwrap()).collect();
     assert_eq!(
         listed,
@@ -299,7 +301,7 @@ async fn a_changed_setting_rules_the_next_batch_of_a_partition_in_use() {
     leader.alter_topic(limit(Some("2000"))).await.unwrap();
     eventually("the large batch to be refused", || async {
         let refused = produce(&leader, key, large.clone()).await;
-        refused.is_err_and(|failure| failure.code == ErrorCode::BatchTooLarge)
+        refused.is_err_and(|failure| failure.code() == ErrorCode::BatchTooLarge)
     })
     .await;
     leader.alter_topic(limit(None)).await.unwrap();

@@ -91,7 +91,7 @@ async fn describe(
     match cx.broker().group_description(group).await {
         Ok(description) if description.kind == MembershipKind::Consumer => Ok(description),
         Ok(_) => Err(not_found("is not a consumer group")),
-        Err(failure) => match kafka_error(failure.code, RequestFamily::Group) {
+        Err(failure) => match kafka_error(&failure, RequestFamily::Group) {
             KafkaError::GROUP_ID_NOT_FOUND => Err(not_found("not found")),
             error => Err((error, None)),
         },

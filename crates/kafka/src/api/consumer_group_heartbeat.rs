@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_broker::api::consumer::{Heartbeat, HeartbeatReply, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
-use floe_broker::api::{Assignor, GroupFailure, Refusal};
+use floe_broker::api::{Assignor, Error, Refusal};
 use floe_kafka_codec::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, MemberAssignment,
     TopicIdPartitions,
@@ -81,8 +81,8 @@ async fn beat(
     let reply = cx.broker().consumer_heartbeat(group, beat).await;
     reply.map_err(|failure| {
         let why = match failure {
-            GroupFailure::Refused(refusal) => words(refusal),
-            GroupFailure::Failed(_) => None,
+            Error::Group(refusal) => words(refusal),
+            _ => None,
         };
         (group_error(&failure), why)
     })

@@ -38,5 +38,5 @@ async fn delete(cx: &RequestContext, group_id: &str) -> Result<(), KafkaError> {
     let group = group_name(group_id)?;
     let change = cx.audit("delete_group", Resource::Group(group_id));
     let deleted = change.record(cx.broker().delete_group(group).await);
-    deleted.map_err(|failure| kafka_error(failure.code, RequestFamily::Group))
+    deleted.map_err(|failure| kafka_error(&failure, RequestFamily::Group))
 }

@@ -68,8 +68,7 @@ fn undescribed(version: i16, error: KafkaError) -> DescribedGroup {
 async fn describe(cx: &RequestContext, group_id: &str) -> Result<DescribedGroup, KafkaError> {
     cx.may_use_group(ApiKey::DescribeGroups, group_id).await?;
     let description = cx.broker().group_description(group_name(group_id)?).await;
-    let description =
-        description.map_err(|failure| kafka_error(failure.code, RequestFamily::Group))?;
+    let description = description.map_err(|failure| kafka_error(&failure, RequestFamily::Group))?;
     if description.kind == MembershipKind::Consumer {
         // Kafka's own answer for groups of the new protocol: ConsumerGroupDescribe has them.
         return Err(KafkaError::GROUP_ID_NOT_FOUND);

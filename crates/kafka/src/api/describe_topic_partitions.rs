@@ -74,7 +74,7 @@ async fn describe(cx: &RequestContext, name: &str) -> Result<TopicInfo, KafkaErr
     if cx.broker().topic_id_named(&name).is_none() {
         let found = cx.broker().known_topic(&name).await;
         found.map_err(|failure| {
-            crate::errors::kafka_error(failure.code, crate::errors::RequestFamily::Admin)
+            crate::errors::kafka_error(&failure, crate::errors::RequestFamily::Admin)
         })?;
     }
     let found = cx.broker().topic_named(&name);

@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 
 use floe_access::QuotaKey;
-use floe_broker::api::{EpochEnd, Failure, Fetch, FetchPart, LogEnds, PartitionKey, PartitionRead};
+use floe_broker::api::{EpochEnd, Error, Fetch, FetchPart, LogEnds, PartitionKey, PartitionRead};
 use floe_kafka_codec::messages::{
     FetchDivergingEpoch, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse,
 };
 use floe_kafka_codec::{ApiKey, KafkaError, RecordSlices};
-use floe_model::{ErrorCode, LeaderEpoch, Offset};
+use floe_model::{LeaderEpoch, Offset};
 
 use crate::api::fetch::sessions::{
     FetchedTopic, KnownBounds, Outcome, PartitionFetch, SessionFetch,
@@ -105,7 +105,7 @@ enum Fault {
     /// Found out here.
     Here(KafkaError),
     /// The node says so.
-    Node(Failure),
+    Node(Error),
     /// The client's log ends elsewhere than the leader's.
     Parted { end: EpochEnd, log: LogEnds },
 }
@@ -277,7 +277,7 @@ async fn read(
     };
     let reply_to = |(one, key): (&PartitionFetch, Result<PartitionKey, Fault>)| {
         key?;
-        let missing = || refused.clone().unwrap_or(ErrorCode::Internal.into());
+        let missing = || refused.clone().unwrap_or(Error::Internal);
         let reply = replies.next().ok_or_else(|| Fault::Node(missing()))?;
         // The leader may have changed during a long poll.
         let epoch = reply.outcome.is_ok().then_some(reply.leader_epoch);
@@ -317,7 +317,7 @@ fn failed(fault: &Fault, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse 
             ..response
         },
         Fault::Node(failure) => FetchPartitionResponse {
-            error_code: kafka_error(failure.code, RequestFamily::Read),
+            error_code: kafka_error(failure, RequestFamily::Read),
             current_leader: hints.of(failure),
             ..response
         },

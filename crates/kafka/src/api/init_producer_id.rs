@@ -39,10 +39,10 @@ pub(crate) async fn handle(
             producer_epoch: identity.producer_epoch.0,
             ..InitProducerIdResponse::default()
         },
-        Err(failure) if failure.code.is_retriable() => {
+        Err(failure) if failure.is_retriable() => {
             // Producers ask any node for an id and take this as "not yet".
             failed(KafkaError::COORDINATOR_LOAD_IN_PROGRESS)
         }
-        Err(failure) => failed(kafka_error(failure.code, RequestFamily::Produce)),
+        Err(failure) => failed(kafka_error(&failure, RequestFamily::Produce)),
     }
 }

@@ -3,7 +3,7 @@
 //! Waits for the generation. What members say to each other passes through as it is.
 
 use floe_broker::api::classic::{Join, Protocol};
-use floe_broker::api::{Client, GroupFailure, JoinOutcome};
+use floe_broker::api::{Client, Error, JoinOutcome};
 use floe_kafka_codec::messages::{
     JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, JoinGroupResponseMember,
 };
@@ -31,7 +31,7 @@ pub(crate) async fn handle(
         Ok(group) => match join(cx, version, request) {
             Ok(join) => {
                 let joined = cx.broker().join_classic_group(group, join).await;
-                joined.map_err(|failure: GroupFailure| group_error(&failure))
+                joined.map_err(|failure: Error| group_error(&failure))
             }
             Err(error) => Err(error),
         },

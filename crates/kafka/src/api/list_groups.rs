@@ -17,7 +17,7 @@ pub(crate) async fn handle(
         Ok(groups) => groups,
         Err(failure) => {
             return ListGroupsResponse {
-                error_code: kafka_error(failure.code, RequestFamily::Group),
+                error_code: kafka_error(&failure, RequestFamily::Group),
                 ..ListGroupsResponse::default()
             };
         }

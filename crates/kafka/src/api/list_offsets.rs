@@ -4,13 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use floe_broker::api::{FoundOffset, OffsetSought, PartitionKey};
+use floe_broker::api::{Error, FoundOffset, ListOffset, OffsetSought, PartitionKey};
 use floe_kafka_codec::messages::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopic, ListOffsetsTopicResponse,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
-use floe_model::ErrorCode;
 use futures::future::join_all;
 
 use crate::context::RequestContext;
@@ -103,15 +102,19 @@ async fn find(
         at_ms if at_ms >= 0 => OffsetSought::Timestamp(at_ms),
         _ => return failed(partition, KafkaError::UNSUPPORTED_VERSION),
     };
-    let current = topic_lookup::stated_epoch(partition.current_leader_epoch);
-    match cx.broker().find_offset(key, current, sought).await {
+    let request = ListOffset {
+        key,
+        current_epoch: topic_lookup::stated_epoch(partition.current_leader_epoch),
+        sought,
+    };
+    match cx.broker().list_offset(request).await {
         Ok(found) => place(partition, found),
-        Err(failure) => failed(partition, error_of(failure.code, version)),
+        Err(failure) => failed(partition, error_of(&failure, version)),
     }
 }
 
-fn error_of(code: ErrorCode, version: i16) -> KafkaError {
-    match kafka_error(code, RequestFamily::Read) {
+fn error_of(error: &Error, version: i16) -> KafkaError {
+    match kafka_error(error, RequestFamily::Read) {
         // Clients of older versions do not know it.
         KafkaError::OFFSET_NOT_AVAILABLE if version < 5 => KafkaError::LEADER_NOT_AVAILABLE,
         error => error,

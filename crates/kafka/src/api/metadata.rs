@@ -215,8 +215,8 @@ async fn by_name(
             None => failed(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
         },
         // Not known for certain yet: clients ask again.
-        Err(failure) if failure.code.is_retriable() => failed(KafkaError::LEADER_NOT_AVAILABLE),
-        Err(failure) => failed(kafka_error(failure.code, RequestFamily::Admin)),
+        Err(failure) if failure.is_retriable() => failed(KafkaError::LEADER_NOT_AVAILABLE),
+        Err(failure) => failed(kafka_error(&failure, RequestFamily::Admin)),
     }
 }
 

@@ -42,10 +42,10 @@ async fn delete(
     let topics = request.topics.iter().map(|topic| topic.name.as_str());
     let allowed = cx.may_use_topics(api, topics).await;
     let group = joined_group(&request.group_id)?;
-    let code = |code| kafka_error(code, RequestFamily::Group);
+    let code = |error| kafka_error(&error, RequestFamily::Group);
     let names: Vec<String> = request.topics.iter().map(|one| one.name.clone()).collect();
     let readership = cx.broker().readership(group.clone(), names).await;
-    let readership = readership.map_err(|failure| code(failure.code))?;
+    let readership = readership.map_err(code)?;
     let mut deleted = BTreeSet::new();
     let mut refusals = BTreeMap::new();
     let topics = request.topics.iter().zip(&readership.is_read);
@@ -77,9 +77,7 @@ async fn delete(
             .broker()
             .delete_offsets(group, &readership, deleted)
             .await;
-        change
-            .record(outcome)
-            .map_err(|failure| code(failure.code))?;
+        change.record(outcome).map_err(code)?;
     }
     let partition = |topic_place, (place, one): (usize, OffsetDeleteRequestPartition)| {
         let refused = refusals.get(&(topic_place, place));

@@ -98,7 +98,7 @@ async fn of_group(
 ) -> Result<Vec<OffsetFetchResponseTopic>, KafkaError> {
     let group = group_name(group_id)?;
     let stored = cx.broker().stored_offsets(&group).await;
-    let stored = stored.map_err(|failure| kafka_error(failure.code, RequestFamily::Group))?;
+    let stored = stored.map_err(|failure| kafka_error(&failure, RequestFamily::Group))?;
     match topics {
         None => Ok(all(cx, stored)),
         Some(topics) => some(cx, topics, stored).await,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use floe_access::QuotaKey;
 use floe_broker::api::{
-    Failure, FailureDetail, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt,
+    BatchFault, Error, PartitionKey, Produce, ProducePart, ProducePartReply, ProduceReceipt,
 };
 use floe_broker::{ProduceAdmission, ProducerAccount};
 use floe_kafka_codec::messages::{
@@ -150,7 +150,7 @@ pub(crate) fn begin(
             timeout_ms,
             parts,
         };
-        cx.broker().produce_admitted(request, admission)
+        cx.broker().produce(request, admission)
     });
     async move {
         let replies = match offered {
@@ -167,7 +167,7 @@ fn release_frame(parts: &mut [ProducePart], all_bytes: usize) {
     let offered = parts.iter().flat_map(|part| &part.batches);
     if offered.map(|batch| batch.len()).sum::<usize>() < all_bytes {
         for batch in parts.iter_mut().flat_map(|part| &mut part.batches) {
-            *batch = Bytes::copy_from_slice(batch).into();
+            *batch = Bytes::copy_from_slice(batch);
         }
     }
 }
@@ -193,14 +193,14 @@ fn part_of(
     let batch = check(partition.records, version)?;
     Ok(ProducePart {
         key,
-        batches: vec![batch.into()],
+        batches: vec![batch],
     })
 }
 
 async fn settle(
     cx: RequestContext,
     topics: Vec<BegunTopic>,
-    replies: Result<Vec<ProducePartReply>, Failure>,
+    replies: Result<Vec<ProducePartReply>, Error>,
     silent: bool,
     throttle_ms: i32,
 ) -> Outcome {
@@ -217,7 +217,7 @@ async fn settle(
                     let reply = replies.as_mut().map_err(|failure| failure.clone());
                     let outcome = reply.and_then(|replies| match replies.next() {
                         Some(reply) => reply.outcome,
-                        None => Err(floe_model::ErrorCode::Internal.into()),
+                        None => Err(Error::Internal),
                     });
                     answer(&cx, key, outcome, &mut hints)
                 }
@@ -267,7 +267,7 @@ async fn confirm_denied(cx: &RequestContext, topics: &[BegunTopic]) -> Option<Al
 fn answer(
     cx: &RequestContext,
     key: PartitionKey,
-    outcome: Result<ProduceReceipt, Failure>,
+    outcome: Result<ProduceReceipt, Error>,
     hints: &mut LeaderHints<'_>,
 ) -> ProducePartitionResponse {
     match outcome {
@@ -298,14 +298,16 @@ fn placed(
     }
 }
 
-fn refusal(failure: &Failure) -> Refusal {
-    let error = kafka_error(failure.code, RequestFamily::Produce);
+fn refusal(failure: &Error) -> Refusal {
+    let error = kafka_error(failure, RequestFamily::Produce);
     let mut refusal = Refusal::new(error, failure.to_string());
-    if let Some(FailureDetail::Records { places, .. }) = failure.detail.as_deref() {
-        let places = places.as_slice().iter();
-        refusal.records = places
-            .filter_map(|&place| i32::try_from(place).ok())
-            .collect();
+    if let Error::InvalidBatch { fault, .. } = failure
+        && let BatchFault::Records { indexes, .. } = &**fault
+    {
+        let indexes = indexes
+            .iter()
+            .filter_map(|&index| i32::try_from(index).ok());
+        refusal.records = indexes.collect();
     }
     refusal
 }
@@ -337,7 +339,7 @@ async fn unknown(cx: &RequestContext, name: TopicName) -> Refusal {
         Ok(found) if found.topics.is_empty() => Refusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
         // It exists by now, and the batch was not kept.
         Ok(_) => Refusal::of(KafkaError::NOT_LEADER_OR_FOLLOWER),
-        Err(failure) => Refusal::of(kafka_error(failure.code, RequestFamily::Produce)),
+        Err(failure) => Refusal::of(kafka_error(&failure, RequestFamily::Produce)),
     }
 }
 
@@ -356,7 +358,7 @@ mod tests {
                     topic_id: TopicId::default(),
                     partition: PartitionIndex(0),
                 },
-                batches: vec![frame.slice(..100).into()],
+                batches: vec![frame.slice(..100)],
             }];
             release_frame(&mut parts, all_bytes);
             let batch = &parts[0].batches[0];

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use floe_broker::api::{Failure, Intent};
+use floe_broker::api::{Error, Intent};
 use floe_kafka_codec::KafkaError;
-use floe_model::{ErrorCode, PartitionIndex, TopicName};
+use floe_model::{PartitionIndex, TopicName};
 
 use crate::errors::{RequestFamily, kafka_error};
 
@@ -34,12 +34,9 @@ impl AdminError {
     }
 }
 
-impl From<Failure> for AdminError {
-    fn from(failure: Failure) -> Self {
-        let error = match failure.denial() {
-            Some(_) => KafkaError::CLUSTER_AUTHORIZATION_FAILED,
-            None => kafka_error(failure.code, RequestFamily::Admin),
-        };
+impl From<Error> for AdminError {
+    fn from(failure: Error) -> Self {
+        let error = kafka_error(&failure, RequestFamily::Admin);
         Self::new(error, failure.to_string())
     }
 }
@@ -91,14 +88,14 @@ pub(crate) fn intent(validate_only: bool, timeout_ms: i32) -> Intent {
 }
 
 /// The failure of a partition request, in Kafka's codes for readers and with words.
-pub(crate) fn partition_error(failure: &Failure) -> AdminError {
+pub(crate) fn partition_error(failure: &Error) -> AdminError {
     AdminError::new(
-        kafka_error(failure.code, RequestFamily::Read),
+        kafka_error(failure, RequestFamily::Read),
         failure.to_string(),
     )
 }
 
 /// Whether the failure says that there is no such topic or partition.
-pub(crate) fn is_unknown(failure: &Failure) -> bool {
-    failure.code == ErrorCode::UnknownTopicOrPartition
+pub(crate) fn is_unknown(failure: &Error) -> bool {
+    kafka_error(failure, RequestFamily::Admin) == KafkaError::UNKNOWN_TOPIC_OR_PARTITION
 }

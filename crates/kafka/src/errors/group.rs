@@ -1,17 +1,14 @@
 //! What goes wrong in groups, in Kafka's codes, and the names that requests of groups carry.
 
-use floe_broker::api::{GroupFailure, Refusal};
+use floe_broker::api::{Error, Refusal};
 use floe_kafka_codec::KafkaError;
 use floe_model::{GroupName, MemberId};
 
 use crate::errors::{RequestFamily, kafka_error};
 
 /// Kafka's code for a failure of a group.
-pub(crate) fn group_error(failure: &GroupFailure) -> KafkaError {
-    match failure {
-        GroupFailure::Refused(refusal) => refusal_error(*refusal),
-        GroupFailure::Failed(failure) => kafka_error(failure.code, RequestFamily::Group),
-    }
+pub(crate) fn group_error(failure: &Error) -> KafkaError {
+    kafka_error(failure, RequestFamily::Group)
 }
 
 /// Kafka's code for what a group refuses.
@@ -38,7 +35,7 @@ pub(crate) fn refusal_error(refusal: Refusal) -> KafkaError {
 /// What a classic member's heartbeat is answered when it failed. While the coordinator takes up
 /// its groups, members live on unheard, as with Kafka: clients expect no COORDINATOR_LOAD_IN_PROGRESS
 /// here, and some of them stop for it.
-pub(crate) fn heartbeat_error(failure: &GroupFailure) -> KafkaError {
+pub(crate) fn heartbeat_error(failure: &Error) -> KafkaError {
     match group_error(failure) {
         KafkaError::COORDINATOR_LOAD_IN_PROGRESS => KafkaError::NONE,
         error => error,
@@ -47,7 +44,7 @@ pub(crate) fn heartbeat_error(failure: &GroupFailure) -> KafkaError {
 
 /// What a SyncGroup is answered when it failed. A coordinator that still takes up its groups knows
 /// nothing of the rebalance: the member joins again, as with Kafka.
-pub(crate) fn sync_error(failure: &GroupFailure) -> KafkaError {
+pub(crate) fn sync_error(failure: &Error) -> KafkaError {
     match group_error(failure) {
         KafkaError::COORDINATOR_LOAD_IN_PROGRESS => KafkaError::REBALANCE_IN_PROGRESS,
         error => error,
@@ -75,23 +72,20 @@ pub(crate) fn member_id(id: &str) -> Result<MemberId, KafkaError> {
 
 #[cfg(test)]
 mod tests {
-    use floe_broker::api::Failure;
-    use floe_model::ErrorCode;
-
     use super::*;
 
     #[test]
     fn members_live_on_while_their_coordinator_loads() {
         let loading = [
-            GroupFailure::Refused(Refusal::Loading),
-            GroupFailure::Failed(Failure::from(ErrorCode::CoordinatorLoading)),
-            GroupFailure::Failed(Failure::from(ErrorCode::Busy)),
+            Error::Group(Refusal::Loading),
+            Error::CoordinatorLoading,
+            Error::Busy,
         ];
         for failure in loading {
             assert_eq!(heartbeat_error(&failure), KafkaError::NONE);
             assert_eq!(sync_error(&failure), KafkaError::REBALANCE_IN_PROGRESS);
         }
-        let unknown = GroupFailure::Refused(Refusal::UnknownMember);
+        let unknown = Error::Group(Refusal::UnknownMember);
         assert_eq!(heartbeat_error(&unknown), KafkaError::UNKNOWN_MEMBER_ID);
         assert_eq!(sync_error(&unknown), KafkaError::UNKNOWN_MEMBER_ID);
     }

@@ -2,7 +2,7 @@
 
 use std::cell::OnceCell;
 
-use floe_broker::api::Failure;
+use floe_broker::api::Error;
 use floe_kafka_codec::messages::{LeaderIdAndEpoch, NodeEndpoint};
 
 use crate::context::RequestContext;
@@ -27,9 +27,9 @@ impl<'a> LeaderHints<'a> {
 
     /// The leader that `failure` names, if clients can reach it. This node is never a hint: it
     /// has just refused.
-    pub(crate) fn of(&mut self, failure: &Failure) -> LeaderIdAndEpoch {
+    pub(crate) fn of(&mut self, failure: &Error) -> LeaderIdAndEpoch {
         let me = self.cx.broker().node_id();
-        let hint = failure.leader.as_ref().filter(|hint| hint.node != me);
+        let hint = failure.leader().filter(|hint| hint.node != me);
         let endpoints = || self.endpoints.get_or_init(|| self.cx.endpoints());
         let endpoint = hint.and_then(|hint| endpoints().get(hint.node));
         let (Some(hint), Some(endpoint)) = (hint, endpoint) else {

@@ -26,7 +26,7 @@ pub(crate) async fn by_name(cx: &RequestContext, name: &str) -> Result<TopicId, 
             Some(topic) => Ok(topic.topic_id),
             None => Err(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
         },
-        Err(failure) => Err(kafka_error(failure.code, RequestFamily::Read)),
+        Err(failure) => Err(kafka_error(&failure, RequestFamily::Read)),
     }
 }
 

@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 
 use floe_access::{Need, Operation, Phase, Resource, ResourceKind};
+use floe_broker::api::Error;
 use floe_broker::{Denial, Judgement};
 use floe_kafka_codec::{ApiKey, KafkaError};
-use floe_model::ErrorCode;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
@@ -346,7 +346,7 @@ impl RequestContext {
                     denied: denied.map(|(name, _)| name.to_owned()).collect(),
                     error: match is_certain {
                         true => KafkaError::TOPIC_AUTHORIZATION_FAILED,
-                        false => kafka_error(ErrorCode::NotController, needs.asked),
+                        false => kafka_error(&Error::NotController(None), needs.asked),
                     },
                 }
             }
@@ -363,7 +363,7 @@ impl RequestContext {
 /// Kafka's code for a refusal. A refusal that the controller has not confirmed gets a retriable code.
 fn refusal(denial: &Denial, kind: ResourceKind, asked: RequestFamily) -> KafkaError {
     match kind {
-        _ if !denial.is_certain => kafka_error(ErrorCode::NotController, asked),
+        _ if !denial.is_certain => kafka_error(&Error::NotController(None), asked),
         ResourceKind::Topic => KafkaError::TOPIC_AUTHORIZATION_FAILED,
         ResourceKind::Group => KafkaError::GROUP_AUTHORIZATION_FAILED,
         ResourceKind::Cluster => KafkaError::CLUSTER_AUTHORIZATION_FAILED,

@@ -139,7 +139,7 @@ impl Cluster {
                 value: Some(Bytes::from_static(b"value")),
                 headers: Vec::new(),
             });
-            floe_broker::api::Payload(builder.build())
+            builder.build()
         });
         let request = Produce {
             acks: Acks::Quorum,
@@ -149,7 +149,10 @@ impl Cluster {
                 batches: batches.collect(),
             }],
         };
-        let replies = self.broker(leader).produce(request).await.unwrap();
+        let (broker, account) = (self.broker(leader), std::sync::Arc::default());
+        let size_bytes = request.parts[0].batches.iter().map(Bytes::len).sum();
+        let admission = broker.admit_produce(&account, size_bytes, 10_000, || usize::MAX);
+        let replies = broker.produce(request, admission.await).await.unwrap();
         replies[0].outcome.as_ref().unwrap();
     }
 

@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use floe_access::{QuotaKey, QuotaRate, QuotaShare};
-use floe_model::ErrorCode;
-use floe_rpc::{Excerpt, Failure, FailureDetail};
 use parking_lot::Mutex;
 
 const SAMPLES: usize = 11;
@@ -16,12 +14,6 @@ const SAMPLES: usize = 11;
 const METERS_MAX: usize = 10_000;
 /// Longest wait that is asked for at a time: clients give up what is silent for much longer.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-
-/// The failure that tells a native client above its quota to retry later.
-pub(crate) fn above_quota() -> Failure {
-    let reason = Excerpt::new("this client is above its quota");
-    Failure::new(ErrorCode::Busy, FailureDetail::Reason(reason))
-}
 
 /// What one meter counts.
 type QuotaUse = (QuotaKey, QuotaShare);

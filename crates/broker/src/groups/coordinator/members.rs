@@ -26,10 +26,10 @@ impl Tenure {
     /// A member's question. It is answered when the group does, or refused when this tenure ends.
     pub(super) fn ask_group(&mut self, name: &GroupName, question: Question, reply: MemberReply) {
         if matches!(question, Question::ReadOffsets(_)) && !self.is_consumer(name) {
-            return drop(reply.send(Ok(Ok(Answer::Done))));
+            return drop(reply.send(Ok(Answer::Done)));
         }
         if let Err(refusal) = self.find_for(name, &question) {
-            return drop(reply.send(Ok(Err(refusal))));
+            return drop(reply.send(Err(refusal.into())));
         }
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);

@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 
 use floe_group::{CONSUMER, Description, GroupState};
 use floe_metadata::offsets_partition_of;
-use floe_model::{ErrorCode, GroupName, MembershipKind};
-use floe_rpc::Failure;
+use floe_model::{GroupName, MembershipKind};
 
 use super::Tenure;
 use crate::core::{ListedGroup, Readership};
+use crate::error::Error;
 
 impl Tenure {
-    pub(super) fn describe(&mut self, name: &GroupName) -> Result<Description, Failure> {
+    pub(super) fn describe(&mut self, name: &GroupName) -> Result<Description, Error> {
         if !self.is_known(name) {
-            return Err(ErrorCode::UnknownGroup.into());
+            return Err(Error::UnknownGroup);
         }
         self.find_as_it_is(name)?;
-        let group = self.groups.get(name).ok_or(ErrorCode::Internal)?;
+        let group = self.groups.get(name).ok_or(Error::Internal)?;
         Ok(group.describe())
     }
 
@@ -26,7 +26,7 @@ impl Tenure {
         &self,
         name: &GroupName,
         topics: &[String],
-    ) -> Result<Readership, Failure> {
+    ) -> Result<Readership, Error> {
         let group = self.groups.get(name);
         let Some(group) = group.filter(|group| group.member_count() > 0) else {
             return Ok(Readership {
@@ -35,7 +35,7 @@ impl Tenure {
             });
         };
         if group.protocol_type() != CONSUMER {
-            return Err(ErrorCode::GroupNotEmpty.into());
+            return Err(Error::GroupNotEmpty);
         }
         let is_read = topics.iter().map(|topic| group.is_subscribed(topic));
         Ok(Readership {

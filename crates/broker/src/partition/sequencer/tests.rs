@@ -7,18 +7,15 @@ use proptest::prelude::*;
 use tokio::sync::Semaphore;
 
 use super::*;
+use crate::partition::ProducerAccount;
 use crate::partition::producer::Producers;
 
 const NOW: std::time::Duration = std::time::Duration::from_secs(100);
 const EPOCH: LeaderEpoch = LeaderEpoch(3);
 
 fn permit() -> Arc<ProduceMemory> {
-    Arc::new(
-        Arc::new(Semaphore::new(1))
-            .try_acquire_owned()
-            .unwrap()
-            .into(),
-    )
+    let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+    Arc::new(Arc::<ProducerAccount>::default().charge(permit, 1))
 }
 
 fn offer(records: i32, sequence: Option<i32>) -> Offer {
@@ -53,19 +50,16 @@ fn offer_of(value: &Bytes, records: i32, sequence: Option<i32>) -> Offer {
     }
 }
 
-fn waiting(offered: Result<OfferOutcome, ErrorCode>) -> Answer {
+fn waiting(offered: Result<OfferOutcome, Error>) -> Answer {
     match offered.unwrap() {
         OfferOutcome::Waiting(answer) => answer,
         OfferOutcome::Placed(placed) => panic!("{placed:?} already"),
     }
 }
 
-fn outcome(answer: &mut Answer) -> Option<Result<i64, ErrorCode>> {
+fn outcome(answer: &mut Answer) -> Option<Result<i64, Error>> {
     let told = answer.try_recv().ok()?;
-    Some(
-        told.map(|placed| placed.base_offset.0)
-            .map_err(|failure| failure.code),
-    )
+    Some(told.map(|placed| placed.base_offset.0))
 }
 
 #[test]
@@ -147,12 +141,12 @@ fn a_refusal_takes_everything_behind_it_along() {
     let mut first = waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
     let entry = sequencer.next_entry().unwrap();
     let mut second = waiting(sequencer.offer(offer(1, Some(1)), &none, NOW));
-    sequencer.refused(&entry.ids, &ErrorCode::Busy.into(), EPOCH, NOW);
-    assert_eq!(outcome(&mut first), Some(Err(ErrorCode::Busy)));
-    assert_eq!(outcome(&mut second), Some(Err(ErrorCode::Busy)));
+    sequencer.refused(&entry.ids, &Error::Busy, EPOCH, NOW);
+    assert_eq!(outcome(&mut first), Some(Err(Error::Busy)));
+    assert_eq!(outcome(&mut second), Some(Err(Error::Busy)));
     sequencer.enter(EPOCH, NOW).unwrap();
     let third = sequencer.offer(offer(1, Some(2)), &none, NOW).unwrap_err();
-    assert_eq!(third, ErrorCode::NotLeader, "it would be behind a gap");
+    assert_eq!(third, Error::NotLeader(None), "it would be behind a gap");
     waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
 }
 
@@ -162,9 +156,9 @@ fn an_unknown_outcome_closes_the_epoch_and_a_new_one_forgets_the_overlay() {
     sequencer.enter(EPOCH, NOW).unwrap();
     let mut first = waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
     let entry = sequencer.next_entry().unwrap();
-    sequencer.unknown(&entry.ids, &ErrorCode::Timeout.into(), EPOCH, NOW);
-    assert_eq!(outcome(&mut first), Some(Err(ErrorCode::Timeout)));
-    assert_eq!(sequencer.enter(EPOCH, NOW), Err(ErrorCode::NotLeader));
+    sequencer.unknown(&entry.ids, &Error::Timeout, EPOCH, NOW);
+    assert_eq!(outcome(&mut first), Some(Err(Error::Timeout)));
+    assert_eq!(sequencer.enter(EPOCH, NOW), Err(Error::NotLeader(None)));
     let next = LeaderEpoch(EPOCH.0 + 1);
     sequencer.enter(next, NOW).unwrap();
     waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
@@ -194,7 +188,7 @@ fn an_epoch_that_is_over_is_not_entered_again() {
     waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
     assert_eq!(
         sequencer.enter(LeaderEpoch(EPOCH.0 - 1), NOW),
-        Err(ErrorCode::NotLeader)
+        Err(Error::NotLeader(None))
     );
     let again = sequencer.offer(offer(1, Some(0)), &none, NOW);
     assert!(
@@ -212,9 +206,9 @@ fn who_lets_go_answers_at_once_and_waits_for_what_is_in_flight() {
     let entry = sequencer.next_entry().unwrap();
     let mut second = waiting(sequencer.offer(offer(1, Some(1)), &none, NOW));
     sequencer.let_go(NOW);
-    assert_eq!(outcome(&mut first), Some(Err(ErrorCode::Timeout)));
-    assert_eq!(outcome(&mut second), Some(Err(ErrorCode::NotLeader)));
-    assert_eq!(sequencer.enter(EPOCH, NOW), Err(ErrorCode::NotLeader));
+    assert_eq!(outcome(&mut first), Some(Err(Error::Timeout)));
+    assert_eq!(outcome(&mut second), Some(Err(Error::NotLeader(None))));
+    assert_eq!(sequencer.enter(EPOCH, NOW), Err(Error::NotLeader(None)));
     sequencer.committed(&entry.ids, Offset(0), EPOCH);
     sequencer.enter(EPOCH, NOW).unwrap();
 }
@@ -254,7 +248,7 @@ struct World {
 }
 
 impl World {
-    fn offer(&mut self, sequence: i32) -> Option<ErrorCode> {
+    fn offer(&mut self, sequence: i32) -> Option<Error> {
         if let Err(code) = self.sequencer.enter(LeaderEpoch(self.epoch), NOW) {
             return Some(code);
         }
@@ -295,7 +289,7 @@ impl World {
         }
         for entry in entries {
             self.sequencer
-                .unknown(&entry.ids, &ErrorCode::Timeout.into(), entry.epoch, NOW);
+                .unknown(&entry.ids, &Error::Timeout, entry.epoch, NOW);
         }
         self.epoch += 1;
     }
@@ -320,7 +314,7 @@ impl World {
                     self.in_flight.push_back(entry);
                 } else {
                     // Raft takes nothing that was judged in another epoch.
-                    let moved = ErrorCode::NotLeader.into();
+                    let moved = Error::NotLeader(None);
                     self.sequencer.refused(&entry.ids, &moved, entry.epoch, NOW);
                 }
             }
@@ -333,7 +327,7 @@ impl World {
             // Only the newest proposal can be refused: earlier ones are in the log already.
             Step::Refuse => {
                 if let Some(entry) = self.in_flight.pop_back() {
-                    let busy = ErrorCode::Busy.into();
+                    let busy = Error::Busy;
                     self.sequencer.refused(&entry.ids, &busy, entry.epoch, NOW);
                 }
             }
@@ -373,7 +367,7 @@ fn a_second_batch_never_overtakes_the_first_of_a_new_producer() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
     let early = sequencer.offer(offer(1, Some(1)), &none, NOW).unwrap_err();
-    assert_eq!(early, ErrorCode::NotLeader, "to be tried again, no gap");
+    assert_eq!(early, Error::NotLeader(None), "to be tried again, no gap");
     waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
     waiting(sequencer.offer(offer(1, Some(1)), &none, NOW));
 }
@@ -383,7 +377,7 @@ fn a_forgotten_producer_goes_on_where_it_was() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
     let first_try = sequencer.offer(offer(1, Some(70)), &none, NOW).unwrap_err();
-    assert_eq!(first_try, ErrorCode::NotLeader);
+    assert_eq!(first_try, Error::NotLeader(None));
     let later = NOW + std::time::Duration::from_secs(120);
     waiting(sequencer.offer(offer(1, Some(70)), &none, later));
 }

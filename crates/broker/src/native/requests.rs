@@ -1,0 +1,103 @@
+//! Converts between the native protocol's produce, fetch and list-offsets messages and the broker's own.
+//!
+//! The wire messages are frozen. When a broker request gets a new field, this file decides its value for
+//! native clients.
+
+use floe_rpc::{self as wire, Failure, OffsetAt, WireBatch};
+
+use crate::Broker;
+use crate::error::Error;
+use crate::fetch::{Fetch, FetchPart, Ownership, PartitionRead};
+use crate::list_offsets::{ListOffset, OffsetSought};
+use crate::produce::{Produce, ProducePart, ProducePartReply, ProduceReceipt};
+
+/// The size of all record batches in a produce request.
+pub(super) fn produced_bytes(parts: &[wire::ProducePart]) -> usize {
+    let batches = parts.iter().flat_map(|part| &part.batches);
+    batches.map(|batch| batch.len()).sum()
+}
+
+impl From<wire::Produce> for Produce {
+    fn from(request: wire::Produce) -> Self {
+        let part = |part: wire::ProducePart| ProducePart {
+            key: part.key,
+            batches: part.batches.into_iter().map(|batch| batch.0).collect(),
+        };
+        Self {
+            acks: request.acks,
+            timeout_ms: request.timeout_ms,
+            parts: request.parts.into_iter().map(part).collect(),
+        }
+    }
+}
+
+impl From<ProducePartReply> for wire::ProducePartReply {
+    fn from(reply: ProducePartReply) -> Self {
+        let receipt = |receipt: ProduceReceipt| wire::ProduceReceipt {
+            base_offsets: receipt.base_offsets,
+            leader_epoch: receipt.leader_epoch,
+            append_time_ms: receipt.append_time_ms,
+        };
+        Self {
+            key: reply.key,
+            outcome: reply.outcome.map(receipt).map_err(Failure::from),
+        }
+    }
+}
+
+impl From<wire::Fetch> for Fetch {
+    fn from(request: wire::Fetch) -> Self {
+        let part = |part: wire::FetchPart| FetchPart {
+            key: part.key,
+            offset: part.offset,
+            bytes_max: part.bytes_max,
+            owner: part.owner.map(|owner| Ownership {
+                group: owner.group,
+                token: owner.token,
+            }),
+        };
+        Self {
+            wait_ms_max: request.wait_ms_max,
+            min_bytes: request.min_bytes,
+            bytes_max: request.bytes_max,
+            parts: request.parts.into_iter().map(part).collect(),
+        }
+    }
+}
+
+impl From<PartitionRead> for wire::FetchPartReply {
+    fn from(read: PartitionRead) -> Self {
+        let packed = |batches: Vec<_>| batches.iter().map(WireBatch::from_batch).collect();
+        Self {
+            key: read.key,
+            log_start_offset: read.log_start_offset,
+            high_watermark: read.high_watermark,
+            leader_epoch: read.leader_epoch,
+            outcome: read.outcome.map(packed).map_err(Failure::from),
+        }
+    }
+}
+
+/// Looks up the offsets of a native request, one partition after another.
+pub(super) async fn list_offsets(
+    broker: &Broker,
+    parts: Vec<wire::ListOffsetsPart>,
+) -> Result<Vec<wire::ListedOffset>, Error> {
+    broker.check_serving()?;
+    let mut listed = Vec::with_capacity(parts.len());
+    for wire::ListOffsetsPart { key, at } in parts {
+        let request = ListOffset {
+            key,
+            current_epoch: None,
+            sought: match at {
+                OffsetAt::Start => OffsetSought::Start,
+                OffsetAt::End => OffsetSought::End,
+                OffsetAt::Timestamp(at_ms) => OffsetSought::Timestamp(at_ms),
+            },
+        };
+        let found = broker.list_offset(request).await.map_err(Failure::from);
+        let outcome = found.map(|found| found.map(|found| found.offset));
+        listed.push(wire::ListedOffset { key, outcome });
+    }
+    Ok(listed)
+}
