@@ -90,7 +90,7 @@ struct ProducerCore {
     delivery_timeout: Duration,
     buffer_bytes: usize,
     stops_on_failure: bool,
-    /// Held to add a record or take batches.
+    /// Locked only to add a record or to take batches.
     buffers: Mutex<Buffers>,
     /// The remaining buffer memory, with one permit per byte.
     budget: Semaphore,

@@ -20,7 +20,7 @@ use crate::{
     Context, PeerIdentity, Refusal,
 };
 
-/// Client methods with a timeout of their own.
+/// The `ClientApi` methods of one connection, with a fixed timeout.
 pub type ClientCalls = ClientApiClient<CallStub<ClientApiRequest, ClientApiResponse>>;
 
 /// A connection to a node. It closes when the last clone is dropped.

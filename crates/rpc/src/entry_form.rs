@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::payload::held_by;
 use crate::{Payload, WireBatch};
 
-/// An entry that travels as header and parts.
+/// A Raft entry that is serialized as a header and separate parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WireEntry(pub Entry);
 

@@ -98,7 +98,7 @@ pub enum LinkError {
     Refused(Refusal),
 }
 
-/// Peer methods with a timeout of their own.
+/// The `PeerApi` methods of one connection, with a fixed timeout.
 pub type PeerCalls = PeerApiClient<CallStub<PeerApiRequest, PeerApiResponse>>;
 
 /// The link to one peer node. It closes when the last clone is dropped.

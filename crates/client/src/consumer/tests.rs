@@ -1,4 +1,4 @@
-//! A consumer of which only what it holds is driven; no node is there to be asked.
+//! Tests of the consumer's state alone, without any node.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::atomic::AtomicU64;
@@ -21,7 +21,7 @@ pub(super) const ORDERS: PartitionKey = PartitionKey {
     partition: PartitionIndex(0),
 };
 
-/// A member of a group of which no node has heard.
+/// Creates a group member that has never contacted a node.
 pub(super) fn member(auto_commit: Option<Duration>) -> Arc<ConsumerCore> {
     let env = Env::real().unwrap();
     let dialler = Arc::new(Dialler::new(env.clone(), None));
@@ -55,7 +55,7 @@ pub(super) fn member(auto_commit: Option<Duration>) -> Arc<ConsumerCore> {
     Arc::new(shared)
 }
 
-/// The group lets the member have a partition of which this much is committed.
+/// Assigns the member a partition with this committed offset.
 pub(super) fn assign(shared: &ConsumerCore, token: u64, committed: i64) -> TopicPartition {
     let begin = StartPosition::At {
         offset: Offset(committed),

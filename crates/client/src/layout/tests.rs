@@ -60,7 +60,7 @@ fn leader(layouts: &Layouts, topic_id: TopicId, partition: u32) -> Option<(u32, 
 fn only_a_newer_epoch_changes_a_leader() {
     let layouts = Layouts::default();
     layouts.merge(&answer(1, ORDERS, &[(Some(1), 5)]));
-    // The answer of a node that is behind, even with newer metadata.
+    // A response with a stale leader epoch, although its metadata version is newer.
     layouts.merge(&answer(9, ORDERS, &[(Some(2), 4)]));
     assert_eq!(leader(&layouts, ORDERS, 0), Some((1, 5)));
     layouts.merge(&answer(9, ORDERS, &[(Some(2), 5)]));
@@ -135,11 +135,11 @@ fn the_end_of_a_topic_forgets_nothing_of_its_successor() {
     layouts.merge(&answer(5, ORDERS_AGAIN, &[(Some(1), 1)]));
     layouts.forget_deleted(&orders(), ORDERS);
     layouts.forget(&orders(), 4);
-    // Who is behind could otherwise bring the former back, and a producer would begin anew there.
+    // Otherwise a stale response could restore the deleted topic, and a producer would write to it.
     layouts.merge(&answer(4, ORDERS, &[(Some(2), 9)]));
     assert_eq!(leader(&layouts, ORDERS_AGAIN, 0), Some((1, 1)));
     assert_eq!(leader(&layouts, ORDERS, 0), None);
-    // The same where all that is known of the successor is the answer to who made it.
+    // The same holds if the new topic is known only from the response to its creation.
     let layouts = Layouts::default();
     layouts.merge(&answer(4, ORDERS, &[(Some(2), 9)]));
     layouts.merge_topic(&answer(7, ORDERS_AGAIN, &[(Some(1), 1)]).topics[0]);

@@ -68,7 +68,7 @@ pub(super) struct Buffers {
     next_number: u64,
     /// The numbers of the batches that are neither acknowledged nor failed.
     unsettled: BTreeSet<u64>,
-    /// A lower bound on the call time of every record that is neither acknowledged nor failed.
+    /// A lower bound on the enqueue time of every record that is neither acknowledged nor failed.
     pub(super) oldest_call: Duration,
     pub(super) pending_records: u64,
     /// The number of flushes in progress. While there is one, batches are sent without lingering.

@@ -98,7 +98,7 @@ messages! {
         partition_index: i32,
     }
 
-    /// Leader, voters and observers, and where the voters listen.
+    /// The leader, voters and observers of the metadata quorum, and the addresses of the voters.
     struct DescribeQuorumResponse {
         error_code: KafkaError,
         error_message: Option<String> [2..],

@@ -1,4 +1,5 @@
-//! Where replicas are: ElectLeaders, Alter- and ListPartitionReassignments, DescribeLogDirs.
+//! Replica placement: ElectLeaders, AlterPartitionReassignments, ListPartitionReassignments,
+//! DescribeLogDirs.
 
 use crate::KafkaError;
 use crate::describe::messages;

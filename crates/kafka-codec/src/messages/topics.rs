@@ -6,7 +6,7 @@ use crate::KafkaError;
 use crate::describe::messages;
 
 messages! {
-    /// Creates topics, or only validates that it could.
+    /// Creates topics, or only validates the request.
     struct CreateTopicsRequest {
         topics: Vec<CreatableTopic>,
         timeout_ms: i32 = 60_000,

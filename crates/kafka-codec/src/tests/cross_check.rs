@@ -1,6 +1,6 @@
-//! Every message in every version against the crate kafka-protocol, an implementation generated
-//! from Kafka's schema files by other people: what either writes the other reads, field by field,
-//! and writes again as the same bytes.
+//! Checks every version of every message against the independent kafka-protocol crate. Each
+//! implementation must decode what the other encodes, with equal fields, and encode it to the same
+//! bytes.
 
 use std::fmt::Debug;
 
@@ -19,7 +19,7 @@ use crate::{ConsumerProtocolAssignment, ConsumerProtocolSubscription, Message, m
 
 const SAMPLES: u64 = 24;
 
-/// Each version of ours that theirs has, and whether it is flexible.
+/// Returns each version that both implementations support, and whether it is flexible.
 fn agrees<Ours, Theirs>(
     versions: impl Iterator<Item = (i16, bool)>,
     add_unknown_tag: fn(&mut Theirs),
@@ -55,14 +55,14 @@ fn agrees<Ours, Theirs>(
     }
 }
 
-/// Fields of versions that theirs no longer has.
+/// Fields of versions that kafka-protocol has dropped.
 const FORMER_FIELDS: [&str; 2] = [".is_default", ".commit_timestamp"];
 
-/// What is not printed; the bytes are compared all the same.
+/// Fields that the debug output omits. Their bytes are still compared.
 const SECRET_FIELDS: [&str; 3] = [".auth_bytes", ".salt", ".salted_password"];
 
-/// Theirs also has the fields of versions that are not served. Records, which are slices here and
-/// not there, are compared as bytes.
+/// kafka-protocol also has fields of unsupported versions. Records have different types in the two
+/// implementations, so they are compared as bytes.
 fn assert_same_fields(ours: &impl Debug, theirs: &impl Debug, context: &str) {
     let (ours, theirs) = (flat(ours), flat(theirs));
     let missing: Vec<_> = ours
@@ -84,7 +84,7 @@ fn encoded(message: &impl Encodable, version: i16) -> Bytes {
     bytes.freeze()
 }
 
-/// Their messages have a place for unknown tagged fields if some version is flexible.
+/// A kafka-protocol message has a field for unknown tags if any of its versions is flexible.
 macro_rules! add_unknown_tag {
     ($message:ident) => {
         let _ = $message;

@@ -94,7 +94,7 @@ impl<I: Iterator<Item = String>> Parser<I> {
     fn fields(&mut self, path: &str) {
         while !self.accept("}") {
             let name = self.tokens.next().expect("a field");
-            // Of a name that is a word of the language.
+            // Fields whose name is a Rust keyword have a leading underscore.
             let name = name.trim_start_matches('_').to_owned();
             assert!(self.accept(":"), "a value for {name}");
             self.value(&format!("{path}.{name}"));

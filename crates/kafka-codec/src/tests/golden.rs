@@ -187,7 +187,7 @@ fn join_group_of_version_5() {
     check_request(&request, 5, hex);
 }
 
-/// Of the Java client that looks for all rules of topics, as MirrorMaker does.
+/// The request with which the Java client lists all topic ACLs, as MirrorMaker does.
 #[test]
 fn acls_of_all_topics_and_the_answer_of_a_broker_without_any() {
     let request = DescribeAclsRequest {
@@ -329,7 +329,7 @@ fn answers_to_older_clients_about_offsets_and_rules() {
     check_response::<DeleteAclsRequest>(&removed, 0, hex);
 }
 
-/// It only says that the broker answers before it throttles.
+/// This version only signals that the broker responds before it throttles.
 #[test]
 fn describe_log_dirs_of_version_0_has_the_bytes_of_version_1() {
     for seed in 0..20 {

@@ -1,4 +1,4 @@
-//! Bytes nobody should send: every decoder answers with a message or an error, within its memory.
+//! Malformed input: every decoder must return a message or an error within its memory limit.
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
@@ -13,7 +13,8 @@ use crate::{
     DecodeError, EncodeError, Message, Request, RequestHeader, decoded_bytes_max, messages,
 };
 
-/// Decodes as every served version, and whatever decodes must survive another round.
+/// Decodes the bytes as every supported version. A message that decodes must also survive a round
+/// trip.
 fn decode_all<M: Message + PartialEq>(bytes: &Bytes) {
     for version in versions_of::<M>() {
         if let Ok(message) = M::decode(bytes, version) {
@@ -79,7 +80,8 @@ macro_rules! hostile {
 
 for_each_api!(hostile);
 
-/// Mostly small numbers and zeroes, as counts and lengths are; random bytes alone die at once.
+/// Generates mostly small numbers and zeroes, like real counts and lengths. Purely random bytes
+/// fail too early.
 fn interesting_bytes() -> impl Strategy<Value = Vec<u8>> {
     let byte = prop_oneof![4 => Just(0u8), 4 => 1..5u8, 1 => Just(0xff), 2 => any::<u8>()];
     prop::collection::vec(byte, 0..300)
@@ -110,7 +112,7 @@ fn lengths_below_null_and_nulls_out_of_place_are_refused() {
         produce_with_count(b"\xff\xff\xff\xff", 3),
         Err(DecodeError::UnexpectedNull { at: 8 })
     );
-    // All topics are asked for with null from version 1 on only.
+    // Null requests all topics only from version 1 on.
     let null = Bytes::from_static(b"\xff\xff\xff\xff");
     assert_eq!(
         MetadataRequest::decode(&null, 0),
@@ -170,7 +172,7 @@ fn vectors_hold_at_most_twice_what_they_are_charged() {
 
 #[test]
 fn ordinary_messages_stay_far_below_the_memory_limit() {
-    // One-letter topics of one partition, the densest names there are.
+    // One-letter topics with one partition need the most memory per input byte.
     for version in versions_of::<FetchRequest>() {
         let partition = messages::FetchPartition::default();
         let topic = messages::FetchTopic {

@@ -1,4 +1,4 @@
-//! Makes values for messages: a seed is a message. Edge values are frequent.
+//! Generates test messages deterministically from a seed, with frequent edge values.
 
 use bytes::Bytes;
 

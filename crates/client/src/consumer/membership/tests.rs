@@ -5,7 +5,7 @@ use floe_model::{Generation, Offset};
 use super::*;
 use crate::consumer::tests::{ORDERS, assign, member};
 
-/// Who has read up to 8 of a partition of which the group has stored 5.
+/// Creates a member that has read up to offset 8 of a partition whose committed offset is 5.
 fn reader(auto_commit: Option<Duration>) -> Membership {
     let shared = member(auto_commit);
     assign(&shared, 1, 5);
@@ -33,7 +33,7 @@ async fn a_farewell_after_the_membership_was_lost_tells_what_was_not_committed()
     membership.shared.lose_all();
     let error = membership.leave().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Fenced);
-    // Who had it in between has committed as much.
+    // The member that owned the partition in between has committed the same offset.
     let membership = reader(automatic);
     membership.shared.lose_all();
     assign(&membership.shared, 3, 8);
@@ -61,7 +61,7 @@ async fn a_partition_that_was_anothers_between_two_heartbeats_is_lost() {
     };
     membership.follow(reply(1)).await;
     assert!(events.try_recv().is_err(), "nothing has changed");
-    // The new beginning waits for a coordinator that is not there.
+    // The rejoin waits for a coordinator that is unreachable.
     let following = membership.follow(reply(3));
     let lost = tokio::select! {
         event = events.recv() => event.unwrap(),

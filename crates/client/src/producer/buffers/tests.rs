@@ -7,7 +7,7 @@ fn buffers(partition_count: u32) -> Buffers {
     Buffers::new(partition_count, 1 << 20, SPAN, Compression::None, rng)
 }
 
-/// Adds a record; returns whether the sender has news.
+/// Adds a record, and returns whether the sender task must be woken.
 fn push(buffers: &mut Buffers, record: Record, called_at: Duration) -> bool {
     let pushed = buffers.push(record, 0, called_at, || 0, || called_at);
     pushed.expect("accepted").1

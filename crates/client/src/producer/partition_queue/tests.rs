@@ -31,7 +31,7 @@ fn gathered(record_count: u32) -> OpenBatch {
     }
 }
 
-/// Of each batch that is sent: producer, base sequence, record count.
+/// Returns the producer id, base sequence and record count of each batch sent.
 fn send(queue: &mut PartitionQueue, request: u64) -> Vec<(i64, i32, i32)> {
     let sent = queue.send(request, LeaderEpoch(1), usize::MAX, usize::MAX);
     assert!(queue.arrived(request));
@@ -62,7 +62,7 @@ fn refuse(queue: &mut PartitionQueue, place: usize) -> (Vec<SettledBatch>, Refre
     queue.failed(Error::refused(&failure, None), NOW, &rng)
 }
 
-/// Of each batch: record count, whether its outcome is unknown.
+/// Returns the record count of each batch, and whether its outcome is unknown.
 fn ends(settled: Vec<SettledBatch>) -> Vec<(u32, bool)> {
     let end = |SettledBatch { sealed, outcome }| {
         let error = outcome.expect_err("given up");
@@ -126,7 +126,7 @@ fn a_first_refusal_costs_one_batch_and_the_next_takes_its_place() {
     assert_eq!(send(&mut queue, 3), [(7, 4, 1), (7, 5, 1)]);
 }
 
-/// The failure does not say which batch it means.
+/// The error does not identify the rejected batch.
 #[test]
 fn a_refusal_of_several_is_narrowed_down_and_no_sequence_is_used_twice() {
     let mut queue = queue(&[2, 3, 4]);
@@ -342,18 +342,18 @@ proptest! {
         prop_assert_eq!(&accepted[..], &sealed[..accepted.len()]);
     }
 
-    /// Some batches are invalid, and are found so with others in their request.
+    /// Some batches are invalid, and are rejected while they share a request with valid ones.
     #[test]
     fn invalid_batches_cost_no_other_its_place(
         steps in proptest::collection::vec(
             (proptest::collection::vec(any::<bool>(), 1..5), 0_u8..4), 1..40)
     ) {
         let mut queue = queue(&[]);
-        // Each batch has another number of records, which names it.
+        // Each batch has a different record count, which identifies it.
         let (mut next_id, mut sealed) = (8, 0);
         let mut invalid = std::collections::BTreeSet::new();
         let (mut accepted, mut unknown) = (Vec::new(), Vec::new());
-        // What the partition knows: of each producer the next sequence.
+        // The partition's state: the next sequence number of each producer.
         let mut known = std::collections::BTreeMap::new();
         for (request, (batches, fate)) in (0..).zip(steps) {
             let takes_more = queue.is_empty();

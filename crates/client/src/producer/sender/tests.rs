@@ -79,8 +79,8 @@ fn topics(id: u8, leaders: &[Option<u32>]) -> Topics {
     }
 }
 
-/// A producer with room for one record of 100 bytes per partition, and its sender, which runs only
-/// when told to.
+/// Creates a producer whose buffer fits one 100-byte record per partition. The test drives its
+/// sender task.
 fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
     let clock = Arc::new(HandClock(Mutex::new(Duration::from_secs(1))));
     let env = Env {
@@ -140,7 +140,7 @@ fn producer(leaders: &[Option<u32>]) -> (Producer, Sender, Arc<HandClock>) {
 }
 
 fn record(partition: u32) -> Record {
-    // With the allowance for its frame, 100 bytes.
+    // The record takes 100 bytes, including its encoding overhead.
     Record::new("x".repeat(64)).partition(partition)
 }
 

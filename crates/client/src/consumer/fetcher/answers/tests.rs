@@ -42,7 +42,7 @@ fn answer(metadata_version: u64, topic_id: TopicId) -> Topics {
     }
 }
 
-/// Takes in a node's answer; whether the partition is fetched then.
+/// Handles a metadata response, and returns whether the partition is then fetched.
 fn hear(fetcher: &mut Fetcher, answer: Topics) -> bool {
     let shared = Arc::clone(&fetcher.shared);
     shared.client.core.layouts.merge(&answer);
@@ -62,7 +62,8 @@ async fn a_partition_of_a_topic_made_again_is_read_though_a_node_named_the_forme
     assert!(hear(&mut fetcher, answer(5, ORDERS.topic_id)));
 }
 
-/// The caller's thread comes between the look whether an answer is awaited and what is made of it.
+/// The application pauses the partition after the fetcher has matched the response, but before it
+/// is buffered.
 #[tokio::test]
 async fn an_answer_to_a_question_from_before_a_pause_skips_nothing() {
     let shared = member(None);
@@ -78,7 +79,7 @@ async fn an_answer_to_a_question_from_before_a_pause_skips_nothing() {
         )
     };
     let (version, from, _) = read_state(&shared);
-    // 50 to 99 were read ahead, and are forgotten by the pause.
+    // Offsets 50 to 99 were prefetched, and the pause discards them.
     shared.holding.lock().suspend(ORDERS, |_| {});
     let further = |outcome| FetchPartReply {
         key: ORDERS,
