@@ -68,7 +68,7 @@ pub(crate) fn here(server: &str) -> String {
     if let Some(flag) = ["--local", "--profile"].into_iter().find_map(repeated) {
         return flag;
     }
-    // `FLOE_SERVER` may be set for this run only, and have another value in the shell.
+    // If `FLOE_SERVER` is set, repeat the address: the variable may have been set only for this one command.
     let is_implied = server == DEFAULT_SERVER && std::env::var_os("FLOE_SERVER").is_none();
     let server = match is_implied {
         true => String::new(),

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::error::ApiError;
 
-/// The fields of a request body that are logged. The native line has the topic settings.
+/// The fields of a request body that are logged. Topic settings are logged with the resulting native request.
 const LOGGED_FIELDS: [&str; 5] = ["topic", "partition", "partitions", "replication", "to"];
 
 /// Starts the audit record of a request, if it is an administrative change.
@@ -31,7 +31,7 @@ pub(crate) fn begin(asker: &Asker, request: &Request, path: &[&str]) -> Option<A
         (&Method::POST, ["leaders"]) => ("elect_leaders", Resource::Cluster),
         _ => return None,
     };
-    // Other requests ignore the field, so it must not keep them out of the log.
+    // Only these actions support `preview`. Setting it on another request must not suppress the audit record.
     let has_preview = matches!(action, "delete_records" | "reset_offsets");
     let mut change = AuditedChange::begin(asker, action, resource);
     for name in LOGGED_FIELDS {

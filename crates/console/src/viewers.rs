@@ -84,7 +84,8 @@ impl Viewers {
         tasks: &TaskTracker,
     ) -> Self {
         if env.net.tls(Port::Http).is_some() {
-            // The other nodes must have its record before the first viewer with a certificate arrives.
+            // Create the console's secret now, so that it reaches the other nodes before a viewer with a
+            // certificate needs it.
             let _created = broker.console_secret();
         }
         let (anonymous, never) = (Client::builder(), CancellationToken::new());
@@ -112,8 +113,8 @@ impl Viewers {
             }
             Some(_) | None => self.log_in(request).await?,
         };
-        // The console's client connects from this node's address, so the cluster cannot apply rules about the
-        // viewer's address.
+        // The console's client connects from this node's address, so the cluster cannot apply ACLs that deny
+        // the viewer's address.
         let asker = principal(request, Some(user));
         if self.broker.access().denies_by_address(&asker) {
             let error = format!(
@@ -162,7 +163,7 @@ impl Viewers {
         let mut attempt = Attempt {
             broker: &self.broker,
             address: request.peer().address,
-            // A longer candidate could contain a part of the password.
+            // Log only the shortest candidate name, because a longer one could contain part of the password.
             user: candidates.first().map(|(name, _)| name.as_str()),
             failure: Some("the request does not use TLS"),
         };

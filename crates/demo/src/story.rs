@@ -134,7 +134,7 @@ struct Story {
     /// The node that was killed and has not been restarted yet, and the time of the kill.
     down: Option<(u32, Duration)>,
     is_busiest_killed: bool,
-    /// What the cluster last said of its nodes.
+    /// The nodes' liveness and leader counts at the last poll.
     seen: [SeenNode; NODES],
     kills: u32,
 }

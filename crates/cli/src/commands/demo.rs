@@ -147,7 +147,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), CommandError> {
     }
 }
 
-/// A record as a JSON document has it.
+/// One record in the output of `floe demo --print -o json`.
 #[derive(Serialize)]
 struct PositionRow {
     key: String,

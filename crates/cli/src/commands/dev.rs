@@ -24,7 +24,7 @@ const PORT_STEP: u16 = 10;
 const FREE_PORT: u16 = 20_000;
 const FREE_PORT_MAX: u16 = 32_000;
 const FREE_PORT_STEP: u16 = 100;
-/// The cluster forms well within this on a loaded laptop.
+/// How long the cluster may take to form. It is generous even for a busy laptop.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 
 /// Arguments of `floe dev`.

@@ -24,7 +24,7 @@ use crate::ui::stderr::say;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default timeout for requests that change the cluster.
 const WORK_TIMEOUT: Duration = Duration::from_secs(30);
-/// A name that has resolved before resolves again within this time, even if DNS is down.
+/// The timeout for checking whether a host name resolves. It is short because earlier results are cached.
 const RESOLVED_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout for requests that only add a hint to an error message.
 const HINT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,7 +1,8 @@
-//! Makes ports require TLS while the cluster is closed, where they are configured so.
+//! Switches ports from optional to required TLS while the cluster requires authentication.
 //!
-//! A node listens for peers before it knows its metadata, and peers may do everything. So it records on disk
-//! that the cluster is closed, and assumes that from its next start until the controller says otherwise.
+//! A node accepts peer connections, which have full access, before it has loaded its metadata. It therefore
+//! saves the access state in a file. After a restart, it uses the saved state until the controller confirms
+//! the current one.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

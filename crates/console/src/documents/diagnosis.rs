@@ -237,7 +237,7 @@ impl FindingRow {
             command: finding
                 .command
                 .map(|command| match command.starts_with("floe cert ") {
-                    // It works on local files and takes no server.
+                    // `floe cert` works on local files and has no `--server` flag.
                     true => command,
                     false => command + here,
                 }),

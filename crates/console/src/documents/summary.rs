@@ -103,7 +103,8 @@ fn next_failure(
              topics and groups."
                 .to_owned(),
         ),
-        // These concern group coordinators, or topics that the principal may not see.
+        // The findings concern offsets partitions or topics that the principal cannot see, so make no
+        // prediction.
         None if diagnosis.has(&["at_risk", "few_replicas"]) => None,
         None if is_short => Some("The cluster tolerates the loss of one more node.".to_owned()),
         None => Some("The cluster tolerates the loss of any one node.".to_owned()),

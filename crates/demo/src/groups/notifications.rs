@@ -41,7 +41,7 @@ impl Notifications {
         self.sent.values().sum()
     }
 
-    /// Messages missing, unfounded, or sent more than once.
+    /// The number of messages that are missing, unexpected or duplicated.
     #[must_use]
     pub(crate) fn wrong(&self, truth: &Self) -> u64 {
         super::differences(&self.sent, &truth.sent)

@@ -115,7 +115,7 @@ pub(super) struct Values {
     next: usize,
 }
 
-/// Length of the random block beyond one value.
+/// The size of the random block in addition to one value. Values start at varying positions within it.
 const BLOCK_BYTES: usize = 1 << 20;
 
 impl Values {

@@ -125,7 +125,7 @@ fn judge_run(args: &ChaosArgs, evidence: &Evidence<'_>) -> Result<Document, Comm
 }
 
 impl Document {
-    /// What the command ends with: success is a valid run.
+    /// The command's result, which is a success only if the verdict is valid.
     pub(super) fn outcome(&self) -> Result<(), CommandError> {
         match self.verdict {
             Verdict::Valid => Ok(()),

@@ -89,7 +89,7 @@ struct AccessDocument {
     superusers: Vec<String>,
     users: usize,
     without_rules: &'static str,
-    /// Nodes that accept any connection to their peer port as a node.
+    /// Nodes whose peer port accepts connections without authenticating them.
     unguarded_nodes: Vec<u32>,
     /// The requests that would have been denied if ACLs were enforced.
     would_refuse: Vec<RefusalRow>,

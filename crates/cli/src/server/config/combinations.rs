@@ -172,8 +172,8 @@ fn refuse_double_seeds(settings: &Settings) -> Result<(), CommandError> {
         .next(settings.args.serve_with(path, "1@HOST:PORT,2@HOST:PORT")))
 }
 
-/// Refuses a cluster node without an explicit data directory, as a truncated file would describe it. On the
-/// default directory the node would register as a new disk and replace its real one.
+/// Refuses a cluster node without an explicit data directory, which can result from a truncated file. In the
+/// default directory, the node would start empty, and the cluster would discard its real disk.
 fn refuse_unnamed_data_dir(settings: &Settings) -> Result<(), CommandError> {
     let is_set = |key: &Key| settings.setting(key).source != Source::Default;
     let names_cluster = [&keys::CLUSTER_SEEDS, &keys::CLUSTER_NAME]
