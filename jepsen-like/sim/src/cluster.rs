@@ -11,15 +11,17 @@ use floe_broker::{Broker, Node, NodeConfig, NodeStatus, Seed, start_node};
 use floe_env::{CrashPlan, Env, Gate, Rng, SimClock, SimVfs, Spawn};
 use floe_journal::JournalConfig;
 use floe_kafka::{Gateway, GatewayLimits};
-use floe_model::NodeId;
+use floe_model::{NodeId, RaftGroupId};
+use floe_raft::RaftGroup;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::book::{Book, now};
 use crate::machine;
 use crate::net::{Links, SimNet};
+use crate::plan::{Limits, NemesisPlan};
 use crate::signals::Signals;
-use crate::workload::migrate;
+use crate::workload::{migrate, throttle};
 
 /// Average virtual time of one I/O step.
 const IO_LATENCY: Duration = Duration::from_micros(400);
@@ -36,6 +38,7 @@ const KAFKA_PORT: u16 = 9092;
 pub struct Seat {
     node_id: u32,
     nodes: u32,
+    limits: Limits,
     vfs: SimVfs,
     rng: Rng,
     links: Links,
@@ -71,6 +74,11 @@ struct Life {
 /// The host name of a node.
 pub fn node_name(node: u32) -> String {
     format!("node-{node}")
+}
+
+/// Whether a host is a node and not a client.
+pub fn is_node_name(host: &str) -> bool {
+    host.starts_with("node-")
 }
 
 /// The host name of a client.
@@ -117,7 +125,7 @@ impl Seat {
     /// A machine with an empty disk.
     pub fn new(
         node_id: u32,
-        nodes: u32,
+        plan: &NemesisPlan,
         rng: &Rng,
         links: &Links,
         book: &Book,
@@ -128,7 +136,8 @@ impl Seat {
         vfs.set_shows_lost(rng.chance(0.5));
         Self {
             node_id,
-            nodes,
+            nodes: plan.nodes,
+            limits: plan.limits,
             vfs,
             rng: rng.fork(),
             links: links.clone(),
@@ -163,7 +172,13 @@ impl Seat {
         let broker = node.broker();
         self.life.lock().broker = Some(broker.clone());
         let rng = self.rng.fork();
-        let operator = gate.hold(migrate(&broker, &self.signals, &rng, self.nodes));
+        let operator = gate.hold(async {
+            tokio::select! {
+                biased;
+                never = migrate(&broker, &self.signals, &rng, self.nodes) => never,
+                never = throttle(&broker, &self.signals, self.limits.throttle_bytes_per_s) => never,
+            }
+        });
         let failure = tokio::select! {
             biased;
             failure = node.failed() => Some(failure),
@@ -312,6 +327,12 @@ impl Seat {
         self.life.lock().broker.clone()
     }
 
+    /// The node's replica of a Raft group, if it is open.
+    pub fn replica(&self, group: RaftGroupId) -> Option<RaftGroup> {
+        let mut replicas = self.broker()?.replicas().into_iter();
+        replicas.find(|replica| replica.id() == group)
+    }
+
     /// Whether the process runs and is neither held nor stopping.
     pub fn works(&self) -> bool {
         let life = self.life.lock();
@@ -414,15 +435,12 @@ impl Seat {
         // So that a log is purged within seconds of its trim, and who was away takes a snapshot.
         config.retention_check = Duration::from_millis(500);
         config.journal = JournalConfig {
-            journal_bytes: 4 << 20,
-            journal_segment_bytes: 512 << 10,
             partition_segment_bytes: 128 << 10,
-            tail_bytes: 4 << 20,
-            uncommitted_group_bytes: 1 << 20,
             disk_reserve_bytes: 1 << 20,
             checkpoint_interval_ms: 2_000,
             ..JournalConfig::new(data_dir)
         };
+        self.limits.apply(&mut config);
         config
     }
 }

@@ -58,7 +58,7 @@ pub static MUTANTS: LazyLock<Vec<Mutant>> = LazyLock::new(|| {
         "retention-greedy" "truncation-lost"
         "ack-before-quorum" "uncommitted-read" "watermark-regresses" "applied-twice"
         "suffix-cut-at-open" "epoch-not-bumped" "fence-ignored" "acked-in-transfer"
-        "backoff-unbounded" "accept-loop-ends" "calls-never-time-out"
+        "backoff-unbounded" "accept-loop-ends" "calls-never-time-out" "commit-withheld"
         "dedupe-forgotten" "sequence-gap-accepted" "producer-fence-missing" "producer-id-reused"
         "dedupe-lost-in-snapshot" "dedupe-window-short" "time-lookup-late" "log-end-short"
         "acks-all-weakened" "offsets-miscounted"

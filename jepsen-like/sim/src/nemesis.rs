@@ -114,6 +114,19 @@ impl Nemesis {
         }
     }
 
+    /// Ends all faults except those of `minority`, which then last until [`heal`](Self::heal), and plans none.
+    pub fn heal_all_but(&mut self, sim: &mut Sim<'_>, minority: u32) {
+        self.planned.clear();
+        for mut running in std::mem::take(&mut self.running) {
+            if running.undo.is_confined_to(minority) {
+                running.until = Duration::MAX;
+                self.running.push(running);
+            } else {
+                self.end(sim, running);
+            }
+        }
+    }
+
     /// Inflicts the fault, or cuts a link instead if it cannot land, so that every planned fault breaks
     /// something. The victim may be down, perhaps for good.
     fn inflict_or_stand_in(&mut self, sim: &mut Sim<'_>, timed: &TimedFault) {

@@ -10,6 +10,7 @@ mod leaders;
 mod logs;
 mod patience;
 mod promises;
+mod quorums;
 mod states;
 mod succession;
 
@@ -29,6 +30,7 @@ use leaders::Leaders;
 use logs::Logs;
 use patience::Patience;
 use promises::Promises;
+pub use quorums::required_progress;
 use states::States;
 use succession::Succession;
 

@@ -5,8 +5,13 @@
 //! workload starts.
 
 mod dice;
+mod limits;
+mod liveness;
 
 use serde::{Deserialize, Serialize};
+
+pub use limits::Limits;
+pub use liveness::{Backlog, LivenessPlan};
 
 /// All faults of a run, in order of time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +28,12 @@ pub struct NemesisPlan {
     pub faults_min: u64,
     /// Whether all nodes lose power once more before the final reading.
     pub final_power_cut: bool,
+    /// The limits of the nodes.
+    #[serde(default)]
+    pub limits: Limits,
+    /// The liveness phase that follows the faults. A plan from a file may omit it.
+    #[serde(default)]
+    pub liveness: Option<LivenessPlan>,
 }
 
 /// One fault with its time.
@@ -127,6 +138,11 @@ pub enum Fault {
         operations: u64,
         /// Whether random sectors of what was not synced survive.
         torn: bool,
+    },
+    /// A disk completes no operation and reports no error. After the fault's time the machine loses power.
+    DiskHangs {
+        /// Whose.
+        victim: Victim,
     },
     /// Messages to and from a node take long.
     Slow {
@@ -235,6 +251,7 @@ impl Fault {
             Self::DiskFails { .. } => "disk-fails",
             Self::DiskFull { .. } => "disk-full",
             Self::DiskStops { .. } => "disk-stops",
+            Self::DiskHangs { .. } => "disk-hangs",
             Self::Slow { .. } => "slow",
             Self::DiskSlow { .. } => "disk-slow",
             Self::SyncFailsOnce { .. } => "sync-fails-once",

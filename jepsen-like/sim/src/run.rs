@@ -1,7 +1,9 @@
 //! One run: a cluster forms, works, breaks, heals and is read to the end.
 //!
-//! Phases: setup, faults, converge (everything healed; every partition must acknowledge again
-//! in bounded time), stop, perhaps a power cut of everything, drain.
+//! Phases: setup, faults, [`liveness`] (only a majority is healed), converge (everything healed; every
+//! partition must acknowledge again in bounded time), stop, perhaps a power cut of everything, drain.
+
+mod liveness;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +24,8 @@ use crate::signals::{Phase, Signals};
 use crate::verdict::Verdict;
 use crate::workload::{
     GROUP, GroupProtocol, KAFKA_GROUP, TOPIC, Topic, Workload, churn, client_host,
-    compare_replicas, connect, contend, haunt, look_up, make_topic, probe, storm, trim,
+    compare_replicas, connect, contend, haunt, look_up, make_topics, probe, storm, trim, witness,
+    write_backlog,
 };
 
 const CLIENTS: u32 = 3;
@@ -175,7 +178,7 @@ fn seat_nodes(
     signals: &Signals,
 ) -> Vec<Seat> {
     let seats: Vec<Seat> = (1..=plan.nodes)
-        .map(|node| Seat::new(node, plan.nodes, &rng.fork(), links, book, signals))
+        .map(|node| Seat::new(node, plan, &rng.fork(), links, book, signals))
         .collect();
     for seat in &seats {
         let name = seat.name();
@@ -209,7 +212,7 @@ fn seat_others(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: Workload, 
     sim.client("others", async move {
         let env = || client_env("others", &rng, &links);
         let (director, prober, trimmer, ghost, asker) = (env(), env(), env(), env(), env());
-        let rivals = env();
+        let (rivals, writer, newcomer) = (env(), env(), env());
         tokio::join!(
             direct(&workload, &director, &seats),
             probe(&workload, &prober),
@@ -217,6 +220,8 @@ fn seat_others(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: Workload, 
             haunt(&workload, &ghost),
             look_up(&workload, &asker),
             contend(&workload, &rivals),
+            write_backlog(&workload, &writer),
+            witness(&workload, &newcomer),
         );
         Ok(())
     });
@@ -224,7 +229,7 @@ fn seat_others(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: Workload, 
 
 /// Makes the topics, moves leaderships, and reads everything in the end.
 async fn direct(workload: &Workload, env: &Env, seats: &[Seat]) {
-    make_topic(workload, env, REPLICATION).await;
+    make_topics(workload, env, REPLICATION).await;
     tokio::join!(churn(workload, env), storm(workload, env));
     workload.signals.until(Phase::Drain).await;
     compare_replicas(&workload.book, seats, DRAIN_LIMIT).await;
@@ -259,6 +264,7 @@ impl Stage {
                 true => GroupProtocol::Classic,
                 false => GroupProtocol::Consumer,
             },
+            backlog_leader: plan.liveness.and_then(|liveness| liveness.backlog?.leader),
         };
         seat_clients(sim, rng, &links, &workload);
         seat_others(sim, rng, &links, workload, seats.clone());
@@ -295,6 +301,9 @@ impl Stage {
         self.nemesis.begin(plan, sim.elapsed());
         self.until(sim, Duration::from_millis(plan.length_ms), |_, _| false)?;
 
+        if let Some(liveness) = &plan.liveness {
+            self.check_liveness(sim, liveness)?;
+        }
         self.converge(sim, plan)?;
         self.signals.enter(Phase::Stop);
         if !self.until(sim, STOP_LIMIT, |_, _| signals.finished() == CLIENTS)? {

@@ -1,10 +1,11 @@
 //! What the director of a run tells the workload, and what it hears back.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_model::Offset;
+use floe_model::{Offset, RaftGroupId};
 use parking_lot::Mutex;
 
 /// Where a run stands. Later phases are greater.
@@ -14,12 +15,45 @@ pub enum Phase {
     Setup,
     /// Everybody works, faults happen.
     Faults,
+    /// One node is unavailable while a backlog is written.
+    Backlog,
+    /// A majority of the nodes is healed, and the minority keeps its faults.
+    Degraded,
+    /// The minority still keeps its faults, and progress is measured.
+    Liveness,
     /// Everything is healed; every partition must be written again.
     Converge,
     /// Workers finish what they began.
     Stop,
     /// Everything is read from the start.
     Drain,
+}
+
+/// A kind of progress that the liveness phase can require.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Progress {
+    /// A client changed the metadata.
+    Metadata,
+    /// A Raft group has a leader that has committed an entry of its own term.
+    Leader(RaftGroupId),
+    /// This partition of a topic acknowledged a record.
+    Produce(&'static str, u32),
+    /// A consumer group consumed and committed a new record of this partition of the main topic.
+    Commit(&'static str, u32),
+    /// A member of a consumer group received an assignment.
+    Assignment(&'static str),
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Metadata => f.write_str("metadata changes"),
+            Self::Leader(group) => write!(f, "a leader of {group}"),
+            Self::Produce(topic, partition) => write!(f, "produce to {topic}/{partition}"),
+            Self::Commit(group, partition) => write!(f, "commits of {group} to {partition}"),
+            Self::Assignment(group) => write!(f, "assignments of {group}"),
+        }
+    }
 }
 
 /// Between two looks of a waiting worker.
@@ -39,6 +73,12 @@ struct State {
     converged: BTreeSet<u32>,
     /// How often each group committed each partition since everything was healed.
     consumed: BTreeMap<(&'static str, u32), u64>,
+    /// How often each kind of progress was made in the liveness phase.
+    progress: BTreeMap<Progress, u64>,
+    /// The first offset that each partition acknowledged in the liveness phase.
+    first_in_liveness: BTreeMap<u32, Offset>,
+    /// The acknowledged part of the backlog.
+    backlog_bytes: u64,
     /// Acknowledged since the oracle looked: partition and offset.
     placed: Vec<(u32, Offset)>,
     /// How many faults want leaderships to move.
@@ -60,6 +100,9 @@ impl Signals {
                 is_topic_ready: false,
                 converged: BTreeSet::new(),
                 consumed: BTreeMap::new(),
+                progress: BTreeMap::new(),
+                first_in_liveness: BTreeMap::new(),
+                backlog_bytes: 0,
                 placed: Vec::new(),
                 storms: 0,
                 migrations: 0,
@@ -97,9 +140,39 @@ impl Signals {
         self.state.lock().is_topic_ready
     }
 
-    /// A group committed a partition.
-    pub fn consumed(&self, group: &'static str, partition: u32) {
+    /// Records progress. It counts only in the liveness phase.
+    pub fn made(&self, progress: Progress) {
         let mut state = self.state.lock();
+        if state.phase == Phase::Liveness {
+            *state.progress.entry(progress).or_default() += 1;
+        }
+    }
+
+    /// How often this progress was made in the liveness phase.
+    pub fn progress_count(&self, progress: Progress) -> u64 {
+        let state = self.state.lock();
+        state.progress.get(&progress).copied().unwrap_or(0)
+    }
+
+    /// Records that another part of the backlog was acknowledged.
+    pub fn add_backlog(&self, bytes: u64) {
+        self.state.lock().backlog_bytes += bytes;
+    }
+
+    /// The acknowledged part of the backlog.
+    pub fn backlog_bytes(&self) -> u64 {
+        self.state.lock().backlog_bytes
+    }
+
+    /// A group committed the offset `next` for a partition.
+    pub fn consumed(&self, group: &'static str, partition: u32, next: Offset) {
+        let mut state = self.state.lock();
+        // A member that cannot fetch may still commit its old position.
+        let first = state.first_in_liveness.get(&partition);
+        if state.phase == Phase::Liveness && first.is_some_and(|first| next > *first) {
+            let progress = Progress::Commit(group, partition);
+            *state.progress.entry(progress).or_default() += 1;
+        }
         if state.phase == Phase::Converge {
             *state.consumed.entry((group, partition)).or_default() += 1;
         }
@@ -152,6 +225,9 @@ impl Signals {
     pub fn acknowledged(&self, partition: u32, offset: Offset) {
         let mut state = self.state.lock();
         state.placed.push((partition, offset));
+        if state.phase == Phase::Liveness {
+            state.first_in_liveness.entry(partition).or_insert(offset);
+        }
         if state.phase == Phase::Converge {
             state.converged.insert(partition);
         }

@@ -9,6 +9,7 @@ mod churn;
 mod contents;
 mod ghost;
 mod kafka;
+mod liveness;
 mod lookups;
 mod migrate;
 mod names;
@@ -16,19 +17,22 @@ mod probe;
 mod produce;
 mod setup;
 mod storm;
+mod throttle;
 mod trim;
 
 pub use bytes_compared::compare_replicas;
 pub use churn::churn;
-pub use ghost::haunt;
+pub use ghost::{GROUP as GHOST_GROUP, haunt};
 pub use kafka::{GroupProtocol, KAFKA_GROUP};
+pub use liveness::{BACKLOG_TOPIC, witness, write_backlog};
 pub use lookups::look_up;
 pub use migrate::migrate;
 pub use names::contend;
 pub use probe::probe;
-pub use setup::make_topic;
+pub use setup::make_topics;
 pub use storm::storm;
-pub use trim::trim;
+pub use throttle::throttle;
+pub use trim::{TOPIC as TRIMMED_TOPIC, trim};
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -68,6 +72,8 @@ pub struct Workload {
     pub topic: Topic,
     /// What Kafka's consumers speak in this run.
     pub group_protocol: GroupProtocol,
+    /// The node that is to lead the partition of the backlog.
+    pub backlog_leader: Option<u32>,
 }
 
 /// One life of a topic: made again under the same name, it is another one in the history.
@@ -152,9 +158,9 @@ impl Run for Workload {
         }
     }
 
-    fn reached(&self, follower: Follower, partition: PartitionIndex, _next: Offset) {
+    fn reached(&self, follower: Follower, partition: PartitionIndex, next: Offset) {
         if follower == Follower::Group {
-            self.signals.consumed(GROUP, partition.0);
+            self.signals.consumed(GROUP, partition.0, next);
         }
     }
 
@@ -197,7 +203,9 @@ pub async fn client_host(workload: Workload, env: Env) {
 /// against a time limit, or a few rests in a row would be blamed on the cluster.
 async fn member_pause(workload: &Workload, rng: &Rng) {
     match workload.signals.phase() {
-        Phase::Converge => tokio::time::sleep(rng.jitter(Duration::ZERO, BREATH)).await,
+        Phase::Liveness | Phase::Converge => {
+            tokio::time::sleep(rng.jitter(Duration::ZERO, BREATH)).await
+        }
         _ => pause(rng).await,
     }
 }

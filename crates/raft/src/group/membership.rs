@@ -32,6 +32,20 @@ impl RaftGroup {
             .collect()
     }
 
+    /// The sets of voters of which a quorum needs a majority each: two in a joint membership, otherwise one.
+    #[must_use]
+    pub fn voter_sets(&self) -> Vec<Vec<Voter>> {
+        let metrics = self.replica.raft.metrics();
+        let membership = metrics.borrow_watched().membership_config.clone();
+        let all = members(&membership);
+        let voters_of = |ids: &BTreeSet<u64>| {
+            let voters = all.iter().filter(|one| ids.contains(&one.replica_id.0));
+            voters.copied().collect()
+        };
+        let configs = membership.membership().get_joint_config();
+        configs.iter().map(voters_of).collect()
+    }
+
     /// All members in the newest membership. On the leader, this includes their replication
     /// progress.
     #[must_use]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use turmoil::Sim;
 
-use crate::cluster::{Seat, client_name, node_name};
+use crate::cluster::{Seat, client_name, is_node_name, node_name};
 use crate::net::{Links, Weather};
 use crate::plan::{Fault, Victim};
 use crate::signals::Signals;
@@ -46,6 +46,8 @@ pub enum Undo {
     RepairDisk { node: u32 },
     /// The machine loses power and starts.
     PowerCycle { node: u32, torn: bool },
+    /// The machine loses power and starts with a disk that responds again.
+    ResetDisk { node: u32 },
     /// Messages are as fast as ever.
     SpeedUp { node: u32 },
     /// The disk is as fast as ever.
@@ -129,6 +131,7 @@ impl Machines {
             F::DiskFails { .. }
             | F::DiskFull { .. }
             | F::DiskStops { .. }
+            | F::DiskHangs { .. }
             | F::DiskSlow { .. }
             | F::SyncFailsOnce { .. } => self.land_on_disk(sim, fault),
             F::Cut { a, b } => self.cut_pair(sim, a, b),
@@ -183,6 +186,10 @@ impl Machines {
             Undo::MakeRoom { node } => self.seat(*node).fill_disk(false),
             Undo::RepairDisk { node } => self.seat(*node).repair_disk(),
             Undo::PowerCycle { node, torn } => self.power_cycle(sim, *node, *torn),
+            Undo::ResetDisk { node } => {
+                self.seat(*node).slow_disk(Duration::ZERO);
+                self.power_cycle(sim, *node, true);
+            }
             Undo::SpeedUp { node } => self.set_latency(sim, *node, self.max_latency),
             Undo::SpeedUpDisk { node } => self.seat(*node).slow_disk(Duration::ZERO),
             Undo::StartRotten {
@@ -300,6 +307,32 @@ impl Machines {
 }
 
 impl Undo {
+    /// Whether the fault is one of `minority` alone: of its machine, or of its links to other nodes.
+    ///
+    /// A fault that only keeps clients from a node is not, because the other nodes cannot detect it.
+    pub fn is_confined_to(&self, minority: u32) -> bool {
+        match self {
+            Self::Mend(cuts) => cuts.iter().all(|(from, to)| {
+                let name = node_name(minority);
+                (*from == name || *to == name) && is_node_name(from) && is_node_name(to)
+            }),
+            Self::Start { nodes, .. } => *nodes == [minority],
+            Self::SetClock { node }
+            | Self::MakeRoom { node }
+            | Self::RepairDisk { node }
+            | Self::PowerCycle { node, .. }
+            | Self::ResetDisk { node }
+            | Self::SpeedUp { node }
+            | Self::SpeedUpDisk { node }
+            | Self::StartRotten { node, .. }
+            | Self::StartWiped { node, .. }
+            | Self::Release { node }
+            | Self::Resume { node }
+            | Self::ClearUp { node } => *node == minority,
+            Self::Accept { .. } | Self::EndStorm | Self::EndMigration | Self::Nothing => false,
+        }
+    }
+
     /// Whether it starts this node.
     pub fn starts(&self, node: u32) -> bool {
         match self {

@@ -6,7 +6,7 @@
 
 use floe_env::Rng;
 
-use super::{Fault, NemesisPlan, TimedFault, Victim};
+use super::{Fault, Limits, LivenessPlan, NemesisPlan, TimedFault, Victim};
 
 const NODES: u32 = 3;
 const PARTITIONS: u32 = 4;
@@ -87,13 +87,18 @@ impl NemesisPlan {
             faults.push(dice.bystander(length_ms));
         }
         faults.sort_by_key(|timed| timed.at_ms);
+        let final_power_cut = rng.chance(0.5) && !is_rotten;
+        let limits = Limits::draw(rng);
+        let rotten = dice.rotten.filter(|_| !is_wiped);
         Self {
             nodes: NODES,
             partitions: PARTITIONS,
             length_ms,
             faults_min,
             faults,
-            final_power_cut: rng.chance(0.5) && !is_rotten,
+            final_power_cut,
+            limits,
+            liveness: Some(LivenessPlan::draw(rng, NODES, rotten, &limits)),
         }
     }
 }

@@ -19,9 +19,10 @@ use tokio::time::{Instant, sleep};
 
 use super::caller::{Caller, TIMEOUT};
 use super::{RETRY, TOPIC, Workload};
-use crate::signals::Phase;
+use crate::signals::{Phase, Progress};
 
-const GROUP: &str = "ghosts";
+/// The group of both members.
+pub const GROUP: &str = "ghosts";
 const SESSION: Duration = Duration::from_secs(2);
 /// What a member may take to give partitions up.
 const PATIENCE: Duration = Duration::from_secs(6);
@@ -128,7 +129,12 @@ impl House<'_> {
             return None;
         }
         match self.beat(member).await {
-            Ok(reply) => take(member, reply),
+            Ok(reply) => {
+                take(member, reply);
+                if !member.held.is_empty() {
+                    self.workload.signals.made(Progress::Assignment(GROUP));
+                }
+            }
             Err(Some(code)) if !code.is_retriable() => return None,
             Err(_) => {}
         }

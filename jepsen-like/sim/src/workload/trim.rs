@@ -13,9 +13,10 @@ use floe_jepsen::Value;
 
 use super::contents::stated_value;
 use super::{RETRY, Workload};
-use crate::signals::Phase;
+use crate::signals::{Phase, Progress};
 
-const TOPIC: &str = "trimmed";
+/// The topic that is trimmed.
+pub const TOPIC: &str = "trimmed";
 const PARTITION: PartitionIndex = PartitionIndex(0);
 /// Records of one send; together about a tenth of a partition segment.
 const RECORDS: u64 = 8;
@@ -71,6 +72,9 @@ pub async fn trim(workload: &Workload, env: &Env) {
             }
             Some(open) => {
                 let was_sent = send(&mut known, open, &env.rng).await;
+                if was_sent {
+                    workload.signals.made(Progress::Produce(TOPIC, PARTITION.0));
+                }
                 if known.is_by_size {
                     known.is_cut();
                 } else if env.rng.chance(0.3) {

@@ -8,12 +8,16 @@ use super::{FaultOutcome, Machines, Undo, sim_runs};
 use crate::cluster::node_name;
 use crate::plan::Fault;
 
+/// Longer than any run.
+const HANG: Duration = Duration::from_secs(1_000_000);
+
 impl Machines {
     /// Breaks the disk of a node that runs.
     pub(super) fn land_on_disk(&self, sim: &mut Sim<'_>, fault: Fault) -> FaultOutcome {
         let (Fault::DiskFails { victim }
         | Fault::DiskFull { victim }
         | Fault::DiskStops { victim, .. }
+        | Fault::DiskHangs { victim }
         | Fault::DiskSlow { victim, .. }
         | Fault::SyncFailsOnce { victim, .. }) = fault
         else {
@@ -36,6 +40,10 @@ impl Machines {
             } => {
                 seat.stop_disk_after(operations);
                 Undo::PowerCycle { node, torn }
+            }
+            Fault::DiskHangs { .. } => {
+                seat.slow_disk(HANG);
+                Undo::ResetDisk { node }
             }
             Fault::DiskSlow { stall_ms, .. } => {
                 seat.slow_disk(Duration::from_millis(stall_ms));

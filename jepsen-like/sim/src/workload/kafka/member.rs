@@ -102,6 +102,8 @@ impl Member<'_> {
     /// The coordinator has gone, moved, or is not ready.
     pub async fn lose_coordinator(&mut self) {
         self.coordinator = None;
+        // An isolated node may keep naming the former coordinator.
+        self.wire.move_on();
         tokio::time::sleep(RETRY).await;
     }
 
@@ -245,8 +247,8 @@ impl Member<'_> {
         match self.store(self.process, &claim).await {
             Ok(None) => {
                 tally.count();
-                for partition in self.positions.keys() {
-                    self.workload.signals.consumed(GROUP, *partition);
+                for (partition, next) in &self.positions {
+                    self.workload.signals.consumed(GROUP, *partition, *next);
                 }
                 Ok(())
             }

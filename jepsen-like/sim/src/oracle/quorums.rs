@@ -1,0 +1,92 @@
+//! Decides which progress the healed majority of the nodes must make.
+//!
+//! A majority of the nodes is not always a quorum of a Raft group: a reassignment may have left two voters, and
+//! the replica on a replaced disk does not vote until it has caught up. Such a group cannot make progress.
+//!
+//! Invariant: only the voters of a group excuse it. A replica that lags or is not open does not.
+
+use std::collections::BTreeSet;
+
+use floe_metadata::{ReplicaSet, State, offsets_partition_of};
+use floe_model::{GroupName, NodeId, RaftGroupId, ReplicaId, TopicName};
+
+use crate::cluster::Seat;
+use crate::signals::Progress;
+use crate::workload::{BACKLOG_TOPIC, GHOST_GROUP, GROUP, KAFKA_GROUP, TOPIC, TRIMMED_TOPIC};
+
+/// The progress for which all nodes except `minority` hold the necessary quorums now.
+pub fn required_progress(seats: &[Seat], minority: u32) -> Vec<Progress> {
+    let healed: Vec<&Seat> = seats.iter().filter(|one| one.node() != minority).collect();
+    let states = healed.iter().filter_map(|seat| seat.broker());
+    let states = states.map(|broker| broker.metadata_state());
+    let newest = states.max_by_key(|state| state.version());
+    // Restarted nodes may not have recovered any metadata yet.
+    let Some(state) = newest.filter(|state| !partitions(state, TOPIC).is_empty()) else {
+        return vec![Progress::Metadata];
+    };
+    let metadata = state.replica_set(RaftGroupId::METADATA);
+    let sets = state.replica_sets().chain(metadata);
+    let available = sets.filter(|set| has_quorum(set, &healed));
+    let available: BTreeSet<RaftGroupId> = available.map(|set| set.raft_group).collect();
+    // Clients cannot obtain producer ids or find new leaders without the metadata.
+    if !available.contains(&RaftGroupId::METADATA) {
+        return Vec::new();
+    }
+    let available_partitions = |topic| {
+        let all = partitions(&state, topic).into_iter();
+        all.filter_map(|(index, group)| available.contains(&group).then_some(index))
+    };
+    let has_coordinator = |group: &&str| {
+        let index = GroupName::new(*group).map(|name| offsets_partition_of(&name));
+        let offsets = index.ok().and_then(|index| state.offsets_partition(index));
+        offsets.is_some_and(|offsets| available.contains(&offsets.replica_set.raft_group))
+    };
+    let mut required = vec![Progress::Metadata];
+    required.extend(available.iter().copied().map(Progress::Leader));
+    for topic in [TOPIC, BACKLOG_TOPIC, TRIMMED_TOPIC] {
+        required.extend(available_partitions(topic).map(|index| Progress::Produce(topic, index)));
+    }
+    for group in [GROUP, KAFKA_GROUP].into_iter().filter(has_coordinator) {
+        required.extend(available_partitions(TOPIC).map(|index| Progress::Commit(group, index)));
+    }
+    if has_coordinator(&GHOST_GROUP) {
+        required.push(Progress::Assignment(GHOST_GROUP));
+    }
+    required
+}
+
+/// The index and the Raft group of each partition of a topic.
+fn partitions(state: &State, topic: &str) -> Vec<(u32, RaftGroupId)> {
+    let name = TopicName::new(topic).ok();
+    let topic = name.and_then(|name| state.topic_named(&name));
+    let all = topic.into_iter().flat_map(|topic| &topic.partitions);
+    all.map(|one| (one.index.0, one.replica_set.raft_group))
+        .collect()
+}
+
+/// Whether the healed nodes hold a majority of the voters; during a change, of both the old and the new voters.
+fn has_quorum(set: &ReplicaSet, healed: &[&Seat]) -> bool {
+    let group = set.raft_group;
+    // Only the replica with the newest log can be elected, so its membership decides.
+    let replicas = healed.iter().filter_map(|seat| seat.replica(group));
+    let newest = replicas.max_by_key(|one| one.log().last_log_id().or(one.log().log_start()));
+    let mut voter_sets: Vec<Vec<(NodeId, ReplicaId)>> = Vec::new();
+    for voters in newest.iter().flat_map(|replica| replica.voter_sets()) {
+        let voters = voters.iter().map(|one| (one.node_id, one.replica_id));
+        voter_sets.push(voters.collect());
+    }
+    if voter_sets.is_empty() {
+        let founders = set.founding.iter().map(|one| (one.node_id, one.replica_id));
+        voter_sets.push(founders.collect());
+    }
+    let is_healed = |(node, replica_id): &&(NodeId, ReplicaId)| {
+        let seat = healed.iter().find(|seat| seat.node_id() == *node);
+        seat.is_some_and(|seat| {
+            let open = seat.replica(group).map(|replica| replica.replica_id());
+            seat.wipes() == 0 || open == Some(*replica_id)
+        })
+    };
+    voter_sets
+        .iter()
+        .all(|voters| 2 * voters.iter().filter(is_healed).count() > voters.len())
+}
