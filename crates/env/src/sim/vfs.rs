@@ -443,11 +443,8 @@ impl VfsFile for SimFile {
     }
 
     fn write_vectored_at(&self, slices: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {
-        let joined: Vec<u8> = slices
-            .iter()
-            .flat_map(|slice| slice.iter().copied())
-            .collect();
-        self.write_at(&joined, offset)
+        let slices: Vec<&[u8]> = slices.iter().map(|slice| &**slice).collect();
+        self.write_at(&slices.concat(), offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
