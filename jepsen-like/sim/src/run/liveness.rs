@@ -132,7 +132,11 @@ impl Stage {
             for replica in seat.broker().iter().flat_map(Broker::replicas) {
                 let (node, group) = (seat.node(), replica.id());
                 let (role, log) = (replica.role(), replica.log().progress());
-                tracing::info!(node, %group, ?role, ?log, "replica during the stall");
+                let voters = replica.voter_sets().into_iter();
+                let voters: Vec<Vec<u32>> = voters
+                    .map(|set| set.iter().map(|voter| voter.node_id.0).collect())
+                    .collect();
+                tracing::info!(node, %group, ?role, ?voters, ?log, "replica during the stall");
             }
         }
     }
