@@ -20,6 +20,9 @@ pub struct RaftConfig {
     pub suspect_after: Duration,
     /// A leader that has not reached a majority of its voters for this long stops serving.
     pub fence_after: Duration,
+    /// A node whose journal has not completed a write for this long gives up every leadership that other replicas
+    /// can take over. The default leaves the broker time to transfer them first, which interrupts clients less.
+    pub disk_hangs_after: Duration,
     /// How long followers wait for a new leader to announce its leadership before they start an
     /// election.
     pub claim_grace: Duration,
@@ -47,6 +50,7 @@ impl RaftConfig {
             beat_interval: Duration::from_millis(150),
             suspect_after: Duration::from_millis(500),
             fence_after: Duration::from_millis(600),
+            disk_hangs_after: Duration::from_secs(7),
             claim_grace: Duration::from_millis(300),
             election_retry: Duration::from_millis(300),
             idle_heartbeat: Duration::from_secs(6 * 3600),

@@ -67,6 +67,8 @@ pub(crate) struct Liveness {
     met: BTreeSet<NodeId>,
     /// The nodes from which this process accepted metadata entries before they were known as peers.
     metadata_accepted_from: BTreeSet<NodeId>,
+    /// Whether this node's journal has stopped completing writes.
+    is_disk_hanging: bool,
 }
 
 /// What the node must do after an event.
@@ -120,6 +122,7 @@ impl Liveness {
             unchecked: BTreeMap::new(),
             met: BTreeSet::new(),
             metadata_accepted_from: BTreeSet::new(),
+            is_disk_hanging: false,
         }
     }
 
@@ -438,7 +441,11 @@ impl Liveness {
         let outclaimed = self.peer_claims.iter().any(|(&node, claims)| {
             claims.epoch(group) > Some(view.facts.epoch) && !self.suspects(node)
         });
-        view.facts.is_majority(is_live) && !view.stuck && !view.superseded && !outclaimed
+        // Where no other leader can be elected, a leader with a hanging disk still serves reads.
+        let is_other_live = |node: NodeId| node != me && detector.reaches(node);
+        let must_yield = self.is_disk_hanging && view.facts.is_majority(is_other_live);
+        let is_deposed = view.superseded || outclaimed;
+        view.facts.is_majority(is_live) && !view.stuck && !is_deposed && !must_yield
     }
 
     /// Recomputes whether a group is fenced and whether this node claims it. A fence is lifted only
@@ -508,6 +515,22 @@ impl Liveness {
         {
             view.stuck = stuck;
             self.check_fence(group, now, &mut effects.fences);
+        }
+        effects
+    }
+
+    /// Records how long the journal has been working on its current write, and fences this node's leaders while
+    /// the disk hangs. A leadership transfer cannot be relied on then, because it waits for the disk too.
+    pub(crate) fn set_writing_for(&mut self, writing_for: Duration, now: Duration) -> Effects {
+        let mut effects = Effects::default();
+        let is_hanging = writing_for >= self.config.disk_hangs_after;
+        if is_hanging != std::mem::replace(&mut self.is_disk_hanging, is_hanging) {
+            match is_hanging {
+                true => tracing::warn!(?writing_for, "the disk hangs; giving up leaderships"),
+                false => tracing::info!("the disk completes writes again"),
+            }
+            self.update_fences(now, &mut effects.fences);
+            effects.health = true;
         }
         effects
     }

@@ -24,7 +24,9 @@ impl Liveness {
         let unchecked_by = |(node, groups): (&NodeId, &BTreeSet<RaftGroupId>)| {
             groups.contains(&group) && !self.suspects(*node) && !self.detector.is_answerless(*node)
         };
-        self.groups.contains_key(&group) && !self.unchecked.iter().any(unchecked_by)
+        // A vote must be durable, so a node whose disk hangs would only promise votes that never come.
+        let can_persist = !self.is_disk_hanging;
+        can_persist && self.groups.contains_key(&group) && !self.unchecked.iter().any(unchecked_by)
     }
 
     /// Whether this replica may vote for a candidate on `node`. That node must have checked the log

@@ -45,6 +45,9 @@ pub(crate) async fn run_ticks(core: Arc<NodeCore>) {
         let now = core.now();
         let effects = core.liveness.lock().tick(now);
         core.carry_out(&effects);
+        let writing_for = core.journal.writing_for();
+        let effects = core.liveness.lock().set_writing_for(writing_for, now);
+        core.carry_out(&effects);
         core.beat_turn.send_replace(());
         // Send the heartbeats half a tick early rather than a whole tick late.
         if now + period / 2 >= heartbeat_at {

@@ -175,6 +175,43 @@ async fn a_leader_whose_own_journal_hangs_commits_with_the_two_others() {
     cluster.propose(GROUP, "during").await;
 }
 
+/// The followers still commit for such a leader, so its proposals are not stuck. But its node can no longer
+/// follow the metadata or complete a leadership transfer.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_disk_keeps_hanging_is_replaced_unless_it_is_the_only_replica() {
+    const ALONE: RaftGroupId = RaftGroupId(GROUP.0 + 1);
+    let cluster = TestCluster::start_with(3, |node| RaftConfig {
+        disk_hangs_after: Duration::from_millis(300),
+        ..RaftConfig::new(node)
+    })
+    .await;
+    cluster.open(GROUP, LogKind::Data).await;
+    cluster.propose(GROUP, "before").await;
+    let (hanging, led_in) = cluster.leader(GROUP).await;
+    let mut spec = cluster.spec(ALONE, hanging, LogKind::Data);
+    spec.founders.retain(|voter| voter.node_id == hanging);
+    cluster.open_spec(hanging, spec).await;
+    let alone = cluster.group(hanging, ALONE);
+    let epoch = until("the only replica leads", || alone.role().serving_epoch()).await;
+
+    cluster.disks[&hanging].hang();
+    let group = cluster.group(hanging, GROUP);
+    let command = Proposal::Control(bytes::Bytes::from_static(b"during"));
+    let during = tokio::spawn(group.propose(led_in, command));
+    until("another node leads", || {
+        let mut successors = others(hanging).into_iter();
+        successors.find_map(|node| cluster.group(node, GROUP).role().serving_epoch())
+    })
+    .await;
+    let is_fenced = || group.role().serving_epoch().is_none().then_some(());
+    until("the former leader stops serving", is_fenced).await;
+    assert_eq!(alone.role().serving_epoch(), Some(epoch));
+
+    cluster.disks[&hanging].release();
+    cluster.propose(GROUP, "after").await;
+    drop(during.await.unwrap());
+}
+
 /// Control connections work and the peers are reached, but nothing commits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_proposals_hang_in_the_journals_withdraws() {
