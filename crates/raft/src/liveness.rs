@@ -330,6 +330,7 @@ impl Liveness {
                 queued: None,
                 refusals: 0,
                 heartbeat_at: None,
+                has_yielded: false,
                 fenced: false,
                 stuck: false,
                 superseded: false,

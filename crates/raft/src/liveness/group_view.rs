@@ -96,6 +96,8 @@ pub(crate) struct RaftGroupView {
     pub(crate) queued: Option<Duration>,
     /// How often the other voters have replied that the leader is alive since the group was queued.
     pub(crate) refusals: u32,
+    /// Whether this replica left its last turn to a voter with a longer log.
+    pub(crate) has_yielded: bool,
     /// When the group's next heartbeat is due.
     pub(crate) heartbeat_at: Option<Duration>,
     /// This replica is the leader but must not serve. It lost contact with a majority, and no

@@ -222,8 +222,38 @@ impl Liveness {
         due
     }
 
+    /// Decides whether this replica starts an election, given the nodes that agreed and whether another voter
+    /// reported a longer log. Otherwise it schedules the next attempt.
+    ///
+    /// A voter with a longer log campaigns as soon as it is asked. If this replica does too, the two split the
+    /// vote, and they would do so forever if the voter that agreed cannot persist its vote. After a failed
+    /// election this replica therefore yields every other time. It must not always yield, because the voter
+    /// with the longer log may be the one that cannot win.
+    pub(crate) fn decide_candidacy(
+        &mut self,
+        group: RaftGroupId,
+        agreeing: &BTreeSet<NodeId>,
+        is_log_shorter: bool,
+        now: Duration,
+    ) -> bool {
+        let has_majority = self.is_majority(group, agreeing);
+        let Some(view) = self.groups.get_mut(&group) else {
+            return false;
+        };
+        let avoids_split_vote = view.facts.leader.is_none() && !view.has_yielded;
+        view.has_yielded = is_log_shorter && (!has_majority || avoids_split_vote);
+        if view.has_yielded {
+            self.yield_turn(group, now);
+            return false;
+        }
+        if !has_majority {
+            self.ask_again(group, now);
+        }
+        has_majority
+    }
+
     /// Postpones this node's election, because another voter has a longer log and should go first.
-    pub(crate) fn yield_turn(&mut self, group: RaftGroupId, now: Duration) {
+    fn yield_turn(&mut self, group: RaftGroupId, now: Duration) {
         if let Some(view) = self.groups.get_mut(&group) {
             let at = now + self.rng.jitter(2 * self.config.election_retry, STAGGER);
             move_queued(&mut self.queue, group, view, Some(at));

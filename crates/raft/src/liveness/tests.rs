@@ -262,6 +262,41 @@ fn a_stuck_leader_withdraws_until_it_moves_and_is_confirmed() {
 }
 
 #[test]
+fn a_node_whose_disk_hangs_neither_leads_nor_votes_until_it_recovers() {
+    let mut liveness = liveness();
+    let limit = liveness.config.disk_hangs_after;
+    liveness.open(GROUP, None);
+    liveness.update(GROUP, facts(Some(ME), 1), ms(0));
+    assert_eq!(liveness.set_writing_for(limit / 2, ms(5)).fences, []);
+    assert_eq!(liveness.set_writing_for(limit, ms(10)).fences, [GROUP]);
+    assert_eq!(liveness.leading(), 0);
+    assert!(!liveness.may_vote(GROUP));
+    liveness.set_writing_for(Duration::ZERO, ms(20));
+    assert!(liveness.may_vote(GROUP));
+    assert_eq!(liveness.due(ms(20), 1), [DueAction::Confirm(GROUP)]);
+    assert!(liveness.confirmed(GROUP, LeaderEpoch(1)));
+}
+
+/// One voter agrees but never votes. The other has a longer log, and stands whenever it is asked.
+#[test]
+fn after_a_failed_election_a_candidate_with_a_shorter_log_yields_every_other_time() {
+    let mut liveness = liveness();
+    let agreeing = BTreeSet::from([THIRD]);
+    liveness.open(GROUP, None);
+    liveness.update(GROUP, facts(Some(OTHER), 1), ms(0));
+    assert!(liveness.decide_candidacy(GROUP, &agreeing, true, ms(400)));
+
+    liveness.update(GROUP, facts(None, 2), ms(410));
+    assert!(!liveness.decide_candidacy(GROUP, &agreeing, true, ms(720)));
+    assert!(liveness.next_due() >= Some(ms(720) + liveness.config.claim_grace));
+    assert!(liveness.decide_candidacy(GROUP, &agreeing, true, ms(2_500)));
+
+    liveness.update(GROUP, facts(None, 3), ms(2_510));
+    assert!(liveness.decide_candidacy(GROUP, &agreeing, false, ms(2_820)));
+    assert!(!liveness.decide_candidacy(GROUP, &BTreeSet::new(), false, ms(3_200)));
+}
+
+#[test]
 fn a_given_vote_gives_its_candidate_time() {
     let mut liveness = liveness();
     liveness.open(GROUP, None);

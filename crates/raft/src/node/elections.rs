@@ -140,13 +140,7 @@ async fn candidates(core: &NodeCore, mut groups: Vec<RaftGroupId>) -> Vec<RaftGr
     groups.retain(|group| {
         let agreed = agreeing.remove(group).unwrap_or_default();
         let mut liveness = core.liveness.lock();
-        let may_campaign = liveness.is_majority(*group, &agreed);
-        if shorter.contains(group) && !may_campaign {
-            liveness.yield_turn(*group, core.now());
-        } else if !may_campaign {
-            liveness.ask_again(*group, core.now());
-        }
-        may_campaign
+        liveness.decide_candidacy(*group, &agreed, shorter.contains(group), core.now())
     });
     groups
 }
