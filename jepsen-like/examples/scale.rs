@@ -1,4 +1,4 @@
-//! How long a million operations take to read and to check:
+//! Measures how long it takes to read and check a history of a million operations:
 //! `cargo run --release -p floe-jepsen --example scale`.
 #![allow(
     clippy::unwrap_used,
@@ -19,7 +19,8 @@ const KEYS: usize = 16;
 /// Values of one send, and of one poll.
 const BATCH: usize = 4;
 
-/// Half of the operations send, eight at a time; the others read it all.
+/// Builds a history in which half of the operations are sends, eight at a time, and the rest read everything
+/// back.
 fn history() -> Vec<u8> {
     let plan = Plan {
         dense_offsets: true,
@@ -77,7 +78,7 @@ fn history() -> Vec<u8> {
     recorder.finish().unwrap()
 }
 
-/// Time that this thread was given by the processor: other work on the machine does not count.
+/// The CPU time of this thread, which excludes other work on the machine.
 fn busy() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     let busy_ns = text.split_whitespace().next().unwrap().parse().unwrap();

@@ -1,7 +1,8 @@
-//! What a cluster must never do, each with the evidence.
+//! The anomalies that the checker detects, each with its evidence.
 //!
-//! Every field of a finding is evidence: operations are named by the index of their invocation,
-//! and the smallest slice of a history that shows a finding follows from its fields alone.
+//! Operations are identified by the index of their invocation. The fields of a finding are enough to select the
+//! smallest part of the history that shows it. The doc comment of each anomaly is also its explanation in the
+//! HTML report.
 
 use floe_model::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Sequence};
 use serde::{Deserialize, Serialize};
@@ -69,25 +70,25 @@ macro_rules! anomalies {
 }
 
 anomalies! {
-    /// An acknowledged value was never read, though something behind it was.
+    /// An acknowledged value was never read, although a later value in the same partition was.
     "lost-write" LostWrite {
         /// The log.
         key: Key,
         /// The value.
         value: Value,
-        /// Who wrote it.
+        /// The operation that wrote it.
         writer: OperationIndex,
     }
-    /// A value that had been acknowledged or read was not there at the final reading.
+    /// A value that had been acknowledged or read was missing from the final read.
     "unseen" Unseen {
         /// The log.
         key: Key,
         /// The value.
         value: Value,
-        /// Who wrote it.
+        /// The operation that wrote it.
         writer: OperationIndex,
     }
-    /// A value occurs at several offsets.
+    /// The same value was stored at more than one offset.
     "duplicate" Duplicate {
         /// The log.
         key: Key,
@@ -96,7 +97,7 @@ anomalies! {
         /// The first and the last offset.
         offsets: [Offset; 2],
     }
-    /// An offset holds several values.
+    /// Different values were observed at the same offset.
     "inconsistent-offset" InconsistentOffset {
         /// The log.
         key: Key,
@@ -105,18 +106,18 @@ anomalies! {
         /// The first two values.
         values: [Value; 2],
     }
-    /// A value was read whose write had definitely failed.
+    /// A value was read although its write had definitely failed.
     "aborted-read" AbortedRead {
         /// The log.
         key: Key,
         /// The value.
         value: Value,
-        /// Who wrote it.
+        /// The operation that wrote it.
         writer: OperationIndex,
-        /// Who read it.
+        /// The operation that read it.
         reader: OperationIndex,
     }
-    /// A transaction read a value that it had sent itself, before it had committed.
+    /// A transaction read one of its own values before it had committed.
     "precommitted-read" PrecommittedRead {
         /// The log.
         key: Key,
@@ -125,16 +126,16 @@ anomalies! {
         /// The transaction.
         reader: OperationIndex,
     }
-    /// A value was read that nobody sent.
+    /// A value was read that no producer had sent.
     "phantom" Phantom {
         /// The log.
         key: Key,
         /// The value.
         value: Value,
-        /// Who read it.
+        /// The operation that read it.
         reader: OperationIndex,
     }
-    /// A value was read in one life of a topic that was sent to another life of it.
+    /// A value was sent to one incarnation of a topic and read from another.
     "resurrected" Resurrected {
         /// Where it was read.
         key: Key,
@@ -142,10 +143,10 @@ anomalies! {
         sent_to: Key,
         /// The value.
         value: Value,
-        /// Who read it.
+        /// The operation that read it.
         reader: OperationIndex,
     }
-    /// A value was read in one log that was sent to another only.
+    /// A value was read from a different partition than the one it was sent to.
     "misplaced" Misplaced {
         /// Where it was read.
         key: Key,
@@ -153,10 +154,10 @@ anomalies! {
         sent_to: Key,
         /// The value.
         value: Value,
-        /// Who read it.
+        /// The operation that read it.
         reader: OperationIndex,
     }
-    /// A log held a value before anybody began to make its topic.
+    /// A partition contained a value before its topic was created.
     "before-creation" BeforeCreation {
         /// The log.
         key: Key,
@@ -167,7 +168,7 @@ anomalies! {
         /// The first attempt to make the topic.
         creation: OperationIndex,
     }
-    /// One poll left out values between two that it returned.
+    /// A poll skipped values between two that it returned.
     "internal-poll-skip" InternalPollSkip {
         /// The log.
         key: Key,
@@ -178,7 +179,7 @@ anomalies! {
         /// The first of the values left out.
         skipped: Vec<Value>,
     }
-    /// One poll returned a value at or before the one it had just returned.
+    /// Within one poll, the offsets repeated or went backwards.
     "internal-nonmonotonic-poll" InternalNonmonotonicPoll {
         /// The log.
         key: Key,
@@ -187,27 +188,27 @@ anomalies! {
         /// The two offsets.
         offsets: [Offset; 2],
     }
-    /// A process's poll began behind where its last one had ended, values apart.
+    /// A consumer skipped values between two consecutive polls.
     "poll-skip" PollSkip {
         /// The log.
         key: Key,
         /// The later poll.
         reader: OperationIndex,
-        /// The end of the earlier and the start of the later.
+        /// The last offset of the earlier poll and the first offset of the later one.
         offsets: [Offset; 2],
         /// The first of the values left out.
         skipped: Vec<Value>,
     }
-    /// A process's poll began at or before where its last one had ended.
+    /// A consumer's poll started at or before the last offset of its previous poll.
     "nonmonotonic-poll" NonmonotonicPoll {
         /// The log.
         key: Key,
         /// The later poll.
         reader: OperationIndex,
-        /// The end of the earlier and the start of the later.
+        /// The last offset of the earlier poll and the first offset of the later one.
         offsets: [Offset; 2],
     }
-    /// The values of one send stand in another order than sent.
+    /// The values of one send were stored in a different order than they were sent.
     "internal-nonmonotonic-send" InternalNonmonotonicSend {
         /// The log.
         key: Key,
@@ -216,7 +217,7 @@ anomalies! {
         /// The two offsets.
         offsets: [Offset; 2],
     }
-    /// A process's send stands before its earlier one.
+    /// A producer's send was stored before one of its earlier sends.
     "nonmonotonic-send" NonmonotonicSend {
         /// The log.
         key: Key,
@@ -225,44 +226,44 @@ anomalies! {
         /// The earlier and the later offset.
         offsets: [Offset; 2],
     }
-    /// Writes overwrite each other in a circle.
+    /// The order of writes in the logs contains a cycle.
     "g0" G0 {
-        /// The circle.
+        /// The cycle.
         cycle: Vec<Link>,
     }
-    /// Writes and the order of one process form a circle.
+    /// The order of writes in the logs contradicts the order in which one process made them.
     "g0-process" G0Process {
-        /// The circle.
+        /// The cycle.
         cycle: Vec<Link>,
     }
-    /// Writes stand in another order than they were acknowledged in.
+    /// Writes were stored in a different order than they were acknowledged.
     "g0-realtime" G0Realtime {
-        /// The circle.
+        /// The cycle.
         cycle: Vec<Link>,
     }
-    /// Information flows in a circle.
+    /// The dependencies between writes and reads contain a cycle.
     "g1c" G1c {
-        /// The circle.
+        /// The cycle.
         cycle: Vec<Link>,
     }
-    /// Information and the order of one process form a circle.
+    /// The dependencies between writes and reads contradict the order of one process's operations.
     "g1c-process" G1cProcess {
-        /// The circle.
+        /// The cycle.
         cycle: Vec<Link>,
     }
-    /// Something was read before it was written, as clocks go.
+    /// The dependencies between writes and reads contradict their order in real time.
     "g1c-realtime" G1cRealtime {
-        /// The circle.
+        /// The cycle.
         cycle: Vec<Link>,
     }
-    /// Offsets hold no records where none may be missing.
+    /// A partition has a gap in its offsets, although they must be consecutive.
     "offset-gap" OffsetGap {
         /// The log.
         key: Key,
         /// The offsets around the gap.
         offsets: [Offset; 2],
     }
-    /// A commit succeeded whose log, member or classic group had gone on to a newer generation before.
+    /// An offset commit from an old generation succeeded after a newer generation had taken over.
     "zombie-commit" ZombieCommit {
         /// The group.
         group: String,
@@ -275,7 +276,7 @@ anomalies! {
         /// Its generation and the newer one.
         generations: [i64; 2],
     }
-    /// A group committed past a value that none of its members had read.
+    /// A group committed an offset beyond a value that none of its members had read.
     "group-skip" GroupSkip {
         /// The group.
         group: String,
@@ -286,7 +287,7 @@ anomalies! {
         /// The first acknowledged commit behind it.
         committed: Offset,
     }
-    /// A group's commit is gone: what was committed or read later stands before it.
+    /// An acknowledged offset commit was lost: a later commit or lookup shows an earlier offset.
     "commit-regression" CommitRegression {
         /// The group.
         group: String,
@@ -299,7 +300,7 @@ anomalies! {
         /// The acknowledged offset and the later one.
         offsets: [Offset; 2],
     }
-    /// A group has a committed offset that nobody tried to commit for it.
+    /// A group has a committed offset that no client tried to commit.
     "phantom-commit" PhantomCommit {
         /// The group.
         group: String,
@@ -307,10 +308,10 @@ anomalies! {
         key: Key,
         /// The offset.
         offset: Offset,
-        /// Who read it.
+        /// The operation that read it.
         operation: OperationIndex,
     }
-    /// A group was set to a position by hand, and stands elsewhere though nobody moved it since.
+    /// A group's offset was reset, but a later lookup shows a different offset although no commit moved it.
     "lost-reset" LostReset {
         /// The group.
         group: String,
@@ -320,10 +321,10 @@ anomalies! {
         reset: OperationIndex,
         /// Who read the position.
         operation: OperationIndex,
-        /// Where it was set to, and where it stands; -1 for nowhere.
+        /// The offset that was set and the offset that was read, which is -1 if there was none.
         offsets: [Offset; 2],
     }
-    /// A member began to read a log where its group cannot have been.
+    /// A group member started reading at an offset that does not match the group's committed offset.
     "wrong-start" WrongStart {
         /// The group.
         group: String,
@@ -331,10 +332,10 @@ anomalies! {
         key: Key,
         /// The poll.
         reader: OperationIndex,
-        /// Where it began, and where it had to.
+        /// The offset at which the member started, and the expected offset.
         offsets: [Offset; 2],
     }
-    /// Two members of a group own one log in the same generation.
+    /// Two members of a group owned the same partition in the same generation.
     "shared-assignment" SharedAssignment {
         /// The group.
         group: String,
@@ -342,10 +343,10 @@ anomalies! {
         key: Key,
         /// The generation.
         generation: i64,
-        /// How both were told or, where no generation is known, what both committed.
+        /// The two members' joins or, if the generation is unknown, their commits.
         joins: [OperationIndex; 2],
     }
-    /// A member read a log that its generation had not given to it.
+    /// A group member read a partition that was not assigned to it.
     "foreign-read" ForeignRead {
         /// The group.
         group: String,
@@ -358,18 +359,18 @@ anomalies! {
         /// The poll.
         reader: OperationIndex,
     }
-    /// A member was told of a generation before one that it had been told of.
+    /// A group member received an older generation than one that it had received before.
     "generation-regression" GenerationRegression {
         /// The group.
         group: String,
         /// The member.
         member: String,
-        /// How it was told.
+        /// The operation that reported it.
         joins: [OperationIndex; 2],
         /// The earlier and the later one.
         generations: [i64; 2],
     }
-    /// A producer of an older epoch was acknowledged after a newer epoch had been.
+    /// A batch with an old producer epoch was acknowledged after a batch with a newer epoch.
     "zombie-produce" ZombieProduce {
         /// The log.
         key: Key,
@@ -382,7 +383,7 @@ anomalies! {
         /// Its epoch and the newer one.
         epochs: [ProducerEpoch; 2],
     }
-    /// A log holds a producer's batches with sequences missing in between.
+    /// A partition has a gap in the sequence numbers of one producer.
     "sequence-gap" SequenceGap {
         /// The log.
         key: Key,
@@ -392,10 +393,10 @@ anomalies! {
         epoch: ProducerEpoch,
         /// The batch behind the gap.
         offset: Offset,
-        /// The sequence that was to come and the one that came.
+        /// The expected and the actual sequence number.
         sequences: [Sequence; 2],
     }
-    /// A log holds a sequence of one producer twice, or a later one before an earlier.
+    /// A partition has a repeated or reordered sequence number from one producer.
     "sequence-repeat" SequenceRepeat {
         /// The log.
         key: Key,
@@ -405,10 +406,10 @@ anomalies! {
         epoch: ProducerEpoch,
         /// The earlier and the later batch.
         offsets: [Offset; 2],
-        /// The sequence that was to come and the one that came.
+        /// The expected and the actual sequence number.
         sequences: [Sequence; 2],
     }
-    /// A batch of an idempotent producer is in the log in parts, or in another order.
+    /// A batch from an idempotent producer was stored only in part, or with its records reordered.
     "torn-batch" TornBatch {
         /// The log.
         key: Key,
@@ -419,47 +420,47 @@ anomalies! {
         /// not reach.
         offsets: [Offset; 2],
     }
-    /// A record was read that a leader of no older epoch later said is not committed.
+    /// A record was read, but a leader of the same or a later epoch then reported it as uncommitted.
     "above-high-watermark" AboveHighWatermark {
         /// The log.
         key: Key,
         /// The offset that was read.
         offset: Offset,
-        /// Who read it.
+        /// The operation that read it.
         reader: OperationIndex,
         /// Who asked for the high watermark.
         operation: OperationIndex,
         /// The high watermark.
         high_watermark: Offset,
     }
-    /// A high watermark or a log start fell.
+    /// A high watermark or a log start offset decreased.
     "watermark-regression" WatermarkRegression {
         /// The log.
         key: Key,
-        /// Who asked.
+        /// The request that returned this.
         operations: [OperationIndex; 2],
         /// The earlier and the later one.
         offsets: [Offset; 2],
     }
-    /// A log is said to have more than had been sent to it by then.
+    /// A partition reported more records than had been sent to it at that time.
     "beyond-the-end" BeyondTheEnd {
         /// The log.
         key: Key,
-        /// Who asked.
+        /// The request that returned this.
         operation: OperationIndex,
-        /// The end that the answer means, and the furthest that is possible.
+        /// The log end that the response implies, and the highest possible log end.
         offsets: [Offset; 2],
     }
-    /// A log's start, last stable offset and high watermark are not in this order.
+    /// A partition's log start offset, last stable offset and high watermark were not in ascending order.
     "watermarks-crossed" WatermarksCrossed {
         /// The log.
         key: Key,
-        /// Who asked.
+        /// The request that returned this.
         operation: OperationIndex,
-        /// The lower bound that stands above the higher.
+        /// The two offsets that are in the wrong order.
         offsets: [Offset; 2],
     }
-    /// A batch was appended at an earlier time than the one before it.
+    /// A batch has an earlier append time than the batch before it.
     "timestamp-regression" TimestampRegression {
         /// The log.
         key: Key,
@@ -468,27 +469,27 @@ anomalies! {
         /// Their times, ms since 1970.
         appended_at_ms: [i64; 2],
     }
-    /// A later time was looked up at a smaller offset, or the same one elsewhere later.
+    /// A timestamp lookup returned a lower offset for a later time, or different offsets for the same time.
     "time-lookup-regression" TimeLookupRegression {
         /// The log.
         key: Key,
-        /// Who asked.
+        /// The request that returned this.
         operations: [OperationIndex; 2],
         /// The two times, ms since 1970.
         times_ms: [i64; 2],
-        /// What was found for them; -1 for nothing.
+        /// The offsets that the lookups returned, or -1 for no result.
         offsets: [Offset; 2],
     }
-    /// A batch was read with other bytes than before, or than a replica holds.
+    /// A batch was read with different bytes than an earlier read returned or a replica stores.
     "rewritten-batch" RewrittenBatch {
         /// The log.
         key: Key,
         /// Its first offset.
         offset: Offset,
-        /// Who saw it.
+        /// Where it was observed.
         operations: [OperationIndex; 2],
     }
-    /// Two replicas hold other bytes at an offset that both know to be committed.
+    /// Two replicas store different bytes at an offset that both consider committed.
     "replica-divergence" ReplicaDivergence {
         /// The log.
         key: Key,
@@ -496,10 +497,10 @@ anomalies! {
         offset: Offset,
         /// The nodes.
         nodes: [NodeId; 2],
-        /// Who looked.
+        /// The inspections of the two replicas.
         operations: [OperationIndex; 2],
     }
-    /// Two nodes led a log in one epoch.
+    /// Two nodes led a partition in the same epoch.
     "two-leaders" TwoLeaders {
         /// The log.
         key: Key,
@@ -507,10 +508,10 @@ anomalies! {
         epoch: LeaderEpoch,
         /// The nodes.
         nodes: [NodeId; 2],
-        /// Who saw it.
+        /// Where it was observed.
         operations: [OperationIndex; 2],
     }
-    /// A node that was drained or removed still holds a replica in the end.
+    /// A node that was drained or removed still held a replica at the end of the run.
     "drained-node-in-use" DrainedNodeInUse {
         /// The log.
         key: Key,
@@ -518,19 +519,19 @@ anomalies! {
         node: NodeId,
         /// The change.
         change: OperationIndex,
-        /// Who saw it.
+        /// Where it was observed.
         operation: OperationIndex,
     }
-    /// No order of the accesses to a piece of metadata explains what they returned.
+    /// The operations on an item of metadata are not linearizable: no order explains their results.
     "not-linearizable" NotLinearizable {
         /// The piece of metadata.
         name: String,
         /// The first completion that fits no order.
         operation: OperationIndex,
-        /// What it may have been concurrent with, and the last that still fitted.
+        /// The operations that may have been concurrent with it, and the last one that could be ordered.
         concurrent: Vec<OperationIndex>,
     }
-    /// A log could not be written for too long although nothing was broken any more.
+    /// A partition stayed unavailable for writes for too long after all faults were healed.
     "unavailable" Unavailable {
         /// The log.
         key: Key,
@@ -543,11 +544,11 @@ anomalies! {
         /// The first attempt.
         operation: OperationIndex,
     }
-    /// A client or an observer saw what must never be.
+    /// A client or the test harness detected a violation directly.
     "trouble" Trouble {
-        /// What, in words.
+        /// A description.
         what: String,
-        /// How it was told.
+        /// The operation that reported it.
         operation: OperationIndex,
     }
 }

@@ -1,14 +1,13 @@
-//! When each log could not be written, as its writers saw it.
+//! Finds the periods in which each log was unavailable to its producers.
 //!
-//! Invariant: a window lasts from the first attempt that got no answer to the next
-//! acknowledgement by anybody. An acknowledgement proves the log available at that moment, so
-//! that an attempt that goes on waiting counts from there.
+//! Invariant: a window lasts from the first unanswered write to the next acknowledgement to any producer. An
+//! acknowledgement proves that the log was available, so a write that keeps waiting starts a new window.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Action, History, Key, Operation, OperationIndex, Stage};
 
-/// Nobody waits any more when nobody has tried for this long.
+/// A window ends when no producer has attempted a write for this long.
 const PATIENCE_NS: u64 = 1_000_000_000;
 
 /// Somebody waited, and nobody was served.
@@ -16,7 +15,8 @@ const PATIENCE_NS: u64 = 1_000_000_000;
 pub(crate) struct Window {
     /// When the wait began.
     pub(crate) from_ns: u64,
-    /// When the next was served, or everybody had given up; none if some still wait at the end.
+    /// The time of the next acknowledgement, or when all producers gave up. `None` if some were still waiting
+    /// at the end.
     pub(crate) until_ns: Option<u64>,
     /// Who waited first.
     pub(crate) waiter: OperationIndex,
@@ -45,7 +45,7 @@ pub(crate) fn healed_at_ns(history: &History) -> u64 {
     ends.max().unwrap_or(0)
 }
 
-/// Whether a key was tried to be written, and the windows in which that did not work.
+/// The write attempts to one key, and the windows in which they were not acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Writes {
     /// All windows, however short, in order of time.
@@ -54,7 +54,7 @@ pub(crate) struct Writes {
     pub(crate) last_attempt_ns: u64,
     /// When anybody was last served.
     pub(crate) last_served_ns: Option<u64>,
-    /// When the last attempt ended; none while one goes on.
+    /// When the last attempt ended, or `None` if one is still in progress.
     pub(crate) last_end_ns: Option<u64>,
     waiting: Option<(u64, OperationIndex)>,
     in_flight: BTreeSet<u64>,
@@ -88,7 +88,7 @@ impl Writes {
         self.waiting = next.map(|next| (now_ns, OperationIndex(*next)));
     }
 
-    /// Ends a wait that nobody goes on with.
+    /// Ends the current window, because no producer is retrying.
     fn close(&mut self) {
         let is_idle = self.in_flight.is_empty();
         self.push(is_idle.then_some(self.idle_since_ns));

@@ -1,14 +1,16 @@
-//! A checker that looks at nothing finds nothing wrong. So a history in which nothing is wrong is
-//! judged once more with an acknowledged value taken out of every poll: that must be found.
+//! Tests the checker on each history, because a broken checker would report no anomalies.
+//!
+//! A history without anomalies is checked a second time with one acknowledged value removed from every poll.
+//! The checker must detect that loss.
 
 use crate::{
     Action, AnomalyKind, Doubt, History, Key, Operation, Report, Stage, Value, Verdict, check,
 };
 
-/// Operations that are judged again besides the final reading.
+/// The maximum number of operations in the second check, in addition to the final read.
 const OPERATIONS_MAX: usize = 2_000;
 
-/// Judges a history, and doubts the judgement if it does not see a loss that is planted.
+/// Checks a history. The verdict is unknown if the checker fails to detect a planted loss.
 #[must_use]
 pub fn judge(history: &History) -> Report {
     judge_with(history, check)
@@ -23,14 +25,14 @@ fn judge_with(history: &History, look: impl Fn(&History) -> Report) -> Report {
     report
 }
 
-/// Whether `look` finds a loss that is planted here. A history without an acknowledged value has
-/// nowhere to plant one, and its verdict is unknown already.
+/// Whether `look` detects a planted loss. A history without an acknowledged value has nothing to remove, and
+/// its verdict is already unknown.
 #[must_use]
 pub fn finds_planted_loss(history: &History, look: impl Fn(&History) -> Report) -> bool {
     let Some((key, value)) = history.operations.iter().rev().find_map(acknowledged) else {
         return true;
     };
-    // The last acknowledgement is judged by the final reading, which is at the end.
+    // Keep the final read, which is what detects the loss of the last acknowledged value.
     let is_final = |operation: &Operation| matches!(operation.action, Action::Drain(_));
     let last = history.operations.iter().rposition(is_final);
     let from = history.operations.len().saturating_sub(OPERATIONS_MAX);

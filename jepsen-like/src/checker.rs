@@ -1,7 +1,8 @@
-//! The verdict on a history.
+//! Runs all checks on a history and combines them into a verdict.
 //!
-//! Invariant: each analysis is one pass over operations or known values, sorting apart. `Unknown`
-//! is not a pass: it says that the run could not have found what it looks for.
+//! Invariants:
+//! - Apart from sorting, each check is one pass over the operations or the known values.
+//! - `Unknown` is not a pass. It means that the run could not have detected the anomalies.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +42,7 @@ mod torn_batches;
 mod turns;
 mod watermarks;
 
-/// Findings of one kind that a report spells out; the others are counted.
+/// The number of findings per kind that a report lists in detail. The rest are only counted.
 const EXAMPLES_MAX: usize = 20;
 
 /// Judges a history.
@@ -90,7 +91,7 @@ pub fn check(history: &History) -> Report {
     times::check(operations, &completions, &lives, &mut found);
     batches::check(operations, plan.dense_offsets, &mut found);
     if plan.dense_offsets {
-        // Where logs are compacted, batches are written anew.
+        // Compaction rewrites batches, so their bytes are compared only if offsets are dense.
         batches::check_bytes(operations, &mut found);
     }
     batches::check_replicas(operations, &mut found);
@@ -115,7 +116,7 @@ pub fn check(history: &History) -> Report {
     report
 }
 
-/// What was seen by others and written down in words.
+/// Reports the violations that clients or the harness recorded as text.
 fn check_troubles(operations: &[Operation], found: &mut FindingCollector) {
     for operation in operations {
         if let Action::Trouble(what) = &operation.action {
@@ -140,7 +141,7 @@ impl FindingCollector {
         self.add_with(anomaly.kind(), || anomaly);
     }
 
-    /// Adds a finding whose evidence is worth looking for only if a report spells it out.
+    /// Adds a finding. Its evidence is computed only if the report will list it in detail.
     fn add_with(&mut self, kind: AnomalyKind, evidence: impl FnOnce() -> Anomaly) {
         let findings = self.by_kind.entry(kind).or_default();
         findings.count += 1;

@@ -1,4 +1,4 @@
-//! What the fields of a finding speak of: operations, values and offsets.
+//! Extracts the operations, values and offsets to which a finding's fields refer.
 
 use std::collections::BTreeSet;
 
@@ -71,7 +71,7 @@ impl<T: Evidence> Evidence for Vec<T> {
     }
 }
 
-/// Fields that name nothing to be found in a history.
+/// Implements `Evidence` for field types that refer to nothing in a history.
 macro_rules! names_nothing {
     ($($type:ty)*) => {
         $(impl Evidence for $type {

@@ -1,9 +1,8 @@
-//! The vocabulary of a history, one JSON object a line.
+//! The format of a history, which has one JSON object per line.
 //!
-//! The first line is the header; each other line is an event: an operation is invoked, and later
-//! completes as `ok` (it happened), `fail` (it did not) or `info` (nobody can tell). Put an error
-//! down as `fail` only if it proves that nothing was written: a wrong class is a false alarm or
-//! a missed bug.
+//! The first line is the header, and every other line is an event. An operation is invoked, and later completes
+//! as `ok` (it happened), `fail` (it did not) or `info` (unknown). Record an error as `fail` only if it proves
+//! that nothing was written, because a wrong class causes a false alarm or hides a bug.
 //!
 //! ```json
 //! {"i":17,"t":123456789,"p":4,"type":"ok","f":"send","v":[{"k":"orders/0","v":88,"o":104}]}
@@ -31,17 +30,17 @@ pub use action::{
 pub use read::{HistoryError, read_history};
 pub use record::Recorder;
 
-/// Version of this format that is written. Every version from 1 is read.
+/// The format version that is written. All versions from 1 on can be read.
 pub const SCHEMA: u32 = 2;
 
-/// One log under test: `topic/partition`, or `topic#incarnation/partition` where a name has
-/// several lives.
+/// One log under test: `topic/partition`, or `topic#incarnation/partition` if the topic is deleted and
+/// recreated.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Key(pub String);
 
 impl Key {
-    /// The name of the topic, whatever its life.
+    /// The topic's name, without its incarnation.
     #[must_use]
     pub fn topic(&self) -> &str {
         let life = self.life();
@@ -60,21 +59,21 @@ impl fmt::Display for Key {
     }
 }
 
-/// The offset `count` places behind `offset`. A file may name the largest one there is.
+/// Adds `count` to `offset`, saturating, because a file may contain the largest possible offset.
 pub(crate) fn behind(offset: Offset, count: i64) -> Offset {
     Offset(offset.0.saturating_add(count))
 }
 
-/// What a record holds. A workload never sends the same value to a key twice.
+/// The unique number that identifies a record. A workload never sends the same value to a key twice.
 pub type Value = u64;
 
-/// The first line: enough to run the same thing again.
+/// The first line of a history, which has everything that is needed to repeat the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Header {
     /// Version of the format.
     pub schema: u32,
-    /// Where all randomness of the run came from.
+    /// The seed of all random choices in the run.
     pub seed: u64,
     /// Version of what was tested.
     pub version: String,
@@ -88,23 +87,23 @@ pub struct Header {
 pub struct Plan {
     /// Name of the workload.
     pub workload: String,
-    /// The faults, in the words of the nemesis that makes them.
+    /// The planned faults, in the nemesis's own notation.
     #[serde(default)]
     pub nemesis: Vec<String>,
-    /// Faults that must have landed for the run to mean something.
+    /// The number of faults that must land for the run to be conclusive.
     #[serde(default)]
     pub faults_min: u64,
     /// Whether offsets have no gaps: no transactions, no compaction.
     #[serde(default)]
     pub dense_offsets: bool,
-    /// Whether each log was made for the run and nothing may take records from it: it begins at
-    /// offset 0 in the end, too, and groups that read it begin there.
+    /// Whether every log was created for the run and is never trimmed, so that it starts at offset 0 and so do
+    /// the groups that read it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub whole_logs: bool,
-    /// Operations that must have succeeded for the run to mean something.
+    /// The number of operations that must succeed for the run to be conclusive.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub operations_min: u64,
-    /// What must have been seen how often. A landed fault counts as `fault:KIND`.
+    /// The minimum count of each required event. A landed fault counts as `fault:KIND`.
     #[serde(
         default,
         deserialize_with = "unique::map",
@@ -148,7 +147,7 @@ pub struct Event {
     /// Nanoseconds since the run began; never falls.
     #[serde(rename = "t")]
     pub time_ns: u64,
-    /// Who: one thread of the workload, which does one thing at a time.
+    /// The process: one thread of the workload, which performs one operation at a time.
     #[serde(rename = "p")]
     pub process: u64,
     /// Where the operation stands.
@@ -160,7 +159,7 @@ pub struct Event {
     /// The error behind `fail` or `info`.
     #[serde(rename = "err", skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Keys that a rebalance took or gave while the operation ran.
+    /// The keys that a rebalance revoked or assigned during the operation.
     #[serde(rename = "rb", skip_serializing_if = "Vec::is_empty")]
     pub rebalanced: Vec<Key>,
 }
@@ -170,7 +169,7 @@ pub struct Event {
 pub struct Operation {
     /// Index of the invocation.
     pub invoked: u64,
-    /// Index of the completion; none if the history ends before.
+    /// The index of the completion, or `None` if the history ends first.
     pub completed: Option<u64>,
     /// Time of the invocation.
     pub invoked_ns: u64,
@@ -184,12 +183,12 @@ pub struct Operation {
     pub action: Action,
     /// The error behind `Fail` or `Info`.
     pub error: Option<String>,
-    /// Keys that a rebalance took or gave meanwhile.
+    /// The keys that a rebalance revoked or assigned during the operation.
     pub rebalanced: Vec<Key>,
 }
 
 impl Operation {
-    /// What came of one value that it sent, which got `offset`.
+    /// The outcome of one value that this operation sent, given the `offset` that was reported for it.
     #[must_use]
     pub fn outcome_of(&self, offset: Option<Offset>) -> Stage {
         match (self.outcome, offset, &self.action) {

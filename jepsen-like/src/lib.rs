@@ -1,12 +1,14 @@
-//! What really happened to a cluster, judged from outside.
+//! Records what clients observed of a cluster, and checks that history for anomalies.
 //!
-//! A workload writes down every operation it began and how it ended: a [`History`]. [`check`]
-//! decides from the history alone whether records were lost, doubled, reordered or made up, and
-//! [`report`] shows it to people.
+//! A workload records the invocation and the outcome of every operation in a [`History`]. [`check`] decides
+//! from the history alone whether records were lost, duplicated, reordered or invented, and [`report`] presents
+//! the result.
 //!
-//! Invariant: shares no code with what it judges; the checker is a pure function that takes time
-//! and memory linear in the history. A verdict of `valid` is given only if the run was able to
-//! show the opposite: too little done, no faults or no final reading make it `unknown`.
+//! Invariants:
+//! - The checker shares no code with the broker. It is a pure function whose time and memory are linear in the
+//!   history.
+//! - The verdict is `valid` only if the run could have exposed an anomaly. Too few operations, no faults or a
+//!   missing final read make it `unknown`.
 
 mod anomaly;
 mod availability;

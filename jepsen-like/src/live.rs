@@ -1,10 +1,10 @@
-//! Clients of a running cluster that write down what they do.
+//! Clients that work against a running cluster and record their operations in a history.
 //!
-//! [`Workload`] is that of real clusters, for `floe chaos` and the real mode of jepsen-like; simulated
-//! ones have more of their own and share what makes a [`Run`]. All use the native client as any user
-//! would, and need nothing from the cluster but an address.
+//! `floe chaos` and the real-process tests use [`Workload`]. The simulator has additional clients, and shares
+//! these through the [`Run`] trait. All of them use the public native client and need only the cluster's
+//! address.
 //!
-//! Invariant: an operation stands in the history before it is begun and after it has ended.
+//! Invariant: an invocation is recorded before the operation starts, and a completion after it has ended.
 
 mod book;
 mod chase;

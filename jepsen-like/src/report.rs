@@ -1,7 +1,8 @@
-//! A run for people: one HTML file that needs nothing else, and the same as JSON.
+//! Presents a run as a self-contained HTML page and as JSON.
 //!
-//! Invariant: nothing of the history gets into the page but through `escape`, and the page loads
-//! nothing from anywhere.
+//! Invariants:
+//! - All text from the history passes through `escape`.
+//! - The page loads no external resources.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ use text::{duration, escape, grouped, put};
 
 const STYLE: &str = include_str!("report/style.css");
 
-/// A fault that was asked for and not done.
+/// A fault that was requested but not injected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SkippedFault {
     /// The kind of fault.
@@ -41,11 +42,11 @@ pub struct SkippedFault {
 pub struct Page<'a> {
     /// What was tested.
     pub title: &'a str,
-    /// What happened; its fault operations are the bands in the plots.
+    /// The history. Its faults are drawn as bands in the plots.
     pub history: &'a History,
     /// What it showed.
     pub report: &'a Report,
-    /// What happened that no history can express. Any makes the verdict invalid.
+    /// Violations that the history cannot express. Any of them makes the verdict invalid.
     pub remarks: &'a [String],
     /// Faults not done.
     pub skipped: &'a [SkippedFault],
@@ -56,7 +57,7 @@ pub struct Page<'a> {
 pub struct Results<'a> {
     /// What was tested.
     pub title: &'a str,
-    /// Where all randomness of the run came from.
+    /// The seed of all random choices in the run.
     pub seed: u64,
     /// Version of what was tested.
     pub version: &'a str,
@@ -123,9 +124,9 @@ impl<'a> Page<'a> {
     fn head(&self, out: &mut String, title: &str) {
         let verdict = self.report.verdict.name();
         let sentence = match self.report.verdict {
-            crate::Verdict::Valid => "Nothing wrong was found, in a run that could have shown it.",
-            crate::Verdict::Invalid => "The cluster did what it must never do.",
-            crate::Verdict::Unknown => "Nothing wrong was found, but the run could not show much.",
+            crate::Verdict::Valid => "No anomalies were found.",
+            crate::Verdict::Invalid => "The cluster violated at least one of its guarantees.",
+            crate::Verdict::Unknown => "No anomalies were found, but the run is inconclusive.",
         };
         put!(
             out,
@@ -139,16 +140,16 @@ impl<'a> Page<'a> {
         let longest_ms = report.downtime.values().map(|down| down.longest_ms).max();
         let anomalies: u64 = report.anomalies.values().map(|found| found.count).sum();
         let facts = [
-            (duration(self.history.end_ns()), "length of the run"),
+            (duration(self.history.end_ns()), "duration"),
             (grouped(report.operations), "operations"),
             (grouped(report.sent_ok), "records acknowledged"),
-            (grouped(report.lost), "of them lost"),
+            (grouped(report.lost), "acknowledged records lost"),
             (grouped(report.polled_ok), "records read"),
             (grouped(report.faults_landed), "faults landed"),
             (grouped(anomalies), "anomalies"),
             (
                 duration(longest_ms.unwrap_or(0).saturating_mul(1_000_000)),
-                "longest time a log could not be written",
+                "longest wait for any acknowledgement",
             ),
         ];
         out.push_str("<section class=\"facts\">\n");
@@ -168,7 +169,7 @@ impl<'a> Page<'a> {
         let band = if faults.is_empty() {
             ""
         } else {
-            "<span class=\"key\"><i class=\"band\"></i>a fault</span>"
+            "<span class=\"key\"><i class=\"band\"></i>fault active</span>"
         };
         if !faults.is_empty() {
             out.push_str("<figure>\n<figcaption>Faults</figcaption>\n");
@@ -185,16 +186,16 @@ impl<'a> Page<'a> {
         plots::rate(out, end_ns, &series, &faults);
         put!(
             out,
-            "</figure>\n<figure>\n<figcaption>Latency of writes\
-             <span class=\"key\"><i class=\"p50\"></i>half</span>\
-             <span class=\"key\"><i class=\"p99\"></i>99 %</span>\
-             <span class=\"key\"><i class=\"max\"></i>slowest</span>{band}</figcaption>\n"
+            "</figure>\n<figure>\n<figcaption>Write latency\
+             <span class=\"key\"><i class=\"p50\"></i>median</span>\
+             <span class=\"key\"><i class=\"p99\"></i>p99</span>\
+             <span class=\"key\"><i class=\"max\"></i>maximum</span>{band}</figcaption>\n"
         );
         plots::latency(out, end_ns, &series, &faults);
         put!(
             out,
-            "</figure>\n<figure>\n<figcaption>Availability for writes\
-             <span class=\"key\"><i class=\"down\"></i>nobody was served</span>{band}\
+            "</figure>\n<figure>\n<figcaption>Write availability by partition\
+             <span class=\"key\"><i class=\"down\"></i>no write acknowledged</span>{band}\
              </figcaption>\n"
         );
         let writes = writes(&self.history.operations);
@@ -202,7 +203,7 @@ impl<'a> Page<'a> {
         if hidden > 0 {
             put!(
                 out,
-                "<p class=\"soft\">{hidden} more logs were no worse.</p>\n"
+                "<p class=\"soft\">{hidden} partitions with the same or less downtime are not shown.</p>\n"
             );
         }
         out.push_str("</figure>\n");
@@ -212,8 +213,8 @@ impl<'a> Page<'a> {
         out.push_str(
             "<h2>Operations</h2>\n<div class=\"table\"><table>\n<tr><th>kind</th>\
              <th class=\"number\">ok</th><th class=\"number\">failed</th>\
-             <th class=\"number\">unknown</th><th class=\"number\">half within</th>\
-             <th class=\"number\">99 % within</th><th class=\"number\">slowest</th></tr>\n",
+             <th class=\"number\">unknown</th><th class=\"number\">median</th>\
+             <th class=\"number\">p99</th><th class=\"number\">maximum</th></tr>\n",
         );
         for (kind, counts) in faults::counts(self.history) {
             put!(out, "<tr><td>{kind}</td>");
@@ -232,7 +233,7 @@ impl<'a> Page<'a> {
         out.push_str("</table></div>\n");
         self.observations(out);
         if !self.skipped.is_empty() {
-            out.push_str("<h2>Faults not done</h2>\n<div class=\"table\"><table>\n");
+            out.push_str("<h2>Skipped faults</h2>\n<div class=\"table\"><table>\n");
             for skipped in self.skipped {
                 let (fault, reason) = (escape(&skipped.fault), escape(&skipped.reason));
                 put!(
@@ -248,33 +249,30 @@ impl<'a> Page<'a> {
         let seen = &self.report.observations;
         let ms = |ms: u64| duration(ms.saturating_mul(1_000_000));
         let rows = [
+            ("maximum consumer lag", ms(seen.realtime_lag_max_ms)),
+            ("p99 consumer lag", ms(seen.realtime_lag_p99_ms)),
             (
-                "oldest record not yet returned by a poll",
-                ms(seen.realtime_lag_max_ms),
-            ),
-            ("the same in 99 % of polls", ms(seen.realtime_lag_p99_ms)),
-            (
-                "records that a member consumed again",
+                "records that a group member consumed more than once",
                 grouped(seen.consumed_again),
             ),
             (
-                "most often one member consumed one record",
+                "most deliveries of one record to one member",
                 grouped(seen.consume_count_max),
             ),
             (
-                "writes of others between those of one send",
+                "records of other producers stored within one send",
                 grouped(seen.internal_send_skips),
             ),
             (
-                "skips of members after a rebalance",
+                "forward jumps of group members after a rebalance",
                 grouped(seen.subscribed_poll_skips),
             ),
             (
-                "returns of members after a rebalance",
+                "backward jumps of group members after a rebalance",
                 grouped(seen.subscribed_nonmonotonic_polls),
             ),
         ];
-        out.push_str("<h2>Allowed, and worth knowing</h2>\n<div class=\"table\"><table>\n");
+        out.push_str("<h2>Other observations (not anomalies)</h2>\n<div class=\"table\"><table>\n");
         for (name, number) in rows {
             put!(
                 out,

@@ -1,7 +1,7 @@
-//! What a check says.
+//! The result of checking a history.
 //!
-//! Invariant: `Valid` is given only to a run that was able to show the opposite. Each reason to
-//! doubt that is a [`Doubt`] of its own, and any of them turns `Valid` into `Unknown`.
+//! Invariant: a run is `Valid` only if it could have exposed an anomaly. Each reason to doubt that is a
+//! [`Doubt`], and any doubt turns `Valid` into `Unknown`.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// The exit code of a command that ends with it.
+    /// The exit code of a command with this verdict.
     #[must_use]
     pub fn exit_code(self) -> u8 {
         match self {
@@ -48,7 +48,7 @@ impl Verdict {
 #[serde(tag = "doubt", rename_all = "kebab-case")]
 pub enum Doubt {
     /// Nothing was acknowledged.
-    #[error("nothing was acknowledged")]
+    #[error("no record was acknowledged")]
     NothingSent,
     /// Fewer than one operation in a hundred succeeded.
     #[error("only {ok} of {all} operations succeeded")]
@@ -59,35 +59,37 @@ pub enum Doubt {
         all: u64,
     },
     /// Fewer operations succeeded than the plan asks for.
-    #[error("only {ok} operations succeeded, the plan asks for {planned}")]
+    #[error("only {ok} operations succeeded, but the run requires {planned}")]
     TooFewOperations {
         /// Operations that succeeded.
         ok: u64,
         /// Operations planned at least.
         planned: u64,
     },
-    /// A key with acknowledged values was not read to its end in the end.
-    #[error("{key} was not read to its end in the end")]
+    /// The final read did not reach the end of a key that has acknowledged values.
+    #[error("the final read did not reach the end of {key}")]
     NotDrained {
         /// The key.
         key: Key,
     },
-    /// A value was acknowledged without its offset, and nobody can say whether it was trimmed.
-    #[error("{key} was trimmed, and perhaps less of it than is gone")]
+    /// A missing value was acknowledged without an offset, so it may have been either trimmed or lost.
+    #[error(
+        "{key} was trimmed, and it is unknown whether that explains all of its missing records"
+    )]
     PerhapsTrimmed {
         /// The key.
         key: Key,
     },
     /// The faults of the plan did not land.
-    #[error("only {landed} faults landed, the plan asks for {planned}")]
+    #[error("only {landed} faults landed, but the run requires {planned}")]
     FaultsMissing {
         /// Faults that landed.
         landed: u64,
         /// Faults planned at least.
         planned: u64,
     },
-    /// Something that the run had to provoke did not happen often enough.
-    #[error("{what} was seen {seen} times, the plan asks for {planned}")]
+    /// An event that the plan requires did not occur often enough.
+    #[error("the event {what} occurred {seen} times, but the run requires {planned}")]
     CoverageMissed {
         /// What.
         what: String,
@@ -96,20 +98,20 @@ pub enum Doubt {
         /// How often it had to be.
         planned: u64,
     },
-    /// Nobody tried to write a key after everything was healed.
-    #[error("nobody tried to write {key} after everything was healed")]
+    /// No client tried to write a key after all faults were healed.
+    #[error("no client tried to write to {key} after the faults were healed")]
     NotTriedAfterHeal {
         /// The key.
         key: Key,
     },
-    /// The accesses to a piece of metadata leave too many orders open to look at all.
-    #[error("the accesses to {name} leave too many orders open")]
+    /// The linearizability search for an item of metadata had too many possible orders.
+    #[error("{name} had too many concurrent operations for the linearizability check")]
     SearchExhausted {
         /// The piece of metadata.
         name: String,
     },
     /// The checker itself is in doubt.
-    #[error("a loss that is planted in the history is not found")]
+    #[error("the checker failed its self-test: it did not detect a deliberately removed record")]
     PlantedLossMissed,
 }
 
@@ -125,7 +127,7 @@ pub struct Findings {
 /// How long one key could not be written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Downtime {
-    /// Times without an acknowledgement though somebody waited for one, long enough to count.
+    /// The number of outages: periods in which a producer waited too long for an acknowledgement.
     pub windows: u64,
     /// The longest, ms.
     pub longest_ms: u64,
@@ -136,19 +138,19 @@ pub struct Downtime {
 /// What is worth knowing and not wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observations {
-    /// How old the oldest acknowledged value that a poll could have returned was at most, ms.
+    /// The maximum age of an acknowledged value that a poll could have returned and did not.
     pub realtime_lag_max_ms: u64,
-    /// The same, exceeded by one poll in a hundred.
+    /// The 99th percentile of that age over all polls.
     pub realtime_lag_p99_ms: u64,
     /// Values that one member of a group polled more than once.
     pub consumed_again: u64,
-    /// The most often that a member polled one value.
+    /// The highest number of times that a member polled the same value.
     pub consume_count_max: u64,
-    /// Writes of others between the values of one send.
+    /// The number of other producers' writes that were stored between the values of one send.
     pub internal_send_skips: u64,
-    /// Skips from one poll of a group member to the next, which a rebalance explains.
+    /// Forward jumps between two polls of a group member, which a rebalance explains.
     pub subscribed_poll_skips: u64,
-    /// Returns from one poll of a group member to the next, which a rebalance explains.
+    /// Backward jumps between two polls of a group member, which a rebalance explains.
     pub subscribed_nonmonotonic_polls: u64,
 }
 

@@ -1,8 +1,7 @@
-//! The order of the values of each key, put together from all that was sent and read.
+//! Reconstructs the order of each key's values from all sends and polls.
 //!
-//! Invariant: offsets that nobody ever saw leave no hole: `index` is dense over known offsets,
-//! so that two neighbours have nothing known between them. All lists are sorted once and searched
-//! after that.
+//! Invariant: `index` numbers the observed offsets consecutively, so no known record lies between two
+//! neighbouring indices. All lists are sorted once and then binary-searched.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +14,9 @@ use crate::{Action, Key, Operation, OperationIndex, Stage, Value};
 pub(crate) struct Writer {
     /// The first that did.
     pub(crate) operation: OperationIndex,
-    /// Index of the event since which it is certain that it happened.
+    /// The index of the event from which the write is known to have succeeded.
     pub(crate) acknowledged: Option<u64>,
-    /// Of this value: retries of it count together.
+    /// The combined outcome of all attempts to write this value.
     pub(crate) outcome: Stage,
 }
 
@@ -42,9 +41,9 @@ impl Writer {
 /// Everything known of one key.
 #[derive(Debug, Default)]
 pub(crate) struct KeyLog {
-    /// What was seen where, in order and once.
+    /// The observed offsets and their values, sorted and without duplicates.
     entries: Vec<(Offset, Value)>,
-    /// The known offsets in order; a place in it is a dense index.
+    /// The sorted known offsets. A position in this list is a dense index.
     offsets: Vec<Offset>,
     /// Where in `entries` each known offset begins.
     starts: Vec<usize>,
@@ -83,7 +82,7 @@ impl KeyLog {
         Some(self.places[found.ok()?].1)
     }
 
-    /// Where a value stands that was seen at one offset only.
+    /// The offset of a value, if it was seen at exactly one.
     pub(crate) fn offset_of(&self, value: Value) -> Option<Offset> {
         let (first, last) = self.place(value)?;
         (first == last).then(|| self.offsets[first])
@@ -99,7 +98,7 @@ impl KeyLog {
         Some(&self.writers[self.writer_place(value)?].1)
     }
 
-    /// The place of a value among those that anybody tried to write.
+    /// The index of a value in the list of all values that were sent.
     pub(crate) fn writer_place(&self, value: Value) -> Option<usize> {
         let found = self.writers.binary_search_by_key(&value, |writer| writer.0);
         found.ok()
@@ -120,7 +119,7 @@ impl KeyLog {
         self.entries.dedup();
         self.read.sort_unstable();
         self.read.dedup();
-        // Stable: attempts to write one value stay in their order.
+        // The sort is stable, so the attempts to write one value stay in order.
         self.writers.sort_by_key(|writer| writer.0);
         self.writers.dedup_by(|later, first| {
             let is_same = later.0 == first.0;
@@ -153,7 +152,7 @@ pub(crate) fn key_logs(operations: &[Operation]) -> BTreeMap<Key, KeyLog> {
     for operation in operations {
         operation.action.each_polled(|key, values| {
             let log = log_of(&mut logs, key);
-            // Polls of unknown or failed operations count too: reading is always safe.
+            // Records returned by a failed or unfinished poll are in the log too.
             log.entries.extend(values);
             if operation.outcome == Stage::Ok {
                 log.read.extend(values.iter().map(|(_, value)| value));

@@ -21,7 +21,7 @@ pub(crate) enum Arguments {
         /// The repository.
         root: PathBuf,
     },
-    /// One round, in namespaces that are there already.
+    /// Runs one round inside namespaces that already exist.
     Round(Order),
 }
 
@@ -30,19 +30,19 @@ pub(crate) enum Arguments {
 pub(crate) struct Series {
     /// The repository.
     pub(crate) root: PathBuf,
-    /// Nodes of each round; none for 3 and 5 in turn.
+    /// The number of nodes in each round. `None` alternates between 3 and 5.
     pub(crate) nodes: Option<u32>,
     /// Seconds of faults in each.
     pub(crate) seconds: u64,
-    /// The seed of the first; the next has the next.
+    /// The seed of the first round. Each further round adds one.
     pub(crate) seed: u64,
     /// How many.
     pub(crate) rounds: u64,
     /// What is broken.
     pub(crate) kinds: Vec<FaultKind>,
-    /// Where all rounds are kept; else only those that are not valid are.
+    /// The directory that keeps all rounds. Without it, only rounds that are not valid are kept.
     pub(crate) keep: Option<PathBuf>,
-    /// Whether to do without namespaces even where they are possible.
+    /// Whether to run without namespaces even if they are available.
     pub(crate) is_plain: bool,
 }
 
@@ -57,7 +57,7 @@ impl Series {
 }
 
 impl Arguments {
-    /// Reads the words after the name of the program.
+    /// Parses the arguments that follow the program name.
     pub(crate) fn parse(words: impl Iterator<Item = String>) -> Result<Self, Failure> {
         let mut words = words;
         match words.next().as_deref() {
@@ -69,7 +69,7 @@ impl Arguments {
                 let order = words.next().unwrap_or_default();
                 Ok(Self::Round(serde_json::from_str(&order)?))
             }
-            _ => Err(usage("the first word is real or doctor")),
+            _ => Err(usage("the first argument must be real or doctor")),
         }
     }
 }
@@ -122,7 +122,7 @@ fn kinds(list: &str) -> Result<Vec<FaultKind>, Failure> {
         FaultKind::named(name).ok_or_else(|| {
             let all: Vec<_> = FaultKind::ALL.iter().map(|kind| kind.name()).collect();
             usage(&format!(
-                "no fault is named {name}; there are {}",
+                "unknown fault {name}; the faults are {}",
                 all.join(", ")
             ))
         })

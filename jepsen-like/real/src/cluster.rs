@@ -1,7 +1,7 @@
-//! All nodes of a round, and how they answer.
+//! Starts and supervises the nodes of one round.
 //!
-//! Invariant: a node that ends by itself is a trouble, unless what was just done to it excuses
-//! that; it is started again either way.
+//! Invariant: a node that exits by itself is reported as a violation, unless the current fault explains the
+//! exit. It is restarted in either case.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -16,10 +16,10 @@ use tokio::time::Instant;
 use crate::failure::Failure;
 use crate::node::{Blueprint, Node};
 
-/// For an answer of a node that nothing is wrong with.
+/// The timeout for a request to a healthy node.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// From the start of the processes until a client has found the cluster.
+/// The time limit from starting the processes until a client can connect.
 const FORM_LIMIT: Duration = Duration::from_secs(60);
 /// What a log has of a panic.
 const PANIC: &str = "panicked at";
@@ -30,7 +30,7 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     blueprint: Blueprint,
     admin: Admin,
-    /// Nodes that may have ended over what was done to them.
+    /// The nodes that may have exited because of an injected fault.
     excused: BTreeSet<u32>,
 }
 
@@ -73,7 +73,7 @@ impl Cluster {
         self.ask(node, ChaosRequest::Describe).await
     }
 
-    /// Makes a node suffer. Whether it said that it does.
+    /// Asks a node to inject a fault into itself. Returns whether the node confirmed it.
     pub(crate) async fn inject(&self, node: u32, fault: ChaosFault, length: Duration) -> bool {
         let length_ms = u32::try_from(length.as_millis()).unwrap_or(u32::MAX);
         let request = ChaosRequest::Inject { fault, length_ms };
@@ -91,7 +91,7 @@ impl Cluster {
         self.admin.chaos(&addr, request).await.ok()
     }
 
-    /// Until the next call, these nodes may exit without that counting as a trouble.
+    /// Until the next call, these nodes may exit without causing a violation.
     pub(crate) fn excuse(&mut self, nodes: &BTreeSet<u32>) {
         self.excused.clone_from(nodes);
     }
@@ -102,7 +102,7 @@ impl Cluster {
             if let Some(status) = node.ended()
                 && !self.excused.contains(&node.id)
             {
-                book.trouble(format!("node {} ended by itself: {status}", node.id));
+                book.trouble(format!("node {} exited unexpectedly: {status}", node.id));
             }
             if !node.is_started() {
                 node.start()?;
@@ -111,7 +111,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until all nodes serve and suffer nothing. Those that do not after `limit`.
+    /// Waits until all nodes serve clients and have no active fault. Returns the nodes that miss `limit`.
     pub(crate) async fn settled(
         &mut self,
         limit: Duration,
@@ -137,7 +137,7 @@ impl Cluster {
         join_all(looks).await.into_iter().flatten().collect()
     }
 
-    /// Lines of logs that must not be there.
+    /// The lines in the nodes' logs that report a panic.
     pub(crate) fn panics(&self) -> Vec<String> {
         let mut found = Vec::new();
         for node in &self.nodes {
@@ -150,7 +150,7 @@ impl Cluster {
     }
 }
 
-/// The numbers of nodes as the product has them.
+/// Converts node numbers to Floe's node ids.
 pub(crate) fn ids(nodes: &[u32]) -> Vec<NodeId> {
     nodes.iter().map(|node| NodeId(*node)).collect()
 }

@@ -1,6 +1,6 @@
-//! What this machine can do, found out by doing it in namespaces that are thrown away.
+//! Finds out which faults this machine can inject, by trying each one in temporary namespaces.
 //!
-//! Invariant: what is not possible has a reason, and where there is a way out also that.
+//! Invariant: every unavailable fault is reported with a reason, and with a remedy if one exists.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,10 +14,10 @@ use crate::kafka;
 use crate::network::relay::RELAY;
 use crate::tool;
 
-/// A cable with both ends in one namespace.
+/// A command that creates a veth pair with both ends in one namespace.
 const PAIR: &str =
     "ip link add name end0 type veth peer name end1 && ip link set end0 up && ip link set end1 up";
-/// Cuts the power of the filesystem that is its argument: `FS_IOC_SHUTDOWN` without a last flush.
+/// A script that simulates a power cut of the filesystem in its argument: `FS_IOC_SHUTDOWN` without a flush.
 pub(crate) const CUT_POWER: &str = "use Fcntl; my $how = pack('I', 2); \
     sysopen(my $place, $ARGV[0], O_RDONLY) or die \"open: $!\"; \
     ioctl($place, 0x8004587d, $how) or die \"ioctl: $!\"";
@@ -46,7 +46,7 @@ pub(crate) struct Diagnosis {
     pub(crate) faults: Vec<Ability>,
     /// Clients other than the native one.
     pub(crate) clients: Vec<Ability>,
-    /// What was tried, and why it did not work.
+    /// The result of each probe, with the reason if it failed.
     #[serde(skip)]
     found: Outcomes,
 }
@@ -95,9 +95,14 @@ impl Diagnosis {
         }
     }
 
-    /// The same machine, if it had no namespaces.
+    /// This machine's capabilities if namespaces are not used.
     pub(crate) fn plain(self) -> Self {
-        let nothing = |need: &Need| (*need, Err("no namespaces were asked for".to_owned()));
+        let nothing = |need: &Need| {
+            (
+                *need,
+                Err("namespaces were disabled with --plain".to_owned()),
+            )
+        };
         let found = self.found.keys().map(nothing).collect();
         let kafka = self.clients.into_iter().next();
         let kafka = kafka.unwrap_or_else(|| Ability::impossible("kafka-clients"));
@@ -126,7 +131,7 @@ impl Diagnosis {
 
 type Outcomes = BTreeMap<Need, Result<(), String>>;
 
-/// Possible, perhaps with a remark; or why not.
+/// Returns `Ok`, possibly with a remark, if the capability is available, and otherwise the reason.
 fn outcome_of(need: Need, found: &Outcomes, isolated: bool) -> Result<Option<String>, String> {
     let of = |need| found.get(&need).cloned().unwrap_or(Ok(()));
     let has_proxy = !isolated;
@@ -134,9 +139,9 @@ fn outcome_of(need: Need, found: &Outcomes, isolated: bool) -> Result<Option<Str
         Need::Signals | Need::Hooks => Ok(None),
         Need::CutMatrix => Ok(of(Need::Filter)
             .err()
-            .map(|why| format!("inside the nodes, not on the network: {why}"))),
+            .map(|why| format!("injected inside the nodes, not on the network: {why}"))),
         Need::ClientCut | Need::Rejection | Need::Shaper | Need::Relay if has_proxy => Ok(Some(
-            "in a proxy before each node, not on the network".to_owned(),
+            "injected by a proxy in front of each node, not on the network".to_owned(),
         )),
         Need::ClientCut => of(Need::Filter).map(|()| None),
         Need::Filter | Need::Rejection | Need::Shaper | Need::Relay | Need::Volume => {
@@ -145,8 +150,8 @@ fn outcome_of(need: Need, found: &Outcomes, isolated: bool) -> Result<Option<Str
     }
 }
 
-/// What a need takes, as a script in namespaces of its own. Its arguments are the programs of
-/// `probe`.
+/// The shell script that probes a capability in its own namespaces. `probe` passes helper programs as
+/// arguments.
 fn script(need: Need) -> String {
     match need {
         Need::Filter => format!(
@@ -163,7 +168,7 @@ fn script(need: Need) -> String {
         Need::Shaper => {
             format!("{PAIR} && tc qdisc add dev end0 root tbf rate 1mbit burst 16kb latency 100ms")
         }
-        // Its input is at its end, so it ends at once.
+        // The relay's stdin is already closed, so it exits at once.
         Need::Relay => format!("{PAIR} && perl -e \"$1\" end0 end1 10 1"),
         Need::Volume => "mount -t tmpfs none /run && cd /run && mkdir d && truncate -s 16M i && \
              mkfs.ext4 -q -m 0 i && mount -o loop i d && perl -e \"$2\" d && umount d && \
@@ -207,7 +212,7 @@ impl Ability {
         }
     }
 
-    /// With a way out, where it is not possible.
+    /// Adds a remedy if the fault is unavailable.
     pub(crate) fn with_remedy(mut self, remedy: &str) -> Self {
         if !self.possible {
             self.remedy = Some(remedy.to_owned());

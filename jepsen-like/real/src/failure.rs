@@ -1,4 +1,5 @@
-//! Why a round could not be run: never because of what the cluster did, only of the machine.
+//! Errors that prevent a round from running. They concern the test machine and are never a verdict on the
+//! cluster.
 
 use std::io;
 use std::path::PathBuf;
@@ -10,10 +11,10 @@ use floe_jepsen::HistoryError;
 /// What keeps a round from being run or judged.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The command line says nothing that can be done.
+    /// The command line is invalid.
     #[error("{0}")]
     Usage(String),
-    /// A tool of the machine could not be started.
+    /// An external tool could not be started.
     #[error("{tool} cannot be run: {source}")]
     NoTool {
         /// Its name.
@@ -21,7 +22,7 @@ pub(crate) enum Failure {
         /// Why.
         source: io::Error,
     },
-    /// A tool of the machine did not do what it was asked.
+    /// An external tool exited with an error.
     #[error("{line}: {said}")]
     ToolFailed {
         /// The whole command.
@@ -29,8 +30,8 @@ pub(crate) enum Failure {
         /// What it said.
         said: String,
     },
-    /// A tool of the machine did not end.
-    #[error("{line}: no end within {} s", limit.as_secs())]
+    /// An external tool timed out.
+    #[error("{line}: timed out after {} s", limit.as_secs())]
     ToolHangs {
         /// The whole command.
         line: String,
@@ -53,19 +54,19 @@ pub(crate) enum Failure {
         /// Why.
         source: HistoryError,
     },
-    /// The cluster did not serve before anything was broken.
-    #[error("the cluster does not serve {} s after its start, before anything is broken", limit.as_secs())]
+    /// The cluster did not start serving, although no fault had been injected yet.
+    #[error("the cluster was not serving {} s after its start, before any fault", limit.as_secs())]
     NeverServed {
         /// How long it had.
         limit: Duration,
     },
-    /// The cluster refused what it was asked before anything was broken.
-    #[error("before anything is broken: {0}")]
+    /// The cluster refused a request before any fault was injected.
+    #[error("a request failed before any fault was injected: {0}")]
     Refused(#[from] ClientError),
     /// There are no random numbers.
     #[error("no random numbers: {0}")]
     NoRandomness(io::Error),
-    /// What a document is made of cannot be written as JSON.
+    /// A result could not be serialized as JSON.
     #[error("no document: {0}")]
     Document(#[from] serde_json::Error),
     /// Somebody wants it to end.

@@ -1,6 +1,6 @@
-//! The kinds of faults that real clusters are broken with, and what each needs of the machine.
+//! The kinds of faults that are injected into real clusters, and the capabilities that each requires.
 //!
-//! Invariant: the names stand in histories and documents; they change with the schema only.
+//! Invariant: the names appear in histories and results, so they change only with the schema version.
 
 use std::fmt;
 
@@ -10,41 +10,41 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum FaultKind {
-    /// SIGKILL, several times in a row: also while the node recovers.
+    /// SIGKILL, several times in a row, so that some kills interrupt crash recovery.
     Kill,
     /// SIGKILL of all nodes at once.
     KillAll,
     /// SIGSTOP, later SIGCONT.
     Pause,
-    /// The process gets a tenth of the time.
+    /// The process runs for only a tenth of the time.
     Starve,
     /// A minority is cut off, in both directions.
     Cut,
-    /// A minority is not heard, or does not hear.
+    /// A minority of the nodes cannot send, or cannot receive.
     CutOneWay,
     /// Two halves that only one node connects.
     Bridge,
-    /// Clients do not reach a node that the others do reach.
+    /// Clients cannot reach a node, but its peers can.
     CutClients,
-    /// Part of what a node sends and gets is lost.
+    /// Some of the packets to and from a node are lost.
     Loss,
     /// TCP connections of a node are reset.
     Reset,
-    /// A node has a thin line, with a long queue before it.
+    /// A node's link has low bandwidth and a long queue.
     Bandwidth,
     /// Everything a node sends comes late.
     Delay,
-    /// The machine of a node loses power: nothing that was not synced is left.
+    /// A node's machine loses power, and all unsynced data is lost.
     PowerCut,
     /// All machines lose power at once.
     PowerCutAll,
-    /// The filesystem of a node has no room.
+    /// A node's filesystem is full.
     DiskFull,
     /// Syncs of a node fail.
     DiskFails,
     /// Writes and syncs of a node take long.
     DiskSlow,
-    /// The wall clock of a node is off.
+    /// A node's wall clock is skewed.
     Clock,
 }
 
@@ -55,19 +55,19 @@ pub(crate) enum Need {
     Signals,
     /// Faults that nodes inject into themselves.
     Hooks,
-    /// Network namespaces and a filtering bridge; without them the nodes cut themselves off.
+    /// Network namespaces and a filtering bridge. Without them, the nodes cut their own links.
     CutMatrix,
-    /// The same; without namespaces a proxy before each node.
+    /// The filtering bridge or, without namespaces, a proxy in front of each node.
     ClientCut,
     /// The same, and nothing in its place.
     Filter,
-    /// Packets answered by a reset; without namespaces the proxy.
+    /// A filter that answers packets with TCP resets or, without namespaces, the proxy.
     Rejection,
-    /// The queueing discipline `tbf`; without namespaces the proxy.
+    /// The `tbf` queueing discipline or, without namespaces, the proxy.
     Shaper,
-    /// A program that carries the frames of a cable; without namespaces the proxy.
+    /// A relay that delays the frames of a veth pair or, without namespaces, the proxy.
     Relay,
-    /// A filesystem in a file whose power can be cut.
+    /// A loop-mounted filesystem on which a power cut can be simulated.
     Volume,
 }
 
@@ -94,7 +94,7 @@ impl FaultKind {
         Self::Clock,
     ];
 
-    /// As on the command line and in histories.
+    /// The name on the command line and in histories.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
@@ -138,7 +138,7 @@ impl FaultKind {
         }
     }
 
-    /// How often it comes in one deal of all kinds.
+    /// How often this kind occurs in one cycle through all kinds.
     pub(crate) fn weight(self) -> usize {
         match self {
             Self::Kill => 4,

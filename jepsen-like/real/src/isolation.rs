@@ -1,16 +1,17 @@
-//! Namespaces of its own for each round: network, mounts and processes.
+//! Runs each round in its own network, mount and process namespaces.
 //!
-//! Invariant: when the first process of the namespaces is gone, for whatever reason, so are all
-//! others in it, its network, its mounts, the files on them and the loop devices behind them. The
-//! round ends when the one who started it is gone: its stdin is at its end.
+//! Invariants:
+//! - When the first process of the namespaces exits for any reason, the kernel removes all other processes, the
+//!   network, the mounts and their loop devices.
+//! - A round ends when its parent exits, because its stdin is closed then.
 
 use rustix::process::geteuid;
 
-/// Where the files of a round live: a filesystem in memory that only its namespace sees.
+/// The directory for a round's files: a tmpfs that only the round's namespace can see.
 pub(crate) const HOME: &str = "/run";
 
-/// `unshare` and its flags. Without privileges the namespaces belong to a user namespace, where
-/// networks can be made but no filesystem can be mounted from a file.
+/// The `unshare` command line. Without privileges it creates a user namespace, which allows virtual networks
+/// but no loop mounts.
 pub(crate) fn words() -> Vec<&'static str> {
     let mut words = vec!["unshare"];
     if !is_root() {

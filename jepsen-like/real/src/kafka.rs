@@ -1,8 +1,9 @@
-//! Kafka clients, unmodified, beside the native ones: a Python program around librdkafka.
+//! Runs unmodified Kafka clients beside the native ones, through a Python driver that uses librdkafka.
 //!
-//! It says what it is about to do and waits until that stands in the history; it says how that
-//! ended, and what it says late only widens the time that an operation took. Invariant: its words
-//! are those of a history, so nothing is translated here.
+//! The driver announces each operation and waits until the invocation is recorded, and later reports the
+//! outcome. A late report only lengthens the operation's interval, which is safe for the checker.
+//!
+//! Invariant: the driver writes operations in the history's format, so this file translates nothing.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -27,12 +28,12 @@ const VARIABLE: &str = "FLOE_PYTHON";
 const INSTALLED: &str = "target/clients/python/bin/python";
 /// Who consumes the topic of these clients.
 pub(crate) const FOLLOWERS: [Follower; 2] = [Follower::Reader(0), Follower::Group];
-/// How the program names the lives of its reader.
+/// The prefix of the names that the driver gives to successive instances of its reader.
 const READER: &str = "reader ";
-/// For the clients to end what they are in.
+/// The time limit for the clients to finish their current operations.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
-/// A Python that has librdkafka, if there is one.
+/// Finds a Python interpreter that has confluent-kafka installed.
 pub(crate) async fn python(root: &Path) -> Option<PathBuf> {
     let named = std::env::var_os(VARIABLE).map(PathBuf::from);
     let candidates = [
@@ -58,7 +59,7 @@ pub(crate) async fn ability(root: &Path) -> Ability {
         possible: found.is_some(),
         reason: match found {
             Some(_) => None,
-            None => Some("no Python that has confluent-kafka".to_owned()),
+            None => Some("no Python with confluent-kafka was found".to_owned()),
         },
         remedy: None,
     }
@@ -89,7 +90,7 @@ struct DriverLine {
 }
 
 impl KafkaClients {
-    /// Starts them on the topic of `workload`, in `home`, with errors in `logs`.
+    /// Starts the clients in `home` on the topic of `workload`. Their error output goes to `logs`.
     pub(crate) fn start(
         python: &Path,
         home: &Path,
@@ -126,7 +127,7 @@ impl KafkaClients {
         })
     }
 
-    /// Writes down what they do, until some time after the workload is to stop.
+    /// Records the clients' operations until they have stopped after the end of the workload.
     pub(crate) async fn run(self) {
         let Self {
             mut process,
@@ -152,12 +153,12 @@ impl KafkaClients {
                 Ok(None) | Err(_) => {
                     workload
                         .book
-                        .trouble("the Kafka clients ended by themselves");
+                        .trouble("the Kafka clients exited unexpectedly");
                     return;
                 }
             }
         }
-        // They take the end of their input as the end of their work.
+        // The clients stop when their stdin is closed.
         scribe.stdin = None;
         let rest = async {
             while let Ok(Some(line)) = lines.next_line().await {
@@ -173,7 +174,7 @@ impl KafkaClients {
 /// Turns lines into operations.
 struct Scribe<'a> {
     workload: &'a Workload,
-    /// Gone when nothing more is to be begun.
+    /// Dropped to tell the driver to start no more operations.
     stdin: Option<ChildStdin>,
     /// Processes of the history, by the names the program gives them.
     processes: BTreeMap<String, u64>,
@@ -186,9 +187,7 @@ impl Scribe<'_> {
         let said: DriverLine = match serde_json::from_str(line) {
             Ok(said) => said,
             Err(error) => {
-                book.trouble(format!(
-                    "the Kafka clients say what nobody understands: {error}"
-                ));
+                book.trouble(format!("unreadable output from the Kafka clients: {error}"));
                 return;
             }
         };
@@ -215,7 +214,7 @@ impl Scribe<'_> {
         self.workload.pulse.operation_ended();
     }
 
-    /// What was acknowledged, and how far reader and group have come.
+    /// Tracks the acknowledged offsets and the progress of the reader and the group.
     fn count(&self, said: &DriverLine) {
         let pulse = &self.workload.pulse;
         match &said.action {

@@ -1,8 +1,8 @@
-//! `floe-real`: real nodes on a real machine, broken on purpose.
+//! `floe-real` injects faults into a cluster of real Floe processes and checks the recorded history.
 //!
-//! `real` runs rounds, `doctor` says what the machine can do; `scripts/jepsen` is how people call
-//! it. Clients are those of `floe_jepsen::live`, and Kafka's; the history they write is judged by
-//! the checkers that judge the simulator too.
+//! The `real` command runs rounds, and `doctor` reports which faults the machine supports. Both are normally
+//! called through `scripts/jepsen`. The clients are those of `floe_jepsen::live` and librdkafka, and the
+//! checkers are the same as for the simulator.
 
 mod arguments;
 mod cluster;
@@ -37,7 +37,7 @@ use crate::summary::RoundDocument;
 
 /// Something is not as it should be.
 const FAILED: u8 = 1;
-/// The command line says nothing that can be done.
+/// The exit code for an invalid command line.
 const USAGE: u8 = 2;
 /// The machine cannot do everything.
 const PARTIAL: u8 = 5;
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     let outcome = match runtime {
         Ok(runtime) => {
             let outcome = runtime.block_on(act());
-            // A read of stdin may wait for ever.
+            // A blocking read of stdin may never return, so do not wait for it.
             runtime.shutdown_background();
             outcome
         }
@@ -86,7 +86,7 @@ async fn act() -> Result<u8, Failure> {
     }
 }
 
-/// A round, as long as the one who started it is there and nobody wants it to end.
+/// Runs a round until it completes, its parent exits, or a signal arrives.
 #[expect(clippy::disallowed_methods, reason = "no simulator runs this")]
 async fn while_wanted(order: &Order) -> Result<RoundDocument, Failure> {
     let input_ends = tokio::task::spawn_blocking(|| std::io::stdin().read(&mut [0]));
@@ -106,6 +106,6 @@ fn print(document: &impl Serialize) -> Result<(), Failure> {
 
 /// For people.
 fn say(line: &str) {
-    // Nobody is left to be told if this fails.
+    // If stderr is closed, there is nowhere to report that.
     drop(writeln!(std::io::stderr(), "{line}"));
 }

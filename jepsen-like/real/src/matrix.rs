@@ -1,6 +1,6 @@
-//! Which links between nodes are cut: ordered pairs, so that each direction is one of its own.
+//! The set of cut links between nodes. Links are ordered pairs, so each direction can be cut separately.
 //!
-//! Invariant: a node is never cut off from itself, and every pair names two nodes that exist.
+//! Invariant: every pair names two different nodes that exist.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,8 +31,8 @@ impl CutMatrix {
         matrix
     }
 
-    /// Two halves of `1..=nodes` that one node connects. With fewer than three nodes there is
-    /// nothing to cut.
+    /// Splits `1..=nodes` into two halves that only one node connects. Cuts nothing with fewer than three
+    /// nodes.
     pub(crate) fn bridge(nodes: u32, rng: &Rng) -> Self {
         let mut left: Vec<u32> = (1..=nodes).collect();
         let take = |left: &mut Vec<u32>| left.swap_remove(pick(rng, left.len()));
@@ -67,7 +67,7 @@ impl fmt::Display for CutMatrix {
     }
 }
 
-/// A number below `count`, which is not 0.
+/// A random number below `count`, which must not be 0.
 pub(crate) fn pick(rng: &Rng, count: usize) -> usize {
     let count = u64::try_from(count).unwrap_or(u64::MAX);
     usize::try_from(rng.below(count)).unwrap_or(0)

@@ -1,8 +1,9 @@
-//! Does what the plan says, and finds out whether each fault took effect.
+//! Injects the planned faults and determines whether each one took effect.
 //!
-//! Invariant: a fault counts as landed only on evidence: a process that died of it or was seen
-//! standing still, packets that a filter counted, a filesystem without room or without power,
-//! calls that the node itself saw changed. Every fault is over when its strike is.
+//! Invariants:
+//! - A fault counts as landed only with evidence, such as a process that died or was seen stopped, packets that
+//!   a filter counted, a full or shut down filesystem, or calls that the node reports as affected.
+//! - Each fault is healed before the next one begins.
 
 mod disk;
 mod line;
@@ -23,20 +24,20 @@ use crate::fault::FaultKind;
 use crate::network::Network;
 use crate::plan::{Plan, Strike};
 
-/// Where a strike waits for all nodes, it waits no longer than this.
+/// The longest time that a fault waits for all nodes to serve before it begins.
 const SETTLE_LIMIT: Duration = Duration::from_secs(10);
-/// From the end of the faults until every node serves.
+/// The time limit from the end of the faults until every node serves.
 const HEAL_LIMIT: Duration = Duration::from_secs(60);
-/// Between two looks at something that is to happen.
+/// The interval for polling a condition.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// No strike is begun when less is left.
+/// No fault is started when less time than this remains.
 const LENGTH_MIN: Duration = Duration::from_millis(500);
 
 /// Breaks one cluster.
 pub(crate) struct Nemesis {
     /// What it breaks.
     pub(crate) cluster: Cluster,
-    /// The network between, where it can be broken from outside.
+    /// The virtual network between the nodes, if they have namespaces.
     network: Option<Network>,
     rng: Rng,
     book: Book,
@@ -76,7 +77,7 @@ impl Nemesis {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let Some(mut strike) = plan.next() else {
-                self.pulse.doing("no fault is possible here");
+                self.pulse.doing("no fault is available");
                 tokio::time::sleep(left).await;
                 return Ok(());
             };
@@ -98,7 +99,7 @@ impl Nemesis {
         }
     }
 
-    /// One fault, from its beginning to its end, as an operation of the history.
+    /// Injects and heals one fault, and records it as an operation of the history.
     pub(crate) async fn strike(&mut self, strike: &Strike) -> Result<(), Failure> {
         let kind = strike.kind;
         let action = || Action::Fault {
@@ -131,7 +132,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Carries out a strike and returns how often it landed: once for each death of a node, otherwise at most once.
+    /// Injects a fault and returns how often it landed: once for each killed node, and otherwise at most once.
     async fn perform(&mut self, strike: &Strike) -> Result<u64, Failure> {
         match strike.kind {
             FaultKind::Kill => self.kill(strike).await,
@@ -165,7 +166,8 @@ impl Nemesis {
         }
     }
 
-    /// A fault that nodes inject into themselves, to its end. Whether calls were changed by it.
+    /// Has nodes inject a fault into themselves and waits for its end. The result is nonzero if calls were
+    /// affected.
     async fn suffer(&self, strike: &Strike, fault: &ChaosFault) -> u64 {
         let mut before = Vec::new();
         for &node in &strike.victims {
@@ -187,7 +189,7 @@ impl Nemesis {
         u64::from(landed)
     }
 
-    /// Ends everything that is still on, and waits until all nodes serve again.
+    /// Heals all remaining faults, and waits until all nodes serve again.
     pub(crate) async fn heal(&mut self) -> Result<(), Failure> {
         self.pulse.doing("healing");
         if let Some(network) = self.network {
@@ -197,14 +199,14 @@ impl Nemesis {
         let unwell = self.cluster.settled(HEAL_LIMIT, &self.book).await?;
         for node in unwell {
             let limit_s = HEAL_LIMIT.as_secs();
-            let what = format!("node {node} does not serve {limit_s} s after the faults");
+            let what = format!("node {node} was not serving {limit_s} s after the faults ended");
             self.book.trouble(what);
         }
         Ok(())
     }
 }
 
-/// Faults over which a node may stop by itself, as it should.
+/// Whether a node is expected to stop by itself under this kind of fault.
 fn may_end_nodes(kind: FaultKind) -> bool {
     matches!(
         kind,

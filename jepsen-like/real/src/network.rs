@@ -1,10 +1,9 @@
-//! The network of a round: a bridge, and a namespace per node at the end of a cable.
+//! The virtual network of a round: a bridge, and one network namespace per node, attached by a veth pair.
 //!
-//! Clients sit at the bridge itself. What passes between nodes goes through one filter there,
-//! the cut matrix, which counts what it drops; that count is the evidence that a cut was felt.
+//! Clients connect from the bridge itself. All traffic between nodes passes one nftables filter on the bridge,
+//! which counts dropped packets. That count is the evidence that a cut took effect.
 //!
-//! Invariant: names and addresses follow from a node's number alone, and all of it lives in the
-//! namespace of the round.
+//! Invariant: names and addresses depend only on the node number, and exist only in the round's namespace.
 
 pub(crate) mod relay;
 
@@ -14,7 +13,7 @@ use crate::failure::Failure;
 use crate::matrix::CutMatrix;
 use crate::tool;
 
-/// Rules at the bridge. A link is a pair of cables, in the direction of what passes.
+/// The bridge's filter rules. A link is identified by its incoming and outgoing interface.
 const FILTER: &str = "
 table bridge faults {
   set cut {
@@ -56,7 +55,7 @@ table inet resets {
 }
 ";
 
-/// The address of a node, and of the clients for 254.
+/// The IP address of a node. Number 254 is the clients' address.
 pub(crate) fn address(node: u32) -> String {
     format!("10.77.0.{node}")
 }
@@ -69,7 +68,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Makes it, for nodes `1..=nodes`, with a filter or without.
+    /// Creates the network for nodes `1..=nodes`, with or without the filter.
     pub(crate) async fn lay(nodes: u32, filters: bool) -> Result<Self, Failure> {
         tool::run("ip link set lo up").await?;
         tool::run("ip link add br0 type bridge").await?;
@@ -106,12 +105,12 @@ impl Network {
         self.add("cut", &links.join(", ")).await
     }
 
-    /// Lets nothing pass between a node and the clients.
+    /// Blocks all traffic between a node and the clients.
     pub(crate) async fn deafen(self, node: u32) -> Result<(), Failure> {
         self.add("deaf", &format!("\"v{node}\"")).await
     }
 
-    /// Loses a quarter of what a node sends and gets.
+    /// Drops a quarter of the packets to and from a node.
     pub(crate) async fn make_lossy(self, node: u32) -> Result<(), Failure> {
         self.add("lossy", &format!("\"v{node}\"")).await
     }
@@ -139,13 +138,13 @@ impl Network {
         counted("nft -j list table bridge faults").await
     }
 
-    /// Answers what arrives at a node with resets.
+    /// Answers every TCP packet that arrives at a node with a reset.
     pub(crate) async fn reset(self, node: u32) -> Result<(), Failure> {
         let line = format!("{} nft -f -", inside(node));
         tool::fed(&line, REJECTION).await.map(drop)
     }
 
-    /// Ends that. How many packets were answered so.
+    /// Stops the resets, and returns how many packets were answered with one.
     pub(crate) async fn end_resets(self, node: u32) -> u64 {
         let inside = inside(node);
         let count = counted(&format!("{inside} nft -j list table inet resets")).await;
@@ -153,7 +152,7 @@ impl Network {
         count
     }
 
-    /// Puts `discipline` before the line of a node, in both directions.
+    /// Applies a queueing discipline to a node's link, in both directions.
     pub(crate) async fn shape(self, node: u32, discipline: &str) -> Result<(), Failure> {
         let inside = inside(node);
         tool::run(&format!("tc qdisc add dev v{node} root {discipline}")).await?;
@@ -161,7 +160,7 @@ impl Network {
         Ok(())
     }
 
-    /// Ends that. What the queues held back, in packets.
+    /// Removes the queueing discipline, and returns how many packets it delayed.
     pub(crate) async fn unshape(self, node: u32) -> u64 {
         let inside = inside(node);
         let (mut held, ends) = (
@@ -180,12 +179,12 @@ impl Network {
     }
 }
 
-/// Runs what follows at the end of a node's cable. Mounts stay those of the round.
+/// A command prefix that runs a program in a node's network namespace, with the round's mounts.
 pub(crate) fn inside(node: u32) -> String {
     format!("nsenter --net=/run/netns/n{node} --")
 }
 
-/// The packets of all counters that `nft` shows.
+/// The sum of the packet counters in the output of an `nft` command.
 async fn counted(line: &str) -> u64 {
     let said = tool::run(line).await.unwrap_or_default();
     serde_json::from_str(&said).map_or(0, |shown| packets(&shown))
@@ -205,7 +204,7 @@ fn packets(shown: &Value) -> u64 {
     }
 }
 
-/// What stands behind `overlimits` where a queue is thin.
+/// Reads the `overlimits` counter of a rate-limiting queue from the output of `tc`.
 fn packets_held(said: &str) -> u64 {
     let mut words = said.split_whitespace();
     let after = words.by_ref().find(|word| *word == "overlimits");

@@ -1,8 +1,9 @@
-//! One node: `floe serve` as a user would run it, with a network and a disk of its own where the
-//! machine allows that.
+//! One node of a round: `floe serve`, with its own network and filesystem if the machine allows that.
 //!
-//! It runs with `chaos = true`, so it is two processes, a supervisor and the node, in one process
-//! group; signals go to the group. Invariant: at most one life of it at a time.
+//! The node runs with `chaos = true`, so it consists of a supervisor and its child. They form one process
+//! group, which receives all signals.
+//!
+//! Invariant: at most one instance of a node runs at a time.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::process::ExitStatusExt as _;
@@ -19,11 +20,11 @@ use crate::proxy::Proxy;
 use crate::volume::Volume;
 
 const SIGKILL: i32 = 9;
-/// Killed, it is gone within this time; a process in a write takes its time.
+/// The time limit for a killed node to exit. A process that is blocked in a write exits late.
 const DEATH_LIMIT: Duration = Duration::from_secs(10);
-/// Ports of a node that has a network of its own.
+/// The base port of a node that has its own network namespace.
 const PORT: u32 = 9192;
-/// Where all share one: node `i` takes ten from here plus ten times `i`.
+/// On a shared network, node `i` uses the ten ports that start at this port plus `10 * i`.
 const SHARED_PORT: u32 = 27_100;
 /// The distance from a node's port to the port of its proxy.
 const TO_PROXY: u32 = 5;
@@ -32,14 +33,14 @@ const KAFKA: u32 = 1;
 const HTTP: u32 = 2;
 const PEER: u32 = 3;
 
-/// What all nodes of a round are made of.
+/// The settings that all nodes of a round share.
 #[derive(Clone, Debug)]
 pub(crate) struct Blueprint {
     /// The program.
     pub(crate) binary: PathBuf,
     /// How many nodes there are.
     pub(crate) nodes: u32,
-    /// Whether each has a network of its own.
+    /// Whether each node has its own network namespace.
     pub(crate) is_isolated: bool,
     /// Where logs go.
     pub(crate) logs: PathBuf,
@@ -76,7 +77,7 @@ impl Blueprint {
         self.told(node, KAFKA)
     }
 
-    /// The proxy before a node, where it has no network of its own.
+    /// Starts the proxy in front of a node, if the node has no network namespace.
     pub(crate) async fn proxy(&self, node: u32) -> Result<Option<Proxy>, Failure> {
         if self.is_isolated {
             return Ok(None);
@@ -116,7 +117,7 @@ impl Blueprint {
             }
         }
         put(format!("\n[storage]\ndata_dir = {data_dir:?}"));
-        // Small, so that segments change and the filesystem can be filled.
+        // The journal is small, so that segments roll over and the filesystem can be filled.
         put("journal_size = \"64 MiB\"\njournal_segment_size = \"16 MiB\"".to_owned());
         put("partition_segment_size = \"1 MiB\"\ndisk_reserve = \"0 MiB\"".to_owned());
         put("\n[limits]\ntail_memory = \"64 MiB\"".to_owned());
@@ -128,9 +129,9 @@ impl Blueprint {
 pub(crate) struct Node {
     /// Its number, from 1.
     pub(crate) id: u32,
-    /// Its disk, where it has one of its own.
+    /// The node's own filesystem, if it has one.
     pub(crate) volume: Option<Volume>,
-    /// What is before it, where it has no network of its own.
+    /// The proxy in front of the node, if the node has no network namespace.
     pub(crate) proxy: Option<Proxy>,
     blueprint: Blueprint,
     config: PathBuf,
@@ -138,7 +139,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Lays out a node in `home`; it does not run yet.
+    /// Prepares a node's files in `home` without starting it.
     pub(crate) async fn make(
         id: u32,
         home: &Path,
@@ -189,7 +190,7 @@ impl Node {
         let child = command
             .args(["serve", "--config"])
             .arg(&self.config)
-            // Settings of the caller would win over the file.
+            // The caller's environment variables would override the configuration file.
             .env_clear()
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .env("RUST_BACKTRACE", "1")
@@ -213,19 +214,19 @@ impl Node {
         opened.map_err(Failure::of_file(path))
     }
 
-    /// Whether a life of it has begun and nobody has ended it.
+    /// Whether the node was started and has not been killed since.
     pub(crate) fn is_started(&self) -> bool {
         self.process.is_some()
     }
 
-    /// How it ended, where it did so by itself; then it does not run any more.
+    /// Returns the exit status if the node exited by itself, and then marks it as not started.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.process.as_mut()?.try_wait().ok()??;
         self.process = None;
         Some(status)
     }
 
-    /// SIGKILL to all of it. Whether it was there, and died of that.
+    /// Sends SIGKILL to the process group. Returns whether the node was running and died of the signal.
     pub(crate) async fn kill(&mut self) -> bool {
         let signalled = self.signal(Signal::KILL);
         let Some(mut process) = self.process.take() else {
@@ -246,7 +247,7 @@ impl Node {
         self.signal(Signal::CONT)
     }
 
-    /// Whether the first of its processes stands still.
+    /// Whether the supervisor process is in the stopped state.
     pub(crate) fn stands_still(&self) -> bool {
         let Some(pid) = self.process.as_ref().and_then(Child::id) else {
             return false;
@@ -270,7 +271,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // The node under the supervisor dies with it; stopped, it would not notice.
+        // Kill the whole group, because a stopped child would not notice that its supervisor has died.
         self.signal(Signal::KILL);
     }
 }

@@ -1,4 +1,4 @@
-//! What one round is to be: all that the process of the round needs to know.
+//! The specification of one round, which is passed to the process that runs it.
 
 use std::path::PathBuf;
 
@@ -15,7 +15,7 @@ pub(crate) struct Order {
     pub(crate) nodes: u32,
     /// How long things are broken.
     pub(crate) seconds: u64,
-    /// What is broken; all of it is possible here.
+    /// The kinds of faults to inject. The machine supports all of them.
     pub(crate) kinds: Vec<FaultKind>,
     /// Whether nodes have networks of their own.
     pub(crate) is_isolated: bool,

@@ -1,7 +1,8 @@
-//! What is broken, in which order, and how badly: a pure function of the seed.
+//! Chooses the order, victims and strength of the faults, as a pure function of the seed.
 //!
-//! Invariant: a strike hits a minority of the nodes at once, unless its kind says all; every kind
-//! comes as often as its weight says before any comes again.
+//! Invariants:
+//! - A fault affects only a minority of the nodes, unless its kind ends in `-all`.
+//! - Every kind occurs as often as its weight before the cycle starts again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::matrix::{CutMatrix, pick};
 
 const LENGTH_MIN: Duration = Duration::from_millis(300);
 const LENGTH_MAX: Duration = Duration::from_secs(3);
-/// Now and then a fault outlasts sessions and timeouts of connections.
+/// Occasionally a fault lasts this long, which exceeds the session and connection timeouts.
 const LENGTH_LONG: Duration = Duration::from_secs(11);
 const LONG_IN: u64 = 10;
 const GAP_MAX_MS: u64 = 900;
@@ -29,15 +30,15 @@ pub(crate) struct Strike {
     pub(crate) kind: FaultKind,
     /// Whom it hits.
     pub(crate) victims: BTreeSet<u32>,
-    /// Links that are cut; only a cut has any.
+    /// The links to cut. Empty for other kinds of faults.
     pub(crate) cuts: CutMatrix,
-    /// How long it lasts; of a death, how long the node stays down.
+    /// The fault's duration. For a kill or power cut, it is the time that the node stays down.
     pub(crate) length: Duration,
-    /// How often in a row; of a death.
+    /// How many times in a row a kill or power cut is repeated.
     pub(crate) times: u64,
     /// A random number for the choices that the kind leaves open.
     pub(crate) dice: u64,
-    /// Whether all nodes must serve before it begins.
+    /// Whether all nodes must be serving before the fault begins.
     pub(crate) waits: bool,
     /// From its end to the next.
     pub(crate) gap: Duration,
@@ -82,7 +83,7 @@ impl Plan {
         }
     }
 
-    /// The next strike; none when there is no kind.
+    /// The next fault, or `None` if no kind of fault is available.
     pub(crate) fn next(&mut self) -> Option<Strike> {
         if self.deal.is_empty() {
             let often = |kind: &FaultKind| std::iter::repeat_n(*kind, kind.weight());
@@ -142,7 +143,7 @@ impl Plan {
         self.rng.jitter(LENGTH_MIN, most - LENGTH_MIN)
     }
 
-    /// One node, or several if they are fewer than half.
+    /// Chooses at least one node, and otherwise fewer than half of them.
     fn minority(&self) -> BTreeSet<u32> {
         let mut left: Vec<u32> = (1..=self.nodes).collect();
         let most = (left.len().saturating_sub(1) / 2).max(1);

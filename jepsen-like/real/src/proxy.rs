@@ -1,9 +1,11 @@
-//! A proxy before each node, for machines on which nodes can have no network of their own.
+//! A TCP proxy in front of each node, which injects network faults on machines without network namespaces.
 //!
-//! Everything that reaches a node passes through here: what clients send through one gate, what
-//! other nodes send through another. A gate can be shut, delay, be narrow, and reset what passes.
-//! Invariant: bytes keep their order, none is lost but by a reset, and a gate counts what it has
-//! done to them, which is the evidence that a fault was felt.
+//! Client traffic passes through one gate and peer traffic through another. A gate can block, delay, rate-limit
+//! or reset its connections.
+//!
+//! Invariants:
+//! - Bytes keep their order, and only a reset loses any.
+//! - A gate counts the traffic that it affected, which is the evidence that a fault took effect.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +22,7 @@ use tokio::time::Instant;
 use crate::failure::Failure;
 
 const CHUNK_BYTES: usize = 16 * 1024;
-/// Chunks of one direction that are on their way.
+/// The maximum number of buffered chunks in one direction.
 const CHUNKS_MAX: usize = 64;
 
 /// What a gate does to what passes.
@@ -33,7 +35,7 @@ pub(crate) enum Rule {
     Shut,
     /// Everything is late by this.
     Late(Duration),
-    /// So many bytes a second pass on each connection.
+    /// Limits each connection to this many bytes per second.
     Narrow(u32),
 }
 
@@ -70,7 +72,7 @@ impl Gate {
         self.state.send_modify(|state| state.resets += 1);
     }
 
-    /// Chunks that were held back, and connections that were reset.
+    /// The number of delayed chunks plus the number of reset connections.
     pub(crate) fn felt(&self) -> u64 {
         self.felt.load(Ordering::Relaxed)
     }
@@ -91,7 +93,7 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// Listens at the first address of each pair for the second.
+    /// Listens on the first address of each pair and forwards to the second.
     pub(crate) async fn open(
         clients: &[(String, String)],
         peers: &[(String, String)],
@@ -129,16 +131,16 @@ async fn accept(listener: TcpListener, real: String, gate: Gate) {
                     }
                 });
             }
-            // Out of descriptors, or the other side has given up already.
+            // The process is out of file descriptors, or the peer has already closed the connection.
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }
 }
 
-/// One connection, to its end or its reset.
+/// Forwards one connection until it is closed or reset.
 async fn carry(mut near: TcpStream, mut far: TcpStream, gate: &Gate) {
     for stream in [&near, &far] {
-        // Late only where a gate makes it late.
+        // Disable Nagle's algorithm, so that only the gate adds delay.
         drop(stream.set_nodelay(true));
     }
     let mut states = gate.state.subscribe();

@@ -1,4 +1,4 @@
-//! One round: setup, faults, healing, a last blow, the final reading, the verdict.
+//! Runs one round: setup, faults, healing, an optional crash of all nodes, the final read and the verdict.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -31,12 +31,12 @@ use crate::tool;
 const PARTITIONS: u32 = 4;
 /// Until every node serves at first.
 const START_LIMIT: Duration = Duration::from_secs(60);
-/// Until every partition has acknowledged something: before the faults, and after them.
+/// The time limit for every partition to acknowledge a record, both before and after the faults.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(60);
-/// For clients to end what they are in.
+/// The time limit for clients to finish their current operations.
 const STOP_LIMIT: Duration = Duration::from_secs(40);
 const DRAIN_LIMIT: Duration = Duration::from_secs(120);
-/// One fault in this many seconds is the least that makes a round worth something.
+/// A round counts only if at least one fault lands per this many seconds.
 const SECONDS_PER_FAULT: u64 = 10;
 const HISTORY: &str = "history.jsonl";
 const PAGE: &str = "report.html";
@@ -82,7 +82,7 @@ pub(crate) async fn run(order: &Order) -> Result<RoundDocument, Failure> {
     Ok(document)
 }
 
-/// Where the files of the round live, and its network, if it has one.
+/// Creates the round's directory and, if it has namespaces, its network.
 async fn house(order: &Order) -> Result<(PathBuf, Option<Network>), Failure> {
     if !order.is_isolated {
         return Ok((order.out.join("home"), None));
@@ -113,7 +113,7 @@ async fn header(order: &Order) -> Result<Header, Failure> {
     })
 }
 
-/// A topic of its own, and what is to be known of the clients that use it.
+/// Creates a topic and the workload of the clients that use it.
 async fn workload(
     topic: &str,
     followers: &[Follower],
@@ -215,8 +215,8 @@ impl Round<'_> {
         clients.abort_all();
     }
 
-    /// Nobody writes any more. In half of the rounds all nodes die once more, as hard as this
-    /// machine can make it: what was acknowledged last must be there too.
+    /// In half of the rounds, crashes all nodes after the last write, by a power cut if the machine supports
+    /// it. The records that were acknowledged last must survive too.
     async fn last_blow(&mut self, plan: &mut Plan) -> Result<(), Failure> {
         let kinds = [FaultKind::PowerCutAll, FaultKind::KillAll];
         let mut wanted = kinds
@@ -232,7 +232,7 @@ impl Round<'_> {
 
     async fn read_all(&self) {
         for workload in self.workloads() {
-            // What was not read to its end makes the verdict unknown.
+            // If a partition is not read to its end, the checker returns the verdict unknown.
             workload.drain(DRAIN_LIMIT).await;
         }
     }

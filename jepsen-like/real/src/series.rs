@@ -1,7 +1,7 @@
-//! Rounds one after the other, each in a process and namespaces of its own.
+//! Runs rounds one after another, each in its own process and namespaces.
 //!
-//! Invariant: whatever ends this process, the process of the round sees its input end and stops;
-//! what does not stop is killed, and its namespaces take everything with them.
+//! Invariant: however this process ends, the round's process sees its stdin close and stops. A round that does
+//! not stop is killed, and the kernel removes everything in its namespaces.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -24,14 +24,14 @@ use crate::summary::{RoundDocument, Summary};
 /// The program under test, unless told otherwise.
 const VARIABLE: &str = "FLOE_BIN";
 const BUILT: &str = "target/release/floe";
-/// Where rounds leave what they have, below the repository.
+/// The directory for the rounds' output, relative to the repository.
 const OUT: &str = "target/jepsen-real";
-/// Beside the faults: setup, healing, the final reading and the verdict, on a busy machine.
+/// The time allowed for everything except the faults (setup, healing, final read, verdict) on a busy machine.
 const REST_LIMIT: Duration = Duration::from_secs(480);
-/// For a round to clean up after it was told to stop.
+/// The time limit for a round to clean up after it was asked to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(15);
 
-/// Runs all rounds; `say` tells people how each ended.
+/// Runs all rounds, and passes a line about each outcome to `say`.
 pub(crate) async fn run(series: &Series, say: impl Fn(&str)) -> Result<Summary, Failure> {
     let diagnosis = Diagnosis::make(&series.root).await;
     let diagnosis = if series.is_plain {
@@ -174,7 +174,7 @@ fn command(order: &Order, program: &Path) -> Command {
     command
 }
 
-/// Lets a round end, and if it does not, ends it.
+/// Asks a round to stop, and kills it if it does not stop in time.
 async fn stop(round: &mut Child) {
     drop(round.stdin.take());
     if tokio::time::timeout(STOP_LIMIT, round.wait())
@@ -193,7 +193,7 @@ pub(crate) async fn interrupted() {
         signal(SignalKind::interrupt()),
         signal(SignalKind::terminate()),
     ) else {
-        // Without handlers the signals end the process, which is all that they are to do.
+        // Without handlers, the signals terminate the process, which is the intended effect anyway.
         return std::future::pending().await;
     };
     tokio::select! {

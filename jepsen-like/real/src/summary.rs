@@ -1,7 +1,7 @@
-//! What one round says, and what many say together.
+//! The result of one round, and the summary of a series of rounds.
 //!
-//! Invariant: a round without a document counts as invalid, and success is only what every round
-//! earned: no verdict of `unknown` is a pass.
+//! Invariant: a series succeeds only if every round is valid. A round without a result counts as invalid, and
+//! `unknown` is not a pass.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) struct RoundDocument {
     faults: BTreeMap<FaultKind, u64>,
     anomalies: BTreeMap<AnomalyKind, u64>,
     doubts: Vec<Doubt>,
-    /// What must not be, and no operation can say.
+    /// Violations that no operation of the history can express.
     pub(crate) troubles: Vec<String>,
     unavailable_ms_max: u64,
 }
@@ -89,7 +89,7 @@ impl RoundDocument {
     }
 }
 
-/// The document that a series of rounds ends with.
+/// The JSON document that is printed after a series of rounds.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Summary {
     valid: u64,
@@ -98,7 +98,7 @@ pub(crate) struct Summary {
     acked: u64,
     /// Faults that landed, by kind.
     faults: BTreeMap<FaultKind, u64>,
-    /// Real processes have no trace that could be the same again.
+    /// Always empty, because real processes have no reproducible trace.
     traces: BTreeMap<u64, String>,
     failing_seeds: Vec<u64>,
     skipped: Vec<SkippedFault>,
@@ -107,7 +107,7 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// Before the first round; `skipped` is what will not be done.
+    /// Creates an empty summary. `skipped` lists the faults that will not be injected.
     pub(crate) fn new(skipped: Vec<SkippedFault>) -> Self {
         Self {
             skipped,
@@ -115,7 +115,7 @@ impl Summary {
         }
     }
 
-    /// Adds a round; one without a document is invalid.
+    /// Adds a round. A round without a result counts as invalid.
     pub(crate) fn add(&mut self, seed: u64, round: Option<&RoundDocument>, reproduce: String) {
         let verdict = round.map_or(Verdict::Invalid, |round| round.verdict);
         match verdict {
@@ -133,20 +133,20 @@ impl Summary {
         self.acked += round.map_or(0, |round| round.acked);
     }
 
-    /// Names what was asked for, was possible, and never landed.
+    /// Adds to `skipped` the faults that were requested and available but never landed.
     pub(crate) fn close(&mut self, asked: &[FaultKind]) {
         let named: BTreeSet<String> = self.skipped.iter().map(|line| line.fault.clone()).collect();
         for kind in asked {
             if !self.faults.contains_key(kind) && !named.contains(kind.name()) {
                 self.skipped.push(SkippedFault {
                     fault: kind.name().to_owned(),
-                    reason: "none landed in the time there was".to_owned(),
+                    reason: "none took effect before the run ended".to_owned(),
                 });
             }
         }
     }
 
-    /// Whether every round is valid, and there was one.
+    /// Whether at least one round ran and all rounds are valid.
     pub(crate) fn is_success(&self) -> bool {
         self.valid > 0 && self.failing_seeds.is_empty()
     }

@@ -1,6 +1,6 @@
-//! Runs the tools of the machine: `ip`, `nft`, `tc`, `mount` and the like.
+//! Runs external tools such as `ip`, `nft`, `tc` and `mount`.
 //!
-//! Invariant: every tool ends within a bound, and dies with the call that waits for it.
+//! Invariant: every tool has a timeout, and is killed when the call that waits for it is dropped.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -10,10 +10,10 @@ use tokio::process::Command;
 
 use crate::failure::Failure;
 
-/// For a tool that has little to do on a busy machine.
+/// The timeout for a tool. It allows for a busy machine.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Runs `line`, words apart by blanks. What it printed.
+/// Runs a command line that is split at spaces, and returns its output.
 pub(crate) async fn run(line: &str) -> Result<String, Failure> {
     fed(line, "").await
 }
@@ -24,7 +24,7 @@ pub(crate) async fn fed(line: &str, input: &str) -> Result<String, Failure> {
     run_words(&words, input).await
 }
 
-/// Runs a program with arguments of any form.
+/// Runs a program whose arguments may contain spaces.
 pub(crate) async fn run_words(words: &[&str], input: &str) -> Result<String, Failure> {
     let line = words.join(" ");
     let tool = words.first().copied().unwrap_or_default();
@@ -43,7 +43,7 @@ pub(crate) async fn run_words(words: &[&str], input: &str) -> Result<String, Fai
     let stdin = child.stdin.take();
     let work = async {
         if let Some(mut stdin) = stdin {
-            // A tool that reads nothing may be gone already.
+            // A tool that does not read its input may have exited already.
             drop(stdin.write_all(input.as_bytes()).await);
         }
         child.wait_with_output().await

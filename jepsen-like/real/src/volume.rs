@@ -1,10 +1,10 @@
-//! The disk of a node: ext4 in a file, whose power can be cut.
+//! A node's disk: a loop-mounted ext4 filesystem on which a power cut can be simulated.
 //!
-//! A power cut is the filesystem's own shutdown without a last flush: from that moment nothing
-//! gets to the device any more, and what was not synced is gone when it is mounted again. What
-//! had been written to the device but not flushed stays: the device has no cache to lose.
+//! A power cut shuts the filesystem down without a flush. Nothing reaches the device afterwards, so unsynced
+//! data is gone after the next mount. Data that had already reached the device survives, because a loop device
+//! has no volatile cache to lose.
 //!
-//! Invariant: it is mounted whenever the node runs, and never twice.
+//! Invariant: the filesystem is mounted exactly once whenever the node runs.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -16,13 +16,13 @@ use crate::failure::Failure;
 use crate::tool;
 
 const SIZE: &str = "320M";
-/// Files that a dying process still has open keep the filesystem busy.
+/// The time limit for unmounting. A dying process keeps the filesystem busy until its files are closed.
 const UNMOUNT_LIMIT: Duration = Duration::from_secs(10);
 const UNMOUNT_PAUSE: Duration = Duration::from_millis(20);
 const BALLAST: &str = "ballast";
-/// Less than this cannot take any write of a node.
+/// With less free space than this, every write of a node fails.
 const ROOM_LEFT_BYTES_MAX: u64 = 64 * 1024;
-/// Pieces of the ballast, from large to small.
+/// The chunk sizes in which the ballast file grows, largest first.
 const PIECES_BYTES: [u64; 4] = [16 << 20, 1 << 20, 64 << 10, 4 << 10];
 
 /// The disk of one node.
@@ -52,14 +52,14 @@ impl Volume {
         self.place.join("data")
     }
 
-    /// Nothing gets to the device from now on.
+    /// Shuts the filesystem down, so that nothing more reaches the device.
     pub(crate) async fn cut_power(&self) -> Result<(), Failure> {
         let place = self.place.display().to_string();
         let words = ["perl", "-e", CUT_POWER, &place];
         tool::run_words(&words, "").await.map(drop)
     }
 
-    /// The machine is on again; the node must be gone.
+    /// Mounts the filesystem again. The node must have exited.
     pub(crate) async fn power_on(&self) -> Result<(), Failure> {
         let line = format!("umount {}", self.place.display());
         let deadline = tokio::time::Instant::now() + UNMOUNT_LIMIT;
@@ -71,7 +71,7 @@ impl Volume {
             }
         }
         self.mount().await?;
-        // If its removal was not on the device yet, it is back.
+        // The ballast file reappears if its removal had not been synced.
         self.empty();
         Ok(())
     }

@@ -7,93 +7,93 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::mutants;
 
-/// A whole Floe cluster in one process and virtual time, broken on purpose.
+/// Run a whole Floe cluster in one process and in virtual time, and inject faults.
 #[derive(Debug, Parser)]
 #[command(name = "floe-sim", args_conflicts_with_subcommands = true)]
 pub struct Arguments {
-    /// What to do instead of a run.
+    /// A command to run instead of a simulation.
     #[command(subcommand)]
     pub command: Option<Command>,
-    /// Decides everything about the run.
+    /// The seed, which determines the whole run.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Simulated seconds with faults.
+    /// The length of the fault phase, in simulated seconds.
     #[arg(long, default_value_t = 30)]
     pub seconds: u64,
-    /// Faults from this file instead of the seed's.
+    /// Read the fault plan from this file instead of deriving it from the seed.
     #[arg(long)]
     pub plan: Option<PathBuf>,
-    /// Print the faults of the seed and stop.
+    /// Print the seed's fault plan and exit.
     #[arg(long)]
     pub print_plan: bool,
-    /// Plant this bug, and break things the way that brings it out.
+    /// Enable this planted bug, and prefer the faults that expose it.
     #[arg(long, value_parser = mutant_name)]
     pub mutant: Option<String>,
-    /// Break things the way that brings the bug out, without the bug: a seed that fails then
-    /// shows nothing about it.
+    /// Use the faults of `--mutant` without enabling the bug. A seed that fails this way says nothing about the
+    /// bug.
     #[arg(long, requires = "mutant")]
     pub control: bool,
-    /// End with the first trouble that the oracle finds.
+    /// Stop at the first violation that is detected during the run.
     #[arg(long)]
     pub stop_at_trouble: bool,
-    /// Print the smallest part of the faults with which the run still fails.
+    /// Print the smallest subset of the faults with which the run still fails.
     #[arg(long)]
     pub shrink: bool,
     /// Write the history to this file.
     #[arg(long)]
     pub history: Option<PathBuf>,
-    /// Let all disks forget what they synced when the power fails. The verdict must be invalid:
-    /// shows that the harness finds what was acknowledged too early.
+    /// Make all disks lose synced data in a power cut. The verdict must be invalid, which shows that the
+    /// harness detects lost acknowledged writes.
     #[arg(long)]
     pub lying_disks: bool,
-    /// The only format there is.
+    /// The output format.
     #[arg(short, long, value_enum, default_value_t = Output::Json)]
     pub output: Output,
 }
 
-/// Other things to do.
+/// The commands other than a simulation.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Judge a saved history.
+    /// Check a saved history.
     Check {
         /// The history.
         file: PathBuf,
     },
-    /// List the planted bugs, one name a line; as a table with `--table`.
+    /// List the planted bugs, one name per line.
     Mutants {
-        /// With area and description.
+        /// Print a table with the area and description of each.
         #[arg(long)]
         table: bool,
     },
-    /// Exit with 0 if the document on stdin shows that the mutant was caught.
+    /// Exit with 0 if the result on stdin shows that the planted bug was caught.
     Caught {
         /// The mutant.
         #[arg(value_parser = mutant_name)]
         mutant: String,
     },
-    /// Say which mutant was caught by which seed.
+    /// Report which seed caught each planted bug.
     Matrix {
         /// The first seed.
         #[arg(long)]
         first_seed: u64,
-        /// How many at most.
+        /// The maximum number of seeds.
         #[arg(long)]
         seeds: u64,
-        /// Where `MUTANT.SEED.json` of each run lies.
+        /// The directory with the results, `MUTANT.SEED.json`.
         dir: PathBuf,
     },
-    /// Sum up the documents of many runs.
+    /// Summarize the results of several runs.
     Summary {
         /// The first seed.
         #[arg(long)]
         first_seed: u64,
-        /// How many.
+        /// The number of seeds.
         #[arg(long)]
         seeds: u64,
-        /// Simulated seconds of each.
+        /// The length of each fault phase, in simulated seconds.
         #[arg(long)]
         seconds: u64,
-        /// Where `SEED.json` of each lies.
+        /// The directory with the results, `SEED.json`.
         dir: PathBuf,
     },
 }

@@ -1,7 +1,7 @@
-//! The history of a run, written by everybody in it.
+//! The in-memory history of a simulated run, to which all clients and the nemesis append.
 //!
-//! Invariant: the bytes of the history are the trace of the run. Times are virtual and nothing
-//! of the machine gets in, so equal seeds give equal bytes, and their hash proves it.
+//! Invariant: the history contains only virtual times and nothing that depends on the real machine. Equal seeds
+//! therefore produce equal bytes, and their hash identifies the run.
 
 use std::io::{self, Write};
 use std::ops::Deref;
@@ -11,20 +11,20 @@ use std::time::Duration;
 use floe_jepsen::{Header, History, HistoryError, live, read_history};
 use parking_lot::Mutex;
 
-/// The one history; clones write into the same.
+/// A handle to the history. All clones append to the same history.
 #[derive(Clone)]
 pub struct Book {
     book: live::Book,
     written: Memory,
-    /// Why the run may show nothing, besides what the checker finds.
+    /// Reasons why the run may be inconclusive, in addition to those that the checker finds.
     doubts: Arc<Mutex<Vec<String>>>,
 }
 
 impl Book {
-    /// An empty history.
+    /// Creates an empty history.
     ///
     /// # Errors
-    /// Never in memory.
+    /// None in practice, because writing to memory cannot fail.
     pub fn open(header: &Header) -> io::Result<Self> {
         let written = Memory::default();
         Ok(Self {
@@ -44,10 +44,10 @@ impl Book {
         self.doubts.lock().clone()
     }
 
-    /// The history so far, as it would be in a file.
+    /// Returns the history so far, both as bytes and parsed.
     ///
     /// # Errors
-    /// It does not fit its own format.
+    /// The history is malformed.
     pub fn read(&self) -> Result<(Vec<u8>, History), HistoryError> {
         let bytes = self.written.0.lock().clone();
         let history = read_history(bytes.as_slice())?;

@@ -1,7 +1,7 @@
-//! The nodes of the simulated cluster: each with a disk that outlives it.
+//! The servers of the simulated cluster.
 //!
-//! A [`Seat`] is a machine. Its process starts, serves, fails or is stopped; what remains
-//! between two lives is the disk, the address and the skew of its clock.
+//! A [`Seat`] is a machine that runs one node. The node's process can start, fail and be stopped many times.
+//! The disk, the address and the clock skew persist across restarts.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -55,9 +55,9 @@ struct Life {
     /// Holds the process of this life still.
     gate: Gate,
     skew_ms: i64,
-    /// Whether the nemesis broke the disk in this life, so that the node may give up.
+    /// Whether the nemesis broke the disk since the last start, which allows the node to exit.
     has_bad_disk: bool,
-    /// The same for as long as the disk has no room.
+    /// Whether the disk is full now, which also allows the node to exit.
     is_disk_full: bool,
     /// How often the process was started.
     starts: u32,
@@ -153,7 +153,7 @@ impl Seat {
         node_name(self.node_id)
     }
 
-    /// One life of the process, until it fails, is stopped, or the machine is crashed.
+    /// Runs the process until it fails or is stopped, or the machine crashes.
     pub async fn live(self) {
         let env = self.env();
         let gate = {
@@ -196,7 +196,7 @@ impl Seat {
         self.life.lock().broker = None;
     }
 
-    /// The node and its Kafka gateway, in the order of the binary.
+    /// Starts the node and its Kafka gateway, in the same order as the binary.
     async fn start(&self, env: Env) -> Result<(Node, Gateway), Box<dyn std::error::Error>> {
         let listener = env.net.listen(&format!("0.0.0.0:{KAFKA_PORT}")).await?;
         let node = start_node(self.config(), env.clone()).await?;
@@ -204,10 +204,10 @@ impl Seat {
         Ok((node, gateway))
     }
 
-    /// Only a broken disk is a reason to end by itself.
+    /// Records that the node exited by itself. That is a violation unless its disk is faulty.
     fn give_up(&self, why: &str) {
         let life = self.life.lock();
-        // Metadata that rotted away is no use to a node, which says so and waits for its operator.
+        // A node whose metadata was corrupted reports that and waits for an operator.
         let is_excused = life.has_bad_disk || life.is_disk_full || life.rots > 0;
         drop(life);
         if is_excused {
@@ -223,12 +223,12 @@ impl Seat {
         self.stop.notify_one();
     }
 
-    /// Holds the process still: it neither sends nor reads nor stores anything, and time goes on.
+    /// Suspends the process. It does no network or disk I/O, while time continues to pass.
     pub fn pause(&self) {
         self.life.lock().gate.shut();
     }
 
-    /// Lets the process go on, if it is the one that was held.
+    /// Resumes the process, unless it has been restarted since it was paused.
     pub fn resume(&self) {
         let gate = self.life.lock().gate.clone();
         gate.open();
@@ -239,8 +239,8 @@ impl Seat {
         self.life.lock().gate.is_shut()
     }
 
-    /// What a crash does to the disk; the process must be dropped after it, so that nothing it
-    /// does while it is dropped reaches the disk.
+    /// Applies a crash to the disk. Call this before dropping the process, so that writes made by destructors
+    /// do not reach the disk.
     pub fn crash_disk(&self, plan: CrashPlan) {
         self.vfs.crash(plan);
         let mut life = self.life.lock();
@@ -254,7 +254,7 @@ impl Seat {
         self.life.lock().has_bad_disk = true;
     }
 
-    /// Lets the disk do `operations` more until the process ends.
+    /// Lets `operations` more disk operations succeed. All later ones fail until the process ends.
     pub fn stop_disk_after(&self, operations: u64) {
         self.vfs.set_budget(Some(operations));
         self.life.lock().has_bad_disk = true;
@@ -269,7 +269,7 @@ impl Seat {
         life.has_bad_disk |= full;
     }
 
-    /// Makes every sync of this machine a lie from now on.
+    /// From now on, every sync reports success without making anything durable.
     pub fn make_disk_lie(&self) {
         self.vfs.set_lies(true);
     }
@@ -279,18 +279,18 @@ impl Seat {
         self.vfs.set_fail_syncs(false);
     }
 
-    /// Makes some syncs fail and those behind them succeed.
+    /// Makes the next `count` syncs fail. Later syncs succeed.
     pub fn fail_syncs(&self, count: u32) {
         self.vfs.fail_next_syncs(count);
         self.life.lock().has_bad_disk = true;
     }
 
-    /// Makes every step of the disk take so much longer.
+    /// Adds an average of `stall` to every disk operation.
     pub fn slow_disk(&self, stall: Duration) {
         self.vfs.set_stall(stall);
     }
 
-    /// Flips bits of what is durable, while the machine is off.
+    /// Flips bits in durable data. The machine must be off.
     pub fn rot_disk(&self, journal: bool, bits: u32) {
         let (dir, suffix) = match journal {
             true => ("/data/journal", ".seg"),
@@ -322,7 +322,7 @@ impl Seat {
         self.life.lock().rots
     }
 
-    /// The node's services; none while it does not run.
+    /// The node's broker, or `None` while the node is not running.
     pub fn broker(&self) -> Option<Broker> {
         self.life.lock().broker.clone()
     }
@@ -333,13 +333,13 @@ impl Seat {
         replicas.find(|replica| replica.id() == group)
     }
 
-    /// Whether the process runs and is neither held nor stopping.
+    /// Whether the process is running and is neither paused nor stopping.
     pub fn works(&self) -> bool {
         let life = self.life.lock();
         life.broker.is_some() && !life.is_ending && !life.gate.is_shut()
     }
 
-    /// How often it has tried to reach another node, and whether it tries or is connected now.
+    /// The number of this node's connection attempts to `other`, and whether it is connecting or connected now.
     pub fn dials_to(&self, other: &Self) -> (u64, bool) {
         self.links.dials().between(&self.name(), &other.name())
     }
@@ -354,8 +354,7 @@ impl Seat {
         NodeId(self.node_id)
     }
 
-    /// Everything that a fault changes about a machine, as text: equal before and after a fault
-    /// that did nothing.
+    /// A description of all state that a fault can change. If it is unchanged, the fault had no effect.
     pub fn fingerprint(&self) -> String {
         let life = self.life.lock();
         let (skew_ms, bad, full, stops) = (
@@ -369,7 +368,7 @@ impl Seat {
         format!("{skew_ms} {bad} {full} {stops} {stall:?} {paused}")
     }
 
-    /// Puts the wall clock off by this much.
+    /// Skews the wall clock by `skew_ms`.
     pub fn set_skew_ms(&self, skew_ms: i64) {
         let mut life = self.life.lock();
         life.skew_ms = skew_ms;
@@ -378,7 +377,7 @@ impl Seat {
         }
     }
 
-    /// How the node sees itself; none while it does not run.
+    /// The node's own status, or `None` while the node is not running.
     pub fn status(&self) -> Option<NodeStatus> {
         let broker = self.life.lock().broker.clone()?;
         Some(broker.status())
@@ -413,7 +412,8 @@ impl Seat {
         }
     }
 
-    /// Small files, so that rolls, checkpoints and recycling happen within seconds.
+    /// The node's configuration. Files are small, so that segment rolls, checkpoints and journal recycling
+    /// happen within seconds.
     fn config(&self) -> NodeConfig {
         let data_dir = PathBuf::from("/data");
         let mut config = NodeConfig::single(self.node_id(), data_dir.clone());
@@ -432,7 +432,7 @@ impl Seat {
             peer_addr: format!("{}:{PEER_PORT}", node_name(node)),
         };
         config.seeds = (1..=self.nodes).map(seed).collect();
-        // So that a log is purged within seconds of its trim, and who was away takes a snapshot.
+        // Purge a trimmed log within seconds, so that a replica that was down needs a snapshot.
         config.retention_check = Duration::from_millis(500);
         config.journal = JournalConfig {
             partition_segment_bytes: 128 << 10,

@@ -1,8 +1,8 @@
-//! The machine's entropy and clocks, replaced for the whole process.
+//! Replaces the operating system's entropy and clocks for the whole process.
 //!
-//! Libraries read both behind our seams: hash maps take random keys, tarpc counts deadlines from
-//! the real clock. Here entropy is a fixed stream and time stands still between two steps of the
-//! simulation, so that the same seed meets the same machine in every process.
+//! Libraries read both without going through `Env`: hash maps use random keys, and tarpc computes deadlines
+//! from the real clock. Here entropy is a fixed stream and time advances only between simulation steps, so a
+//! seed behaves the same in every process.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! `floe-sim`: a whole Floe cluster in one process and virtual time, broken on purpose.
+//! `floe-sim` runs a whole Floe cluster in one process and in virtual time, and injects faults.
 //!
-//! Real broker, Raft, store and client code runs on simulated hosts; only network, disks, clocks
-//! and randomness are not real. One process is one seed, and a seed decides everything: the same
-//! seed gives the same trace, in any process. The trace is the history that the checker judges.
+//! The real broker, Raft, storage and client code runs on simulated hosts. Only the network, disks, clocks and
+//! randomness are simulated. Each process runs one seed, and the seed determines the whole run: the same seed
+//! produces the same history in any process of the same build.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(
@@ -93,7 +93,7 @@ fn simulate(arguments: &Arguments) -> Result<Verdict, Box<dyn Error>> {
     }
     run.lying_disks = arguments.lying_disks;
     if arguments.print_plan {
-        // Long, so its reader may close the pipe early.
+        // The plan is long, so its reader may close the pipe early, and `println!` would panic.
         writeln!(
             std::io::stdout(),
             "{}",
@@ -106,7 +106,7 @@ fn simulate(arguments: &Arguments) -> Result<Verdict, Box<dyn Error>> {
         println!("{}", serde_json::to_string_pretty(&smallest)?);
         return Ok(Verdict::Valid);
     }
-    // A panic in a node is a finding, and the first thing wanted then is the way to it.
+    // A panic in a node is a finding, so report it with the command that reproduces it.
     let verdict = std::panic::catch_unwind(AssertUnwindSafe(|| run.execute()));
     let reproduce = arguments.reproduce();
     let failed = |why: String| {
@@ -170,7 +170,7 @@ fn matrix(dir: &Path, seeds: std::ops::Range<u64>) -> Result<Verdict, Box<dyn Er
     })
 }
 
-/// Judges a saved history. A file that cannot be read as one gets the verdict unknown.
+/// Checks a saved history. A file that cannot be parsed gets the verdict unknown.
 fn judge(path: &Path) -> Result<Verdict, Box<dyn Error>> {
     let file = File::open(path).map_err(|error| error.to_string());
     let read = |file| read_history(BufReader::new(file)).map_err(|error| error.to_string());
@@ -200,7 +200,7 @@ fn sum_up(
     Ok(summary.verdict())
 }
 
-/// Logs in virtual time on stderr, when asked for with `FLOE_LOG`.
+/// Enables logging to stderr, with virtual timestamps, if `FLOE_LOG` is set.
 fn log() {
     let filter = tracing_subscriber::EnvFilter::try_from_env("FLOE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("off"));

@@ -1,4 +1,4 @@
-//! Mutants against seeds: which seed caught which planted bug, and how.
+//! Summarizes the runs with planted bugs: which seed caught each bug, and by which check.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mutants::{MUTANTS, Mutant};
 
-/// The document that a run of the mutants ends with.
+/// The JSON document that is printed after all planted bugs have run.
 #[derive(Debug, Default, Serialize)]
 pub struct Matrix {
     /// Mutants that were run.
@@ -17,13 +17,13 @@ pub struct Matrix {
     caught: u64,
     /// Those that none did.
     survived: Vec<&'static str>,
-    /// The median over the caught ones of the seeds it took.
+    /// The median number of seeds that it took to catch a bug.
     seeds_median: Option<u64>,
     /// Seeds to detection, by mutant.
     seeds: BTreeMap<&'static str, Option<u64>>,
 }
 
-/// What the matrix needs of one run's document.
+/// The fields of one run's result that the summary needs.
 #[derive(Deserialize)]
 struct Run {
     verdict: Verdict,
@@ -36,8 +36,8 @@ struct Run {
 }
 
 impl Matrix {
-    /// Reads `MUTANT.SEED.json` of each mutant and seed in `dir`. A document that is missing is
-    /// a run that was not needed; one that is empty is a run that did not end and shows nothing.
+    /// Reads the results `MUTANT.SEED.json` in `dir`. A missing file means that the run was not needed, and an
+    /// empty file means that the run was inconclusive.
     pub fn of(dir: &Path, seeds: std::ops::Range<u64>) -> Self {
         let mut matrix = Self::default();
         let mut all = Vec::new();
@@ -94,7 +94,7 @@ impl Matrix {
 
 /// What caught the mutant in this run, if anything did.
 pub fn detection(mutant: &Mutant, document: &[u8]) -> Option<String> {
-    // A run without a document did not end in time, which may be the machine's fault.
+    // A run without a result timed out, which a busy machine can cause.
     let run: Run = serde_json::from_slice(document).ok()?;
     let is_caught = match run.verdict {
         Verdict::Valid => false,

@@ -1,9 +1,8 @@
-//! The planted bugs: each with the faults that expose it.
+//! The planted bugs (mutants), each with the faults that expose it.
 //!
-//! A bug is a patch in `mutants/`, and only the copy of the sources that `scripts/jepsen mutants`
-//! builds has them. One that no seed catches is a gap in this harness: it gets the fault, the
-//! workload or the oracle that is missing, and stays. The mutants of the harness itself must turn the
-//! verdict into anything but valid.
+//! A bug is a patch in `mutants/`. Patches are applied only to the copy of the sources that `scripts/jepsen
+//! mutants` builds. If no seed catches a bug, the harness lacks a fault, workload or invariant, which must be
+//! added. A bug in the harness itself counts as caught by any verdict other than valid.
 
 use std::sync::LazyLock;
 
@@ -16,7 +15,7 @@ pub struct Mutant {
     pub area: &'static str,
     /// What it does.
     pub what: &'static str,
-    /// Kinds of faults that bring it out; half of the faults of its runs are of these.
+    /// The kinds of faults that expose the bug. They make up half of the faults in its runs.
     pub faults: Vec<&'static str>,
 }
 

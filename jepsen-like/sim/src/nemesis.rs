@@ -1,7 +1,7 @@
-//! Carries out a plan on the simulation, and takes each fault back in time.
+//! Injects the planned faults into the simulation, and heals each one when its time is over.
 //!
-//! It works between two steps of the simulation. Every fault is an operation of the history,
-//! from its beginning to its end; one that could not land is a failed one.
+//! The nemesis acts between simulation steps. Every fault is recorded as an operation that lasts from injection
+//! to healing. A fault that had no effect is recorded as a failed operation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,12 +19,12 @@ mod machines;
 pub use machines::Machines;
 use machines::{FaultOutcome, Undo};
 
-/// After this long a process that ended by itself is started again.
+/// The delay before a process that exited by itself is restarted.
 const SUPERVISOR_PAUSE: Duration = Duration::from_millis(300);
-/// A fault waits so long for its moment.
+/// The longest time that a fault waits for a suitable moment, such as a write in progress.
 const MOMENT_LIMIT_MS: u64 = 500;
 
-/// The state of the machines as the nemesis made it.
+/// Tracks the planned and the active faults.
 pub struct Nemesis {
     machines: Machines,
     book: Book,
@@ -32,7 +32,7 @@ pub struct Nemesis {
     planned: Vec<TimedFault>,
     /// Faults in effect.
     running: Vec<ActiveFault>,
-    /// When the supervisor starts a node again that ended by itself.
+    /// The time at which each node that exited by itself will be restarted.
     restarts: BTreeMap<u32, Duration>,
     landed: BTreeMap<String, u64>,
 }
@@ -57,7 +57,7 @@ impl Nemesis {
         }
     }
 
-    /// Takes up a plan whose times count from now.
+    /// Starts a plan whose times are relative to `now`.
     pub fn begin(&mut self, plan: &NemesisPlan, now: Duration) {
         let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
         self.planned = plan.faults.clone();
@@ -68,7 +68,7 @@ impl Nemesis {
             .sort_by_key(|timed| std::cmp::Reverse(timed.at_ms));
     }
 
-    /// Whether something is about to happen to a machine.
+    /// Whether a fault is about to be injected or healed.
     pub fn is_due(&self, now: Duration) -> bool {
         let planned = self.planned.last();
         planned.is_some_and(|timed| Duration::from_millis(timed.at_ms) <= now)
@@ -101,7 +101,7 @@ impl Nemesis {
                 waiting.push(timed);
             }
         }
-        // They are looked at again in the next step, before what comes later.
+        // The waiting faults are retried in the next step, before any later fault.
         self.planned.extend(waiting.into_iter().rev());
         self.supervise(sim);
     }
@@ -127,8 +127,7 @@ impl Nemesis {
         }
     }
 
-    /// Inflicts the fault, or cuts a link instead if it cannot land, so that every planned fault breaks
-    /// something. The victim may be down, perhaps for good.
+    /// Injects the fault. If that has no effect, for example because the victim is down, cuts a link instead.
     fn inflict_or_stand_in(&mut self, sim: &mut Sim<'_>, timed: &TimedFault) {
         let lasts = Duration::from_millis(timed.for_ms);
         if self.inflict(sim, timed.fault, lasts) {

@@ -1,9 +1,8 @@
-//! The network seam on turmoil's simulated hosts, and which links are cut.
+//! Implements `Net` on turmoil's simulated hosts, and tracks which links are cut.
 //!
-//! Turmoil answers a connection attempt over a cut link with a refusal, and lets one to a dead
-//! process wait. Real networks do the opposite, and Floe draws conclusions from it: a refusal
-//! proves that the process is gone. [`Links`] knows what is cut and who is down, so that
-//! attempts meet what they would meet in reality.
+//! Turmoil refuses a connection attempt over a cut link, and lets an attempt to a dead process wait. Real
+//! networks do the opposite, and Floe relies on that: a refused connection proves that the process is gone.
+//! [`Links`] records cuts and dead processes, so that connection attempts behave as on a real network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -30,11 +29,10 @@ pub use route::Weather;
 
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Between two attempts of the kernel to get through; shorter than Linux's second, so that short
-/// cuts matter.
+/// The interval between SYN retransmissions. It is shorter than Linux's one second, so that short cuts matter.
 const SYN_RETRY: Duration = Duration::from_millis(200);
 
-/// What is broken between hosts. Clones share it.
+/// The active network faults. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub struct Links {
     broken: Arc<Mutex<Breakage>>,
@@ -45,24 +43,24 @@ pub struct Links {
 struct Breakage {
     /// How many faults cut this direction.
     cuts: BTreeMap<(String, String), u32>,
-    /// Hosts whose process is gone while their kernel lives.
+    /// Hosts that are up, but whose process has exited.
     processes_down: BTreeSet<String>,
-    /// Hosts that cannot accept connections, by how many faults.
+    /// Hosts that cannot accept connections, each with the number of faults that cause this.
     full: BTreeMap<String, u32>,
-    /// Ends the connections of a host that exist now.
+    /// For each host, a token that resets its current connections.
     resets: BTreeMap<String, CancellationToken>,
     /// How often each host's connections were reset.
     reset_counts: BTreeMap<String, u32>,
-    /// Hosts whose messages take this long at most.
+    /// The maximum message latency of each slowed host.
     latencies: BTreeMap<String, Duration>,
     /// Hosts whose messages are held back.
     held: BTreeSet<String>,
-    /// Hosts whose messages get lost or are late.
+    /// The packet loss or latency spikes of each affected host.
     weather: BTreeMap<String, Weather>,
 }
 
 impl Links {
-    /// Cuts one direction. `true` when it was whole before.
+    /// Cuts one direction of a link. Returns `true` if it was not cut before.
     pub fn cut(&self, from: &str, to: &str) -> bool {
         let mut broken = self.broken.lock();
         let count = broken
@@ -73,7 +71,7 @@ impl Links {
         *count == 1
     }
 
-    /// Takes one cut back. `true` when the direction is whole again.
+    /// Undoes one cut. Returns `true` if the direction works again.
     pub fn mend(&self, from: &str, to: &str) -> bool {
         let mut broken = self.broken.lock();
         let direction = (from.to_owned(), to.to_owned());
@@ -97,7 +95,7 @@ impl Links {
         }
     }
 
-    /// Lets a host accept no connections, or again.
+    /// Sets whether a host is unable to accept connections.
     pub fn set_full(&self, host: &str, full: bool) {
         let mut broken = self.broken.lock();
         let faults = broken.full.entry(host.to_owned()).or_default();
@@ -139,7 +137,7 @@ impl Links {
         self.broken.lock().held.contains(host)
     }
 
-    /// Makes the weather of a host bad, or good again.
+    /// Sets or clears the packet loss or latency spikes of a host.
     pub fn set_weather(&self, host: &str, weather: Option<Weather>) {
         let mut broken = self.broken.lock();
         match weather {
@@ -204,7 +202,7 @@ pub struct SimNet {
 }
 
 impl SimNet {
-    /// The network as a process on `host` sees it, while `gate` is open.
+    /// The network of a process on `host`. It works only while `gate` is open.
     pub fn new(host: impl Into<String>, links: Links, rng: Rng, gate: Gate) -> Self {
         Self {
             host: host.into(),
@@ -249,7 +247,7 @@ impl SimNet {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             match TcpStream::connect(addr).await {
-                // The cut came while the attempt was under way.
+                // The link was cut during the attempt, so retry.
                 Err(_) if self.links.is_cut(&self.host, target) => {}
                 outcome => return outcome,
             }
@@ -298,7 +296,7 @@ impl Listener for SimListener {
             let (stream, peer_addr) = self.listener.accept().await?;
             self.net.gate.pass().await;
             if self.net.links.is_full(&self.net.host) {
-                // EMFILE: the kernel keeps the connection waiting; here it is gone.
+                // EMFILE. A real kernel would keep the connection queued, but here it is dropped.
                 return Err(io::Error::from_raw_os_error(24));
             }
             let from = turmoil::reverse_lookup(peer_addr.ip()).unwrap_or_default();

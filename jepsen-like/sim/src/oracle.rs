@@ -1,10 +1,10 @@
-//! Invariants that only somebody inside the cluster can see.
+//! Checks invariants on the nodes' internal state, which clients cannot observe.
 //!
-//! Looks at every node between steps of the simulation, and once more right before anything is
-//! broken, so that what a crash may not take away is known. What is looked at is what the nodes
-//! hold in memory: logs, votes, roles, replicated states. A violation is a trouble of the run.
+//! The oracle inspects every node between simulation steps, and again just before each fault, so it knows what
+//! must survive a crash. It reads logs, votes, roles and replicated state from the nodes' memory, and records
+//! each violation in the history.
 //!
-//! The oracle that saw too little says so: a run whose oracle was blind proves nothing.
+//! Invariant: if the oracle made too few observations, the verdict is unknown and not valid.
 
 mod leaders;
 mod logs;
@@ -34,7 +34,7 @@ pub use quorums::required_progress;
 use states::States;
 use succession::Succession;
 
-/// Looks per look at replicated states, which are read as a whole.
+/// Replicated state is expensive to read, so it is compared only in every n-th check.
 const STATES_PERIOD: u64 = 20;
 /// Looks without which a run says nothing.
 const LOOKS_MIN: u64 = 100;
@@ -51,18 +51,18 @@ pub struct Oracle {
     succession: Succession,
     /// The Raft groups of the topic's partitions.
     partitions: BTreeMap<u32, RaftGroupId>,
-    /// The furthest high watermark of each that any replica had.
+    /// For each partition, the highest high watermark that any replica has had.
     watermarks: BTreeMap<RaftGroupId, Offset>,
     looks: u64,
 }
 
-/// A node as it was last seen; of one that is down, what it held in the end.
+/// The last observation of a node. For a node that is down, it is the state just before it stopped.
 #[derive(Default)]
 struct NodeSight {
     starts: u32,
     rots: u32,
     wipes: u32,
-    /// Whether this start was not looked at yet.
+    /// Whether the node has not been observed since its last start.
     is_new: bool,
     is_up: bool,
     is_paused: bool,
@@ -83,7 +83,7 @@ struct ReplicaSight {
 }
 
 impl Oracle {
-    /// Compares what the nodes say now with what they said before.
+    /// Observes all nodes and checks them against each other and against earlier observations.
     pub fn look(&mut self, now: Duration, seats: &[Seat], signals: &Signals, book: &Book) {
         self.looks += 1;
         for seat in seats {
@@ -98,7 +98,7 @@ impl Oracle {
         }
     }
 
-    /// Looks at the replicated states of all nodes.
+    /// Compares the replicated state of all nodes.
     pub fn look_at_states(&mut self, seats: &[Seat], signals: &Signals, book: &Book) {
         let ours = self.partitions.iter();
         let migrated: BTreeSet<RaftGroupId> = ours
@@ -112,7 +112,7 @@ impl Oracle {
         }
     }
 
-    /// Why the run shows nothing, if the oracle did not see enough.
+    /// The reason why the run is inconclusive, if the oracle made too few observations.
     pub fn doubt(&self) -> Option<String> {
         let compared = self.logs.compared();
         (self.looks < LOOKS_MIN || compared == 0 || self.states.compared() == 0).then(|| {
@@ -124,7 +124,7 @@ impl Oracle {
         })
     }
 
-    /// Why the replicas are not all equal yet; those of a machine whose bits rotted need not be.
+    /// Describes a difference between replicas, if any remains. Replicas on a corrupted disk are exempt.
     pub fn unsettled(&self, seats: &[Seat]) -> Option<String> {
         let sound: Vec<&Seat> = seats.iter().filter(|seat| seat.rots() == 0).collect();
         let brokers: Vec<Broker> = sound.iter().filter_map(|seat| seat.broker()).collect();
@@ -169,19 +169,19 @@ impl Oracle {
         let starts = seat.starts();
         let lost = (seat.rots(), seat.wipes());
         if sight.starts != starts || (sight.rots, sight.wipes) != lost {
-            // It may have acknowledged once more between the last look and its end.
+            // The node may have acknowledged records between the last observation and its exit.
             for (group, replica) in &sight.replicas {
                 note_committed(&mut self.watermarks, *group, replica);
             }
         }
         if sight.starts != starts {
-            // If no replica was seen during a life of the node, the sights from the life before still count.
+            // If a run of the process had no open replicas, the observations from the run before still apply.
             let ended = std::mem::take(&mut sight.replicas);
             sight.before.extend(ended);
             (sight.starts, sight.is_new) = (starts, true);
         }
         if (sight.rots, sight.wipes) != lost {
-            // What is gone is made good by the others.
+            // The disk lost data, so the node's earlier promises no longer bind it.
             (sight.rots, sight.wipes) = lost;
             sight.before.clear();
             sight.replicas.clear();
@@ -198,7 +198,7 @@ impl Oracle {
         let replicas = broker.replicas();
         let is_open = |group: &RaftGroupId| replicas.iter().any(|raft| raft.id() == *group);
         for (group, replica) in sight.replicas.iter().filter(|(group, _)| !is_open(group)) {
-            // So may a leader whose replica was closed.
+            // A leader may also have acknowledged records just before its replica was closed.
             note_committed(&mut self.watermarks, *group, replica);
         }
         sight.replicas.retain(|group, _| is_open(group));
@@ -228,14 +228,14 @@ impl Oracle {
         }
     }
 
-    /// What a client was told to be in the log must be committed somewhere.
+    /// Checks that every offset acknowledged to a client is committed on some replica.
     fn check_acknowledged(&mut self, signals: &Signals, book: &Book) {
         let mut furthest: BTreeMap<u32, Offset> = BTreeMap::new();
         for (partition, offset) in signals.take_placed() {
             let known = furthest.entry(partition).or_insert(offset);
             *known = offset.max(*known);
         }
-        // Asked for every partition: a high watermark must be known from before its leader dies.
+        // Update every partition, so that its high watermark is known even if its leader crashes next.
         for (&partition, group) in &self.partitions {
             let offset = furthest.remove(&partition).unwrap_or(Offset(-1));
             let sights = self.nodes.values();
@@ -253,7 +253,7 @@ impl Oracle {
     }
 }
 
-/// Keeps how far a replica that is gone knew its log to be committed.
+/// Records the final high watermark of a replica that was closed or has crashed.
 fn note_committed(
     watermarks: &mut BTreeMap<RaftGroupId, Offset>,
     group: RaftGroupId,

@@ -1,8 +1,7 @@
-//! What is to break and when, as data.
+//! The fault plan of a run, as serializable data.
 //!
-//! A plan comes from a seed or from a file, and says the same thing to every run: a shorter plan
-//! can be made from a failing one by leaving faults out. Times count from the moment the
-//! workload starts.
+//! A plan is derived from a seed or read from a file. It does not depend on what happens in the run, so a
+//! failing plan can be shrunk by removing faults. Times are relative to the start of the workload.
 
 mod dice;
 mod limits;
@@ -24,7 +23,7 @@ pub struct NemesisPlan {
     pub length_ms: u64,
     /// The faults.
     pub faults: Vec<TimedFault>,
-    /// Faults that must land, or the run shows nothing: thirty a minute.
+    /// The number of faults that must land for the run to count: thirty per minute.
     pub faults_min: u64,
     /// Whether all nodes lose power once more before the final reading.
     pub final_power_cut: bool,
@@ -64,7 +63,7 @@ pub enum Victim {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "fault", rename_all = "kebab-case")]
 pub enum Fault {
-    /// The process dies and is started again after the fault's time.
+    /// The process is killed, and restarted when the fault ends.
     Kill {
         /// Whose.
         victim: Victim,
@@ -74,16 +73,16 @@ pub enum Fault {
         /// Whose.
         victim: Victim,
     },
-    /// A machine loses power: what it did not sync is lost, or a random part of it.
+    /// A machine loses power, and with it all or a random part of its unsynced data.
     PowerCut {
         /// Whose.
         victim: Victim,
-        /// Whether random sectors of what was not synced survive.
+        /// Whether random sectors of the unsynced data survive.
         torn: bool,
     },
     /// All nodes lose power at once.
     PowerCutAll {
-        /// Whether random sectors of what was not synced survive.
+        /// Whether random sectors of the unsynced data survive.
         torn: bool,
     },
     /// No messages between two nodes.
@@ -100,19 +99,19 @@ pub enum Fault {
         /// At whom.
         to: u32,
     },
-    /// A node is alone; clients still reach it.
+    /// A node is cut off from its peers. Clients can still reach it.
     Isolate {
         /// Who.
         victim: Victim,
     },
-    /// A node is heard by the others and does not hear them, or the other way around.
+    /// A node's peer traffic is blocked in one direction.
     HalfDeaf {
         /// Who.
         victim: Victim,
-        /// Whether it is the node that hears nothing.
+        /// Whether the incoming traffic is blocked, rather than the outgoing.
         deaf: bool,
     },
-    /// A client host does not reach a node.
+    /// A client host cannot reach a node.
     CutClient {
         /// Which client host.
         client: u32,
@@ -124,19 +123,18 @@ pub enum Fault {
         /// Whose.
         victim: Victim,
     },
-    /// A disk takes no more than it has.
+    /// A disk is full, so files cannot grow.
     DiskFull {
         /// Whose.
         victim: Victim,
     },
-    /// A disk does a few more operations and then none; after the fault's time the machine
-    /// loses power.
+    /// A disk completes a few more operations and then fails all others. The fault ends with a power cut.
     DiskStops {
         /// Whose.
         victim: Victim,
         /// How many more.
         operations: u64,
-        /// Whether random sectors of what was not synced survive.
+        /// Whether random sectors of the unsynced data survive.
         torn: bool,
     },
     /// A disk completes no operation and reports no error. After the fault's time the machine loses power.
@@ -144,7 +142,7 @@ pub enum Fault {
         /// Whose.
         victim: Victim,
     },
-    /// Messages to and from a node take long.
+    /// Messages to and from a node have high latency.
     Slow {
         /// Whose.
         victim: Victim,
@@ -158,19 +156,18 @@ pub enum Fault {
         /// On average this much longer.
         stall_ms: u64,
     },
-    /// A disk fails some syncs and then works as if nothing had been: the node must not believe
-    /// the syncs behind them.
+    /// A disk fails some syncs and then reports success again. The node must not trust the later syncs.
     SyncFailsOnce {
         /// Whose.
         victim: Victim,
         /// How many syncs fail.
         syncs: u32,
     },
-    /// A machine loses power, and bits that were durable are wrong when it is back.
+    /// A machine loses power, and restarts with flipped bits in its durable data.
     Rot {
         /// Whose.
         node: u32,
-        /// In the journal, or in what was written out of it.
+        /// Whether the journal is corrupted, rather than the partitions' files.
         journal: bool,
         /// How many bits.
         bits: u32,
@@ -180,7 +177,7 @@ pub enum Fault {
         /// Whose.
         victim: Victim,
     },
-    /// Messages to and from a node are held back and arrive all together in the end.
+    /// Messages to and from a node are held back, and all arrive when the fault ends.
     Hold {
         /// Whose.
         victim: Victim,
@@ -192,7 +189,7 @@ pub enum Fault {
         /// How many of a hundred.
         percent: u32,
     },
-    /// Some messages to and from a node take long, and those behind them in the stream wait.
+    /// Some messages to and from a node are delayed, which also delays those that follow on the connection.
     Spikes {
         /// Whose.
         victim: Victim,
@@ -206,13 +203,12 @@ pub enum Fault {
         /// Whose.
         victim: Victim,
     },
-    /// A machine loses power in the middle of a write, which is torn; if there is none for a
-    /// while, then without.
+    /// A machine loses power during a write and tears it. If no write occurs soon, this is a plain power cut.
     TornWrite {
         /// Whose.
         victim: Victim,
     },
-    /// A machine gets an empty disk: it is a new node with an old number.
+    /// A machine's disk is replaced by an empty one, so it becomes a new node with the same id.
     Wipe {
         /// Whose.
         node: u32,
@@ -224,7 +220,7 @@ pub enum Fault {
     },
     /// Leaderships are moved around all the time.
     Storm,
-    /// Replicas are moved between the nodes all the time.
+    /// Replicas are continuously reassigned between the nodes.
     Migration,
     /// A node's wall clock is off.
     Skew {

@@ -1,7 +1,8 @@
-//! One run: a cluster forms, works, breaks, heals and is read to the end.
+//! Runs one seed from the formation of the cluster to the verdict.
 //!
-//! Phases: setup, faults, [`liveness`] (only a majority is healed), converge (everything healed; every
-//! partition must acknowledge again in bounded time), stop, perhaps a power cut of everything, drain.
+//! The phases are setup, faults, [`liveness`] (only a majority is healed), convergence (everything is healed,
+//! and every partition must acknowledge again in bounded time), stop, an optional power cut of all nodes, and
+//! the final read.
 
 mod liveness;
 
@@ -29,12 +30,12 @@ use crate::workload::{
 };
 
 const CLIENTS: u32 = 3;
-/// Groups that consume the topic: one of native clients, one of Kafka's.
+/// The number of groups that consume the topic: one with native clients and one with Kafka clients.
 const GROUPS: usize = 2;
 /// Replicas of each partition.
 const REPLICATION: u32 = 3;
 
-/// Limits of virtual time; to miss one is a liveness failure.
+/// Time limits of the phases, in virtual time. Missing one is a liveness failure.
 const SETTLE_LIMIT: Duration = Duration::from_secs(40);
 const SETUP_LIMIT: Duration = Duration::from_secs(30);
 const CONVERGE_LIMIT: Duration = Duration::from_secs(20);
@@ -42,13 +43,13 @@ const STOP_LIMIT: Duration = Duration::from_secs(60);
 const DRAIN_LIMIT: Duration = Duration::from_secs(60);
 /// How long the power is off before the final reading.
 const DARK: Duration = Duration::from_secs(1);
-/// One step: what hosts send in it arrives in a later one at the earliest.
+/// The length of a simulation step. A message arrives in the next step at the earliest.
 const STEP: Duration = Duration::from_millis(2);
 /// Between two looks of the oracle.
 const ORACLE_PERIOD_STEPS: u64 = 5;
-/// Between two looks at states that must have settled.
+/// The time between the two final comparisons of replicated state.
 const STATES_PAUSE: Duration = Duration::from_millis(300);
-/// Between two looks whether all replicas are equal.
+/// The interval, in steps, for checking whether all replicas are equal.
 const SETTLE_PERIOD_STEPS: u64 = 25;
 
 /// Everything that decides a run.
@@ -57,9 +58,9 @@ pub struct Run {
     pub seed: u64,
     /// What breaks.
     pub plan: NemesisPlan,
-    /// Whether the disks lie, so that the run must fail.
+    /// Whether syncs only pretend to succeed, in which case the run must fail.
     pub lying_disks: bool,
-    /// Whether the first trouble ends the run: enough for who asks whether there is one.
+    /// Whether to stop at the first violation, for callers that only need to know whether there is one.
     pub stops_at_trouble: bool,
 }
 
@@ -77,10 +78,10 @@ impl Run {
         }
     }
 
-    /// Runs to the end and judges.
+    /// Runs all phases and checks the history.
     ///
     /// # Errors
-    /// A panic in a node, or a history that does not fit its own format.
+    /// A node panicked, or the history is malformed.
     pub fn execute(&self) -> Result<Verdict, Box<dyn std::error::Error>> {
         let book = Book::open(&self.header())?;
         let rng = Rng::from_seed(self.seed);
@@ -116,7 +117,7 @@ impl Run {
         }
     }
 
-    /// What a run must show, and how often.
+    /// The events that must occur for the run to count, each with its minimum number.
     fn coverage_min(&self) -> BTreeMap<String, u64> {
         let least = least_seen(&self.plan);
         let seen = ["kafka-batch", "kafka-commit"];
@@ -132,7 +133,7 @@ impl Run {
             .tick_duration(STEP)
             .min_message_latency(Duration::from_micros(200))
             .max_message_latency(max_latency)
-            // Segments in flight of a connection, and connections that wait for a listener.
+            // This bounds both the segments in flight per connection and a listener's backlog.
             .tcp_capacity(1024)
             .epoch(std::time::UNIX_EPOCH + machine::EPOCH)
             .enable_random_order();
@@ -206,7 +207,7 @@ fn seat_clients(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: &Workload
     }
 }
 
-/// All others on one host: each host costs time in every step.
+/// Starts all other clients on a single host, because every host costs CPU time in every step.
 fn seat_others(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: Workload, seats: Vec<Seat>) {
     let (rng, links) = (rng.fork(), links.clone());
     sim.client("others", async move {
@@ -227,7 +228,7 @@ fn seat_others(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: Workload, 
     });
 }
 
-/// Makes the topics, moves leaderships, and reads everything in the end.
+/// Creates the topics, runs the administrative workloads, and performs the final read.
 async fn direct(workload: &Workload, env: &Env, seats: &[Seat]) {
     make_topics(workload, env, REPLICATION).await;
     tokio::join!(churn(workload, env), storm(workload, env));
@@ -235,7 +236,7 @@ async fn direct(workload: &Workload, env: &Env, seats: &[Seat]) {
     compare_replicas(&workload.book, seats, DRAIN_LIMIT).await;
     let client = connect(&workload.seeds, env).await;
     if !drain(workload, &client, &[GROUP, KAFKA_GROUP], DRAIN_LIMIT).await {
-        let what = "the final reading did not come to the end";
+        let what = "the final read did not complete";
         workload.book.trouble(what.to_owned());
     }
 }
@@ -291,7 +292,8 @@ impl Stage {
         let plan = &run.plan;
         let signals = self.signals.clone();
         if !self.until(sim, SETUP_LIMIT, |_, _| signals.is_topic_ready())? {
-            self.book.trouble("the topic could not be made".to_owned());
+            self.book
+                .trouble("the topics could not be created".to_owned());
             return Ok(());
         }
         if run.lying_disks {
@@ -320,7 +322,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Everything is healed: each partition must be written and consumed again.
+    /// Heals all faults, and requires every partition to be written and consumed again.
     fn converge(&mut self, sim: &mut Sim<'_>, plan: &NemesisPlan) -> turmoil::Result {
         let signals = self.signals.clone();
         self.nemesis.heal(sim);
@@ -347,7 +349,7 @@ impl Stage {
         Ok(())
     }
 
-    /// All replicas must become equal when nobody writes any more.
+    /// Requires all replicas to become equal after the writes have stopped.
     fn settle(&mut self, sim: &mut Sim<'_>) -> turmoil::Result {
         let begun = sim.elapsed();
         let is_equal = |stage: &Self, _| {
@@ -370,7 +372,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Steps until `is_done` says so; `false` after `limit`.
+    /// Steps the simulation until `is_done` holds. Returns `false` if `limit` passes first.
     fn until(
         &mut self,
         sim: &mut Sim<'_>,

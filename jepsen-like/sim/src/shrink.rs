@@ -1,7 +1,7 @@
-//! Makes a failing plan smaller: fewer faults that fail still.
+//! Shrinks a failing plan to fewer faults that still fail.
 //!
-//! Delta debugging: chunks of faults are left out, ever smaller ones, as long as the run still
-//! ends with the verdict invalid. Every try is a process of its own, as every run is.
+//! This is delta debugging: it removes ever smaller chunks of faults as long as the verdict stays invalid. Each
+//! attempt runs in its own process, like every run.
 
 use std::error::Error;
 use std::path::Path;
@@ -15,7 +15,7 @@ const TRIES_MAX: usize = 200;
 /// Wall seconds of one run.
 const RUN_LIMIT_S: u32 = 120;
 
-/// The smallest plan found that fails as `plan` does. It need not be the smallest of all.
+/// Returns the smallest failing plan that was found, which is not necessarily minimal.
 pub fn shrink(arguments: &Arguments, plan: NemesisPlan) -> Result<NemesisPlan, Box<dyn Error>> {
     let mut tries = Tries {
         arguments,

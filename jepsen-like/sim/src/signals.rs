@@ -1,4 +1,4 @@
-//! What the director of a run tells the workload, and what it hears back.
+//! State shared between the simulation driver and the workload: the current phase, and the clients' progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use floe_model::{Offset, RaftGroupId};
 use parking_lot::Mutex;
 
-/// Where a run stands. Later phases are greater.
+/// The phases of a run, in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// The cluster forms and the topic is made.
+    /// The cluster forms and the topics are created.
     Setup,
     /// Everybody works, faults happen.
     Faults,
@@ -79,7 +79,7 @@ struct State {
     first_in_liveness: BTreeMap<u32, Offset>,
     /// The acknowledged part of the backlog.
     backlog_bytes: u64,
-    /// Acknowledged since the oracle looked: partition and offset.
+    /// The partition and offset of each record that was acknowledged since the oracle's last check.
     placed: Vec<(u32, Offset)>,
     /// How many faults want leaderships to move.
     storms: u32,
@@ -178,8 +178,7 @@ impl Signals {
         }
     }
 
-    /// How many partitions the groups committed so often since everything was healed, each group
-    /// counted for itself.
+    /// The number of (group, partition) pairs with at least `times` commits since all faults were healed.
     pub fn consumed_count(&self, times: u64) -> usize {
         let state = self.state.lock();
         let often = state.consumed.values().filter(|count| **count >= times);
@@ -211,12 +210,12 @@ impl Signals {
         count(&mut self.state.lock().migrations, migration);
     }
 
-    /// The replicas of a partition are about to be told to move.
+    /// Records that a partition is about to be reassigned.
     pub fn migrates(&self, partition: u32) {
         self.state.lock().migrated.insert(partition);
     }
 
-    /// Whether the replicas of a partition were ever told to move.
+    /// Whether a reassignment of this partition was ever requested.
     pub fn has_migrated(&self, partition: u32) -> bool {
         self.state.lock().migrated.contains(&partition)
     }

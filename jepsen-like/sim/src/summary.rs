@@ -6,7 +6,7 @@ use std::path::Path;
 use floe_jepsen::Verdict;
 use serde::{Deserialize, Serialize};
 
-/// The document that a series of seeds ends with.
+/// The JSON document that is printed after a series of seeds.
 #[derive(Debug, Default, Serialize)]
 pub struct Summary {
     valid: u64,
@@ -23,7 +23,7 @@ pub struct Summary {
     reproduce: Vec<String>,
 }
 
-/// What the summary needs of one run's document.
+/// The fields of one run's result that the summary needs.
 #[derive(Deserialize)]
 struct Run {
     verdict: Verdict,
@@ -34,7 +34,7 @@ struct Run {
 }
 
 impl Summary {
-    /// Sums up `SEED.json` of each seed in `dir`; one that is missing or unreadable is invalid.
+    /// Summarizes the results `SEED.json` in `dir`. A missing or unreadable result counts as invalid.
     pub fn of(dir: &Path, seeds: impl Iterator<Item = u64>, seconds: u64) -> Self {
         let mut summary = Self::default();
         for seed in seeds {

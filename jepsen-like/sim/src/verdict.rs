@@ -14,7 +14,7 @@ pub struct Verdict {
     pub seed: u64,
     /// `valid`, `invalid` or `unknown`.
     pub verdict: floe_jepsen::Verdict,
-    /// Hash of the trace, hexadecimal: equal seeds, equal hashes.
+    /// The hash of the history, in hexadecimal. Equal seeds produce equal hashes.
     pub trace: String,
     /// Records acknowledged.
     pub acked: u64,
@@ -24,7 +24,7 @@ pub struct Verdict {
     pub faults: BTreeMap<String, u64>,
     /// What is wrong, by kind, with examples.
     pub anomalies: BTreeMap<String, Findings>,
-    /// What happened that may not happen, in words.
+    /// Descriptions of the violations that were detected during the run.
     pub troubles: Vec<String>,
     /// Why a run without anomalies shows nothing.
     pub doubts: Vec<serde_json::Value>,
@@ -36,10 +36,10 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Judges what is in the book.
+    /// Checks the recorded history.
     ///
     /// # Errors
-    /// The history does not fit its own format.
+    /// The history is malformed.
     pub fn of(
         seed: u64,
         book: &Book,

@@ -1,7 +1,7 @@
-//! What clients do to the cluster while it breaks: append, read, consume as a group.
+//! The clients that produce, read and consume in groups while faults are injected.
 //!
-//! Every operation goes into the [`Book`](crate::book::Book). An operation that failed counts as
-//! not done only where the client says so for certain.
+//! Every operation is recorded in the [`Book`](crate::book::Book). An operation is recorded as failed only if
+//! the client knows that it had no effect. Otherwise its outcome is unknown.
 
 mod bytes_compared;
 mod caller;
@@ -50,9 +50,9 @@ pub const TOPIC: &str = "log";
 /// The group of the native consumers.
 pub const GROUP: &str = "tally";
 
-/// Longest time of a native consumer without a sign of life; short, so that faults outlast it.
+/// The session timeout of a native consumer. It is short, so that faults outlast it.
 const SESSION: Duration = Duration::from_secs(3);
-/// Between two attempts of something that did not work.
+/// The delay before a failed operation is retried.
 const RETRY: Duration = Duration::from_millis(100);
 /// Longest time between two operations of a burst.
 const BREATH: Duration = Duration::from_millis(60);
@@ -76,7 +76,8 @@ pub struct Workload {
     pub backlog_leader: Option<u32>,
 }
 
-/// One life of a topic: made again under the same name, it is another one in the history.
+/// One incarnation of a topic. A topic that is created again under the same name gets a new label in the
+/// history.
 #[derive(Clone)]
 pub struct Topic {
     /// The name in the cluster.
@@ -99,7 +100,7 @@ impl Workload {
         self.signals.phase() >= Phase::Stop
     }
 
-    /// Connects, however long it takes; none when the run ends first.
+    /// Retries until it is connected. Returns `None` if the run ends first.
     async fn connect(&self, env: &Env) -> Option<Client> {
         tokio::select! {
             biased;
@@ -145,7 +146,7 @@ impl Run for Workload {
         if value.is_none() {
             let place = self.key(message.partition);
             self.book.trouble(format!(
-                "a record that nobody sent, or not as it is, at {place}@{}",
+                "unexpected or altered record at {place}@{}",
                 message.offset
             ));
         }
@@ -181,7 +182,7 @@ impl Run for Workload {
     }
 }
 
-/// Everything a client host does, until the run says stop.
+/// Runs all workers of a client host until the run stops.
 pub async fn client_host(workload: Workload, env: Env) {
     workload.signals.until(Phase::Faults).await;
     if let Some(client) = workload.connect(&env).await {
@@ -199,8 +200,8 @@ pub async fn client_host(workload: Workload, env: Env) {
     workload.signals.worker_finished();
 }
 
-/// What a member of a group does between two turns. It takes no long rest while the run counts its commits
-/// against a time limit, or a few rests in a row would be blamed on the cluster.
+/// Pauses a group member between polls. While commits are subject to a time limit, the pause is always short,
+/// so that the cluster is not blamed for an idle member.
 async fn member_pause(workload: &Workload, rng: &Rng) {
     match workload.signals.phase() {
         Phase::Liveness | Phase::Converge => {
@@ -210,8 +211,8 @@ async fn member_pause(workload: &Workload, rng: &Rng) {
     }
 }
 
-/// What a worker does between two operations. Operations come in bursts: what races needs them
-/// close together, and a run costs as much time as it has operations.
+/// Pauses a worker between operations. Operations come in bursts, because races need them close together, and
+/// the cost of a run is proportional to their number.
 async fn pause(rng: &Rng) {
     let longest = if rng.chance(0.1) { REST } else { BREATH };
     tokio::time::sleep(rng.jitter(Duration::ZERO, longest)).await;

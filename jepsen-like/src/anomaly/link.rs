@@ -1,4 +1,4 @@
-//! What findings are made of: operations, times, and why one operation came before another.
+//! The building blocks of findings: references to operations, times, and dependencies between operations.
 
 use std::fmt;
 
@@ -26,13 +26,13 @@ pub struct Moment(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Dependency {
-    /// It wrote what stands right before the other's value.
+    /// The earlier operation wrote the value directly before the later operation's value.
     Ww,
     /// The other read what it wrote.
     Wr,
     /// One process did both, in this order.
     Process,
-    /// It had completed when the other was invoked.
+    /// The earlier operation completed before the later one was invoked.
     Realtime,
 }
 
@@ -45,7 +45,7 @@ pub struct Link {
     pub to: OperationIndex,
     /// Why it is later.
     pub because: Dependency,
-    /// The log that shows it, of `ww` and `wr`.
+    /// For `ww` and `wr`, the log in which the dependency appears.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<Key>,
     /// The value that shows it.

@@ -1,5 +1,9 @@
-//! What the members of a group are given: a log to one member in each generation, who reads no other,
-//! and generations that only grow.
+//! Checks the assignments of consumer groups.
+//!
+//! Invariants:
+//! - In each generation, a log is assigned to at most one member.
+//! - A member reads only the logs that are assigned to it.
+//! - A member's generation never decreases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +13,11 @@ use crate::{Action, Anomaly, Join, Key, Operation, OperationIndex, Protocol, Sta
 /// All assignments so far.
 #[derive(Default)]
 struct Assignments<'a> {
-    /// Who first had each log in each generation of each group.
+    /// The first known owner of each log in each generation of each group.
     owners: BTreeMap<(&'a str, &'a Key, i64), (&'a str, OperationIndex)>,
-    /// The furthest generation of each process as a member.
+    /// The highest generation that each process has reached as a member.
     reached: BTreeMap<(u64, &'a str, &'a str), (i64, OperationIndex)>,
-    /// What each process may read, if its last join told.
+    /// The assignment of each process, if its last join reported one.
     given: BTreeMap<u64, Assignment<'a>>,
 }
 
@@ -109,9 +113,9 @@ impl<'a> Assignments<'a> {
         self.given.insert(process, given);
     }
 
-    /// Whoever knows its generation tells of each assignment before it reads by it, and the next poll
-    /// asks for the logs of the last one only. A client library that reads ahead, and so may return
-    /// records from before a move, says so in `rb`, or keeps generations to itself (0).
+    /// Checks that a poll returns only assigned logs. A member that knows its generation records each
+    /// assignment before it polls. A client library that prefetches may return records from before a rebalance,
+    /// and marks that with `rb` or with generation 0.
     fn check_reads(&self, operation: &Operation, found: &mut FindingCollector) {
         let given = self.given.get(&operation.process);
         let Some(given) = given.filter(|given| given.join.generation > 0) else {

@@ -1,8 +1,8 @@
-//! What may have set the position of a group in a log, and when that can have counted.
+//! Tracks the commits and resets that may have set a group's offset in a log, and when each can have applied.
 //!
-//! An attempt of unknown outcome may be carried out at any time after it began, a successful one until
-//! it ended. What had ended before the last reset began counts no more, and neither does a commit
-//! that a newer generation had forestalled.
+//! An attempt with an unknown outcome can apply at any time after its invocation, and a successful one only
+//! until its completion. Attempts that completed before the last reset began no longer count. Neither do
+//! commits that a newer generation had already fenced.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -23,9 +23,10 @@ pub(super) struct Reset {
 /// All attempts to set the position of one group in one log.
 #[derive(Default)]
 pub(super) struct Attempts {
-    /// By position: when each attempt began, and until when one of those so far can have counted.
+    /// For each offset: when each attempt began, and the latest time at which any attempt so far can have
+    /// applied.
     tried: BTreeMap<Offset, Vec<(u64, u64)>>,
-    /// When each reset ended that happened, and which of those so far had begun last.
+    /// The completion of each successful reset, with the latest-invoked reset up to that point.
     resets: Vec<(u64, Reset)>,
     /// When the first attempt had succeeded.
     pub(super) first_done: Option<u64>,
@@ -120,8 +121,8 @@ impl Attempts {
         Some(self.resets.get(count.checked_sub(1)?)?.1)
     }
 
-    /// Whether the group can have stood at one of `offsets` at some time after `reset`, if there was
-    /// one, and before event `index`.
+    /// Whether the group's offset can have been in `offsets` at some time after `reset`, if any, and before
+    /// event `index`.
     pub(super) fn may_stand(
         &self,
         offsets: RangeInclusive<Offset>,

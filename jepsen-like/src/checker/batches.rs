@@ -1,5 +1,5 @@
-//! Whole batches as they stand in the logs and on the replicas: no holes, log time that never
-//! falls, and the same bytes everywhere.
+//! Checks the batches that readers and replicas report: they have no offset gaps, their append times never
+//! decrease, and their bytes are the same everywhere.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use super::FindingCollector;
 use crate::history::behind;
 use crate::{Action, Anomaly, Batch, Key, Operation, OperationIndex, Replica, Stage};
 
-/// Batches by their first offset, with whoever saw them first.
+/// Batches by base offset, each with the first operation that saw it.
 type StoredBatches<'a> = BTreeMap<Offset, (&'a Batch, OperationIndex)>;
 
-/// All batches that readings and replicas showed. Only what is committed is ever shown, so that
-/// all of them are of one log.
+/// Merges the batches of all reads and replicas. They report only committed batches, so all belong to the same
+/// log.
 pub(super) fn stored_batches(operations: &[Operation]) -> BTreeMap<&Key, StoredBatches<'_>> {
     let mut stored: BTreeMap<&Key, StoredBatches<'_>> = BTreeMap::new();
     for operation in operations
@@ -34,7 +34,7 @@ pub(super) fn stored_batches(operations: &[Operation]) -> BTreeMap<&Key, StoredB
     stored
 }
 
-/// Holes between the batches of one reading or replica, and log time that falls.
+/// Finds offset gaps and decreasing append times within one read or replica.
 pub(super) fn check(operations: &[Operation], dense_offsets: bool, found: &mut FindingCollector) {
     for operation in operations
         .iter()
@@ -73,8 +73,8 @@ fn check_next(key: &Key, next: &mut Offset, batch: &Batch, found: &mut FindingCo
     *next = end(batch);
 }
 
-/// Finds batches that one reading returned with other bytes than another had, or than stand on a
-/// replica. Readers get what is committed, and that is the same on all replicas at all times.
+/// Finds batches whose bytes differ between two reads, or between a read and a replica. Committed data must be
+/// identical everywhere and at all times.
 pub(super) fn check_bytes(operations: &[Operation], found: &mut FindingCollector) {
     let mut first = Readings::new();
     for operation in operations
@@ -106,7 +106,7 @@ pub(super) fn check_bytes(operations: &[Operation], found: &mut FindingCollector
     }
 }
 
-/// Batches that were read, with whoever did first.
+/// The batches that were read, each with the first operation that read it.
 type Readings<'a> = BTreeMap<(&'a Key, Offset), (&'a Batch, OperationIndex)>;
 
 fn check_same(
@@ -128,11 +128,11 @@ fn check_same(
     }
 }
 
-/// A replica must hold all that it calls committed.
+/// Checks that a replica holds every batch that it reports as committed.
 fn check_replica(replica: &Replica, found: &mut FindingCollector) {
     let mut next = replica.start;
     if let Some(first) = replica.batches.first() {
-        // Removal goes by offset, storage by batch: the first may begin before the start.
+        // Logs are trimmed by offset but stored in batches, so the first batch may begin before the log start.
         next = next.min(first.base_offset);
     }
     for batch in &replica.batches {
@@ -166,8 +166,8 @@ pub(super) fn end(batch: &Batch) -> Offset {
     behind(batch.base_offset, i64::from(batch.count))
 }
 
-/// Compares each look at a replica with the one that reaches furthest. What one knows to be
-/// committed is the same on all, at whatever time they were looked at.
+/// Compares each snapshot of a replica with the longest one. Committed data must be identical on all replicas,
+/// whenever they were inspected.
 pub(super) fn check_replicas(operations: &[Operation], found: &mut FindingCollector) {
     let mut looks: BTreeMap<&Key, Vec<(&Replica, OperationIndex)>> = BTreeMap::new();
     for operation in operations
@@ -180,7 +180,7 @@ pub(super) fn check_replicas(operations: &[Operation], found: &mut FindingCollec
         }
     }
     for (key, looks) in looks {
-        // The longest first: it overlaps with most of the others.
+        // Use the longest snapshot as the reference, because it overlaps most of the others.
         let longest = looks
             .iter()
             .max_by_key(|(replica, _)| replica.committed - replica.start);
@@ -215,7 +215,7 @@ fn divergence(one: &Replica, two: &Replica) -> Option<Offset> {
     let differs = one.iter().zip(&two).find(|(one, two)| one != two);
     match differs {
         Some((one, two)) => Some(one.0.min(two.0)),
-        // One of them has nothing more to show.
+        // One of the two replicas has no more batches.
         None => {
             let longer = if one.len() > two.len() { &one } else { &two };
             longer.get(one.len().min(two.len())).map(|batch| batch.0)

@@ -1,8 +1,8 @@
-//! Commits of consumer groups: a member of an old generation must not succeed, and what was
-//! committed stays.
+//! Checks offset commits: a commit from an old generation must fail, and an acknowledged commit must not be
+//! lost.
 //!
-//! A reset sets positions back on purpose. From its invocation on the furthest commit counts only
-//! up to where it may have set it, and commits that were under way with it prove nothing.
+//! A reset moves offsets back on purpose. Once a reset is invoked, the highest commit binds only up to the
+//! reset's offset, and commits that are concurrent with the reset prove nothing.
 
 use std::collections::BTreeMap;
 
@@ -18,14 +18,14 @@ use crate::{Action, Anomaly, Key, Operation, OperationIndex, Positions, Stage};
 /// Stands for no position.
 const NOWHERE: Offset = Offset(-1);
 
-/// What is certain of a group and key.
+/// What is known for certain about a group's offset in one log.
 #[derive(Default)]
 struct CertainPosition {
     /// The furthest acknowledged commit.
     offset: Option<(Offset, OperationIndex)>,
     /// Commits invoked before this event may have been undone by a reset.
     reset_until: u64,
-    /// A reset of unknown outcome may still happen: nothing counts beyond it.
+    /// The offset of a reset with an unknown outcome. It may still apply, so no higher offset is certain.
     ceiling: Option<Offset>,
 }
 
@@ -38,9 +38,9 @@ struct Groups<'a> {
     generations: Generations<'a>,
 }
 
-/// Finds commits that succeeded although a newer generation had taken their place before they were
-/// invoked, commits and readings that fall behind one acknowledged before, and readings of what
-/// nobody can have set. Where logs are whole, no group has committed anything before the history.
+/// Finds commits that succeeded although a newer generation had taken over before their invocation, commits and
+/// lookups below an acknowledged commit, and offsets that no client can have set. With `whole_logs`, groups
+/// have no commits from before the history.
 pub(super) fn check(
     operations: &[Operation],
     attempts: &attempts::Groups<'_>,
@@ -131,7 +131,7 @@ fn set_back<'a>(
     }
 }
 
-/// Compares what succeeded with what was certain when it began.
+/// Compares each successful operation with what was certain at its invocation.
 struct Judge<'a> {
     resets: Vec<&'a Operation>,
     attempts: &'a attempts::Groups<'a>,
@@ -201,7 +201,7 @@ impl Judge<'_> {
     fn source(&mut self, operation: &Operation, group: &str, key: &Key, offset: Offset) {
         let keys = self.attempts.get(group);
         if keys.is_none() && !self.whole_logs {
-            // A group of which no attempt is in the history may have committed before it.
+            // If the history has no commit or reset of this group, the offset may predate the history.
             return;
         }
         let (began, ended) = (operation.invoked, operation.completed.unwrap_or(u64::MAX));
@@ -223,7 +223,7 @@ impl Judge<'_> {
             return;
         }
         let is_set = |attempts: &Attempts| attempts.first_done.is_some_and(|done| done < began);
-        // A log without a commit may be said to be at its beginning.
+        // For a log without a commit, the lookup may return the log's start.
         let is_whole = self.whole_logs || self.lives.is_created(&key);
         if offset > Offset::ZERO && (is_whole || attempts.is_some_and(is_set)) {
             self.found.add(Anomaly::PhantomCommit {
@@ -235,7 +235,7 @@ impl Judge<'_> {
         }
     }
 
-    /// Compares a position with the furthest that was acknowledged; `true` if it fell behind.
+    /// Compares an offset with the highest acknowledged one. Returns `true` if it is lower.
     fn offset(
         &mut self,
         before: &CertainPosition,
@@ -260,7 +260,7 @@ impl Judge<'_> {
         true
     }
 
-    /// Whether a reset began while `operation` went on.
+    /// Whether a reset was invoked while `operation` was in progress.
     fn is_reset_meanwhile(&self, operation: &Operation, of: &str, key: &Key) -> bool {
         let span = operation.invoked..operation.completed.unwrap_or(u64::MAX);
         self.resets.iter().any(|reset| {

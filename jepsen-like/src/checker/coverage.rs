@@ -1,10 +1,10 @@
-//! How much was done and broken, and whether that is enough to mean something.
+//! Counts operations and faults, and decides whether there were enough for a conclusive verdict.
 
 use std::collections::BTreeMap;
 
 use crate::{Action, Doubt, History, Observations, Report, Stage, Verdict};
 
-/// A report with all counts and the doubts that follow from them; findings are yet to come.
+/// Creates a report with all counts and the resulting doubts, but without findings yet.
 pub(super) fn count(history: &History) -> Report {
     let mut report = Report {
         verdict: Verdict::Unknown,
@@ -66,7 +66,7 @@ fn doubts(history: &History, report: &Report, seen: &BTreeMap<String, u64>) -> V
         let planned = plan.operations_min;
         doubts.push(Doubt::TooFewOperations { ok, planned });
     }
-    // A nemesis with plans that lands nothing at all shows nothing, whatever the floor.
+    // If faults were planned, at least one must land, even if the plan sets no minimum.
     let planned = plan.faults_min.max(u64::from(!plan.nemesis.is_empty()));
     let landed = report.faults_landed;
     if landed < planned {

@@ -1,7 +1,7 @@
-//! Circles in what must have happened before what.
+//! Finds cycles in the happens-before relation of a history.
 //!
-//! Invariant: every moment is one thing that took place within its operation, and every edge says
-//! that one moment lies before another, so that any circle is impossible.
+//! Invariant: every node is one instant within its operation, and every edge means that one instant precedes
+//! another. Any cycle is therefore an anomaly.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::moments::{FREE, Moments, PROCESS, REALTIME, WR, WW};
 use crate::version_order::KeyLog;
 use crate::{Anomaly, AnomalyKind, Dependency, Key, Link, Operation};
 
-/// The edges that a class of circles has, and what it is called.
+/// A class of cycles: the edge labels that it may contain, and its anomaly.
 type Class = (Labels, AnomalyKind, fn(Vec<Link>) -> Anomaly);
 
 /// Finds circles.
@@ -23,14 +23,14 @@ pub(super) fn check(
     let mut moments = Moments::of(operations, logs);
     moments.add_time();
     let graph = Graph::new(moments.nodes.len(), std::mem::take(&mut moments.edges));
-    // The order of a process is part of the order in time: without a circle here there is none.
+    // Process order is a subset of real-time order, so if this graph has no cycle, no class has one.
     if !graph.components(WW | WR | REALTIME).is_empty() {
         drop(graph);
         classify(operations, logs, found);
     }
 }
 
-/// From the narrowest class to the widest: a circle counts in the first that has it.
+/// Tries the classes from narrowest to widest, and reports each cycle in the first class that contains it.
 fn classify(operations: &[Operation], logs: &BTreeMap<Key, KeyLog>, found: &mut FindingCollector) {
     let mut moments = Moments::of(operations, logs);
     moments.add_time();
@@ -69,7 +69,7 @@ fn classify(operations: &[Operation], logs: &BTreeMap<Key, KeyLog>, found: &mut 
     }
 }
 
-/// The steps from operation to operation in a circle of edges.
+/// Converts a cycle of edges into links between operations.
 fn links(moments: &Moments<'_>, operations: &[Operation], cycle: &[Edge]) -> Vec<Link> {
     let first = cycle
         .iter()

@@ -1,8 +1,8 @@
-//! Ends that a log cannot have had: what a leader or a replica calls committed, or a reader got,
-//! somebody had begun to send.
+//! Finds log ends that are impossibly high. Every record that is reported as committed, or is read, must have
+//! been sent before.
 //!
-//! What was sent only after an answer stands behind the end that the answer meant. A log that is
-//! whole and has dense offsets has no more records than values had been sent to it.
+//! A record that was sent after a response must lie beyond the log end in that response. A whole log with dense
+//! offsets also cannot have more records than were sent to it.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ use crate::{Action, Anomaly, Key, Operation, OperationIndex, Plan, Stage};
 /// Stands for a place that nobody knows.
 const ANYWHERE: Offset = Offset(i64::MAX);
 
-/// How a log can have grown: for each value when it was first sent, as index of the event, in
-/// order, and the first offset of all that were sent then or later.
+/// For each value, in the order of sending: the event index of its first send, and the lowest offset of any
+/// value that was sent then or later.
 #[derive(Default)]
 struct Growth(Vec<(u64, Offset)>);
 
@@ -39,7 +39,7 @@ impl Growth {
         Self(sent)
     }
 
-    /// The furthest end that it can have had at event `index`.
+    /// The highest end offset that the log can have had at event `index`.
     fn end_at(&self, index: u64, is_counted: bool) -> Offset {
         let count = self.0.partition_point(|(sent, _)| *sent < index);
         let later = self.0.get(count).map_or(ANYWHERE, |(_, offset)| *offset);
@@ -48,7 +48,7 @@ impl Growth {
     }
 }
 
-/// Finds high watermarks, places found for a time, and batches behind the end.
+/// Finds high watermarks, timestamp lookups and batches that lie beyond the possible log end.
 pub(super) fn check(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
@@ -77,7 +77,7 @@ pub(super) fn check(
     }
 }
 
-/// How far each log must have reached for an answer to be true.
+/// The minimum end offset of each log that a response implies.
 fn ends(action: &Action) -> Vec<(&Key, Offset)> {
     match action {
         Action::Watermarks(told) => {

@@ -1,7 +1,7 @@
-//! The last reading of each log from its start to its end: what is not in it is gone.
+//! Collects the final read of each log from its start to its end. A value that is missing from it is lost.
 //!
-//! Invariant: only what was polled while a drain lasted counts for it. What somebody had read
-//! before proves that it was there, and so that it must be there still.
+//! Invariant: only polls during a `drain` operation belong to the final read. An earlier poll proves that a
+//! value existed, and therefore that the final read must return it.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +12,17 @@ use crate::{Action, Key, Operation, Value};
 
 /// One log's last reading.
 pub(super) struct FinalReading {
-    /// Index of the event with which it began.
+    /// The index of the event at which the final read began.
     began: u64,
     /// And with which it ended.
     pub(super) ended: u64,
-    /// Where the log ended, by what its leader said.
+    /// The log end that the leader reported.
     pub(super) end: Offset,
-    /// Behind the last record that it returned, if it returned any.
+    /// The offset after the last record that was read, if there was one.
     pub(super) reached: Option<Offset>,
     /// What it returned, in order.
     values: Vec<Value>,
-    /// What polls had returned before it began, in order.
+    /// The sorted values that polls had returned before the final read began.
     read_before: Vec<Value>,
 }
 
@@ -38,14 +38,15 @@ impl FinalReading {
         self.reached == Some(self.end)
     }
 
-    /// Whether a value had been read or, at event `acknowledged`, acknowledged before it began.
+    /// Whether the final read must contain a value, because it was read or acknowledged before the final read
+    /// began.
     pub(super) fn must_have(&self, value: Value, acknowledged: Option<u64>) -> bool {
         acknowledged.is_some_and(|at| at < self.began)
             || self.read_before.binary_search(&value).is_ok()
     }
 }
 
-/// The last reading of each log that was read to its end.
+/// The last complete read of each log.
 pub(super) fn final_readings(operations: &[Operation]) -> BTreeMap<&Key, FinalReading> {
     let mut readings: BTreeMap<&Key, FinalReading> = BTreeMap::new();
     for operation in operations {

@@ -1,17 +1,14 @@
-//! The generations that a group, its logs and its members have reached.
+//! Tracks the generations of groups, their logs and their members, to decide which commits come too late.
 //!
-//! In some groups members take a new generation one by one, and one that was not told of it commits
-//! in its own by right. So a commit is too late only if its log was given away since, or if all who could
-//! have made it have gone on: the process itself or, where that never joined, everyone who was in
-//! its generation. A member of a KIP-848 group that has gone on may still commit in a former epoch to a log
-//! that it has had ever since (KIP-1251).
+//! In some groups the members advance one at a time, and a member may commit in its old generation until it
+//! learns of the new one. Such a commit is too late only if its log has been reassigned, or if every possible
+//! sender has advanced: the process itself or, if it never joined, all members of that generation. A KIP-848
+//! member may even commit in an old epoch for a log that it has held ever since (KIP-1251).
 //!
-//! In a classic group no member goes on alone: its coordinator tells of a generation only after the
-//! group's offsets take no commit of another one. So one that began when somebody had finished a join
-//! of a later generation is too late whosever it is and whatever it is about. That holds during a
-//! rebalance, which ends before its generation is told; for a static member, which comes back to the
-//! generation in force; and for a group made anew, whose generations go on. A commit from outside has no
-//! generation and is none of these.
+//! In a classic group, the coordinator announces a generation only after it has stopped accepting commits from
+//! all others. A commit is therefore too late if any member had completed a join of a later generation before
+//! the commit was invoked. This also holds during a rebalance, for static members, and for a group that was
+//! deleted and recreated. A commit from outside the group has no generation and is never too late.
 
 use std::collections::BTreeMap;
 
@@ -25,12 +22,12 @@ pub(super) type KnownGeneration = (i64, OperationIndex);
 pub(super) struct Generations<'a> {
     /// With the process that reached it.
     logs: BTreeMap<(&'a str, &'a Key), (KnownGeneration, u64)>,
-    /// Of members of KIP-848 groups: the generation since which a process has had a log without a break.
+    /// For KIP-848 members: the generation since which a process has held each log without interruption.
     kept: BTreeMap<(&'a str, u64), BTreeMap<&'a Key, i64>>,
     members: BTreeMap<(&'a str, &'a str), KnownGeneration>,
     processes: BTreeMap<(&'a str, u64), KnownGeneration>,
     crowds: BTreeMap<(&'a str, i64), Crowd>,
-    /// Of groups that are known to be classic.
+    /// The newest generation of each group that is known to be classic.
     classic: BTreeMap<&'a str, KnownGeneration>,
 }
 
@@ -38,12 +35,12 @@ pub(super) struct Generations<'a> {
 #[derive(Default)]
 struct Crowd {
     count: usize,
-    /// Where the last one went that left it.
+    /// The generation that the last member to leave this one has joined.
     next: Option<KnownGeneration>,
 }
 
 impl<'a> Generations<'a> {
-    /// Learns from a commit or a join that happened.
+    /// Updates the generations from a successful commit or join.
     pub(super) fn learn(&mut self, operation: &'a Operation) {
         let index = OperationIndex(operation.invoked);
         match &operation.action {
@@ -105,7 +102,7 @@ impl<'a> Generations<'a> {
         self.kept.get(&(group, process))?.get(key).copied()
     }
 
-    /// What proves that a commit to `key` in `generation` comes too late, if anything does.
+    /// Returns the evidence, if any, that a commit to `key` in `generation` is too late.
     pub(super) fn newer(
         &self,
         group: &str,
@@ -133,7 +130,7 @@ impl<'a> Generations<'a> {
     }
 }
 
-/// Notes a newer generation; `false` if it is none.
+/// Stores the generation if it is newer than the known one, and returns whether it was.
 fn raise<K: Ord>(known: &mut BTreeMap<K, KnownGeneration>, of: K, here: KnownGeneration) -> bool {
     let is_newer = known.get(&of).is_none_or(|before| before.0 < here.0);
     if is_newer {

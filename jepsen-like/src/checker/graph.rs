@@ -8,13 +8,13 @@ use std::collections::VecDeque;
 /// A set of labels, one bit each.
 pub(super) type Labels = u8;
 
-/// Edges that one component's search for a short cycle follows.
+/// The maximum number of edges that the search for a short cycle follows in one component.
 const STEPS_MAX: usize = 4_000_000;
 /// Nodes from which it starts.
 const STARTS_MAX: usize = 256;
 const UNSEEN: u32 = u32::MAX;
 
-/// An edge; one without label always counts and has no length.
+/// An edge. An unlabelled edge belongs to every subgraph and has length zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Edge {
     pub(super) from: u32,
@@ -85,8 +85,8 @@ impl Graph {
     }
 }
 
-/// One component. What a search notes of a node stands at the node's place in it, so that it costs as
-/// much as the component is large, however many others there are.
+/// One strongly connected component. Search state is indexed by a node's position in the component, so a search
+/// costs time in proportion to the component and not to the graph.
 struct Component<'a> {
     graph: &'a Graph,
     /// In order.
@@ -99,7 +99,7 @@ impl Component<'_> {
         self.nodes.binary_search(&node).ok()
     }
 
-    /// The shortest way from a node back to it.
+    /// The shortest path from a node back to itself.
     fn cycle_from(&self, start: u32) -> Option<Vec<Edge>> {
         let mut distance = vec![UNSEEN; self.nodes.len()];
         let mut came_by: Vec<Option<Edge>> = vec![None; self.nodes.len()];
@@ -151,7 +151,7 @@ struct Components<'a> {
 
 impl Components<'_> {
     fn visit(&mut self, root: u32) {
-        // Nodes on the way, with the edge of each that is next.
+        // The depth-first path: each node with the index of its next edge.
         let mut way = vec![(root, 0_usize)];
         self.enter(root);
         while let Some((node, next)) = way.last_mut() {
@@ -188,7 +188,7 @@ impl Components<'_> {
         self.open.push(node);
     }
 
-    /// Closes the component that `node` is the first of, if it is.
+    /// If `node` is the root of a component, completes that component.
     fn leave(&mut self, node: u32) {
         let place = node as usize;
         if self.low[place] != self.order[place] {

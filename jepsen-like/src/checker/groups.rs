@@ -1,4 +1,5 @@
-//! Which process is a member of which group, and that members have read all that they commit past.
+//! Tracks which process belongs to which group, and checks that a group has read every record that it commits
+//! past.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,22 +13,21 @@ use crate::{Action, Anomaly, Key, Operation};
 /// What one group did with its logs.
 #[derive(Default)]
 struct Progress<'a> {
-    /// Acknowledged commits, each with the event that ended it.
+    /// The acknowledged commits, each with the index of its completion.
     committed: BTreeMap<&'a Key, Vec<(u64, Offset)>>,
-    /// Offsets that its members read, each with the event with which the poll began.
+    /// The offsets that members read, each with the index of the poll's invocation.
     read: BTreeMap<&'a Key, Vec<(Offset, u64)>>,
     /// Logs whose position was set by hand.
     reset: BTreeSet<&'a Key>,
 }
 
-/// Finds values that a group committed past before a member read them. Groups start at the beginning
-/// of each log. A member is known by its join; where nobody joins in so many words, all that
-/// subscribe belong to the one group that commits, and several groups cannot be told apart.
+/// Finds values that a group committed past before any member had read them. Groups start at the beginning of
+/// each log. Members are identified by their joins. If the history has no joins, all subscribers are taken to
+/// belong to the one group that commits.
 ///
-/// A member commits what its polls returned, or where it found the group, and whoever left it there had
-/// read all before that. A history has a poll from before it asks for anything, and the end of a commit
-/// after its answer: whatever a commit passes was read by polls that had begun before it ended,
-/// however late they ended themselves.
+/// A member commits either what its polls returned or the offset at which it found the group. A poll is
+/// recorded before its request, and a commit's completion after its response. Every record below a commit must
+/// therefore have been returned by a poll that was invoked before the commit completed.
 pub(super) fn check_coverage(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
@@ -111,7 +111,7 @@ fn check_group(
     }
 }
 
-/// Of all commits those that went further than any that had ended before, in order.
+/// The commits that were higher than all commits completed before them, in order.
 fn advances(mut committed: Vec<(u64, Offset)>) -> Vec<(u64, Offset)> {
     committed.sort_unstable();
     let mut furthest = Offset::ZERO;
@@ -123,7 +123,7 @@ fn advances(mut committed: Vec<(u64, Offset)>) -> Vec<(u64, Offset)> {
     committed
 }
 
-/// Who is a member of which group, in the course of a run.
+/// The group of each process, as it changes during a run.
 #[derive(Default)]
 pub(super) struct Membership<'a> {
     pub(super) current: BTreeMap<u64, &'a str>,

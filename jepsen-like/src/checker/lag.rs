@@ -1,4 +1,4 @@
-//! How late readers were, and how often members read one record: observed, and never wrong.
+//! Measures consumer lag and repeated consumption. These are statistics and never anomalies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,10 +21,10 @@ pub(super) fn observe(
     count_consumed(operations, observations);
 }
 
-/// For each poll and log: how old the record behind the last one returned was when it began, if
-/// that was acknowledged by then.
+/// For each poll and log: the age, at the poll's invocation, of the first acknowledged record that it did not
+/// return.
 fn lags(operations: &[Operation], logs: &BTreeMap<Key, KeyLog>) -> Vec<u64> {
-    // When each known place of each log was acknowledged.
+    // The time at which each known offset of each log was acknowledged.
     let mut acknowledged: BTreeMap<&Key, Vec<Option<u64>>> = logs
         .iter()
         .map(|(key, log)| (key, vec![None; log.offsets().len()]))

@@ -1,30 +1,30 @@
-//! Whether accesses to one register have an order in which each returned what it must.
+//! Checks whether the accesses to one register are linearizable.
 //!
-//! Wing and Gong's search, as Lowe arranged it: events in order, and of every access only what
-//! its return makes necessary. A configuration is a state with the open accesses that already
-//! took effect; equal ones are looked at once.
+//! This is Wing and Gong's search in Lowe's just-in-time form: it processes events in order, and linearizes an
+//! access only when its return requires that. A configuration is a register state together with the open
+//! accesses that have already taken effect. Equal configurations are explored once.
 //!
-//! A write that nobody needs to have seen costs no choice: whenever another write takes effect, it
-//! may have done so right before. So writes that are open together are no burden; replacements and
-//! reads of different states are, if many are open at a time.
+//! A write that is never observed adds no branch, because it can be placed just before any other write. Many
+//! concurrent writes are therefore cheap, but many concurrent compare-and-set operations or reads of different
+//! states are not.
 
 use std::collections::BTreeSet;
 
 use crate::{Access, OperationIndex, Value};
 
-/// Configurations of one register looked at before the search gives up.
+/// The maximum number of configurations per register before the search gives up.
 const CONFIGURATIONS_MAX: usize = 200_000;
 /// Open accesses that a finding names.
 const CONCURRENT_MAX: usize = 8;
 
-/// The state of a register; it begins with none.
+/// The state of a register, which is initially `None`.
 type State = Option<Value>;
 
 /// One access with its time.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     pub(super) operation: OperationIndex,
-    /// Index of the completion of one that happened; none of one that may have happened.
+    /// The index of the completion, or `None` if the outcome is unknown.
     pub(super) completed: Option<u64>,
     pub(super) access: Access,
 }
@@ -34,7 +34,7 @@ pub(super) struct Call {
 pub(super) enum Outcome {
     /// There is an order.
     Linearizable,
-    /// There is none that explains `operation`, whatever came of those open at its end.
+    /// No order explains `operation`, whichever of the accesses that were open at its completion took effect.
     Refuted {
         operation: OperationIndex,
         concurrent: Vec<OperationIndex>,
@@ -47,14 +47,14 @@ pub(super) enum Outcome {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Configuration {
     state: State,
-    /// Open calls (by place) that took effect before the state, in order.
+    /// The sorted indices of the open calls that have already taken effect.
     done: Vec<usize>,
     /// Open writes that may have, unseen.
     covered: Vec<usize>,
 }
 
 impl Configuration {
-    /// The same after an open call took effect; none if it cannot in this state.
+    /// The configuration after an open call takes effect, or `None` if it cannot in this state.
     fn after(&self, calls: &[Call], open: &[usize], place: usize) -> Option<Self> {
         let state = apply(&calls[place], self.state)?;
         let mut done = self.done.clone();
@@ -76,14 +76,14 @@ impl Configuration {
         })
     }
 
-    /// The same after the return of a call.
+    /// The configuration after a call has returned.
     fn without(mut self, place: usize) -> Self {
         self.done.retain(|other| *other != place);
         self.covered.retain(|other| *other != place);
         self
     }
 
-    /// The open calls of which one must take effect next, so that `place` can or because it can.
+    /// The open calls that may take effect next on the way to linearizing the call at `place`.
     fn choices(&self, calls: &[Call], open: &[usize], place: usize) -> Vec<usize> {
         let left = || {
             open.iter()
@@ -111,7 +111,7 @@ impl Configuration {
 /// Searches for an order of `calls`, which come in the order of their invocations.
 pub(super) fn search(calls: &[Call]) -> Outcome {
     let calls = without_unseen(calls);
-    // By index: the call, and whether it begins.
+    // Each event as its index, its call, and whether it is the invocation.
     let mut events: Vec<(u64, usize, bool)> = Vec::new();
     for (place, call) in calls.iter().enumerate() {
         events.push((call.operation.0, place, true));
@@ -146,8 +146,8 @@ pub(super) fn search(calls: &[Call]) -> Outcome {
     Outcome::Linearizable
 }
 
-/// The configurations in which `place` took effect before it returned; none if there are too
-/// many to look at.
+/// The configurations in which the call at `place` took effect before it returned, or `None` if there are too
+/// many.
 fn returns(
     calls: &[Call],
     open: &[usize],
@@ -212,15 +212,14 @@ fn apply(call: &Call, state: State) -> Option<State> {
             (true, true) => applied.then_some(to),
             (true, false) => Some(to),
             (false, true) => (!applied).then_some(state),
-            // It may have found this and changed nothing: as if it had never been.
+            // With an unknown outcome, a failed comparison is the same as a call that never happened.
             (false, false) => None,
         },
     }
 }
 
-/// Leaves out what may have happened and cannot have been seen: each would double the orders.
-/// In any order that contains such a call, the next change follows it with nothing in between
-/// that depends on it.
+/// Removes calls with an unknown outcome whose effect no other call can have observed. Each would double the
+/// search, and any valid order remains valid without it.
 fn without_unseen(calls: &[Call]) -> Vec<Call> {
     let mut seen: BTreeSet<State> = BTreeSet::new();
     let mut is_difference_seen = false;

@@ -1,4 +1,5 @@
-//! How long logs could not be written, and whether they could once everything was healed.
+//! Measures how long each log was unavailable for writes, and checks that it recovered after all faults were
+//! healed.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +10,14 @@ use crate::{Anomaly, Doubt, Downtime, History, Key, Moment};
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Measures each log's downtime. Where the plan says how soon a log must be writable, finds those
-/// that were not, after everything was healed.
+/// Measures each log's downtime. If the plan sets a time limit for recovery, reports the logs that missed it.
 pub(super) fn check(history: &History, found: &mut FindingCollector) -> BTreeMap<Key, Downtime> {
     let writes = writes(&history.operations);
     let end_ns = history.end_ns();
     if let Some(within_ms) = history.header.plan.available_within_ms {
         let healed_ns = healed_at_ns(history);
-        // Topics with several lives come and go, and nobody can tell when one was gone.
+        // Skip topics that are deleted and recreated, because the history does not show exactly when they
+        // existed.
         let lasting = writes.iter().filter(|(key, _)| !key.0.contains('#'));
         for (key, writes) in lasting {
             check_key(key, writes, [healed_ns, end_ns], within_ms, found);
@@ -64,8 +65,8 @@ fn check_key(
     }
 }
 
-/// One window of all attempts since `healed_ns`, if there were some and none was served. Whoever
-/// gives up and tries again after a while has waited all the same.
+/// One window that covers all writes since `healed_ns`, if none of them was acknowledged. Pauses between the
+/// attempts count as downtime.
 fn never_served_since(writes: &Writes, healed_ns: u64) -> Option<Window> {
     if writes.last_served_ns.is_some_and(|at_ns| at_ns > healed_ns) {
         return None;

@@ -1,4 +1,4 @@
-//! What left a log on purpose: its head when it was trimmed, everything when its topic was deleted.
+//! Tracks data that was removed on purpose: trimmed prefixes of logs, and deleted topics.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +12,16 @@ use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage, TopicChange}
 pub(super) struct Lives<'a> {
     /// The furthest start that a leader named.
     starts: BTreeMap<&'a Key, Offset>,
-    /// The furthest end that leaders had named, since each event at which one did.
+    /// For each log: the highest end offset that a leader had reported, at each event where one did.
     ends: BTreeMap<&'a Key, Vec<(u64, Offset)>>,
-    /// When the first attempt to make each life of a topic began, as index of the event.
+    /// The event index of the first attempt to create each incarnation of a topic.
     creations: BTreeMap<String, u64>,
-    /// When the first attempt to delete a life of a topic began, as index of the event.
+    /// The event index of the first attempt to delete each incarnation of a topic.
     deletions: BTreeMap<String, u64>,
 }
 
 impl<'a> Lives<'a> {
-    /// Where logs are whole, no leader can excuse what is missing at their beginnings.
+    /// With `whole_logs`, nothing is trimmed, so a reported log start does not excuse missing records.
     pub(super) fn of(operations: &'a [Operation], whole_logs: bool) -> Self {
         let mut lives = Self::default();
         for operation in operations
@@ -50,7 +50,7 @@ impl<'a> Lives<'a> {
                     topic,
                     incarnation,
                 } => {
-                    // A name with one life only may stand without its incarnation.
+                    // A topic with only one incarnation may appear without its number.
                     for life in [format!("{topic}#{incarnation}"), topic.clone()] {
                         lives.deletions.entry(life).or_insert(operation.invoked);
                     }
@@ -74,8 +74,8 @@ impl<'a> Lives<'a> {
         self.starts.get(key).copied().unwrap_or(Offset::ZERO)
     }
 
-    /// Whether a value that was sent from event `began` on to a place that nobody knows may have
-    /// been trimmed: it stands behind every end that had been named before.
+    /// Whether a value with an unknown offset, sent at event `began`, may have been trimmed. Its offset is at
+    /// least every log end that was reported before then.
     pub(super) fn may_have_trimmed(&self, key: &Key, began: OperationIndex) -> bool {
         let ends = self.ends.get(key).map_or(&[][..], |ends| ends);
         let count = ends.partition_point(|(at, _)| *at < began.0);
@@ -95,8 +95,8 @@ impl<'a> Lives<'a> {
     }
 }
 
-/// Finds values that were acknowledged or read in a life of a topic before anybody began to make it.
-/// What has no incarnation in its name may be older than the history.
+/// Finds values that were acknowledged or read before their topic's creation was invoked. A log whose name has
+/// no incarnation is exempt, because it may predate the history.
 pub(super) fn check_births(
     operations: &[Operation],
     lives: &Lives<'_>,

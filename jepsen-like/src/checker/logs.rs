@@ -1,4 +1,4 @@
-//! What is in the logs against what was acknowledged.
+//! Compares the contents of the logs with what was sent and acknowledged.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,8 +11,7 @@ use super::lives::Lives;
 use crate::version_order::{KeyLog, Writer};
 use crate::{Anomaly, Doubt, Key, Operation, OperationIndex, Plan, Stage, Value};
 
-/// Inconsistent offsets, duplicates, lost and unseen values, gaps. Returns how many acknowledged
-/// values are gone.
+/// Finds inconsistent offsets, duplicates, lost and unseen values, and gaps. Returns the number of lost values.
 pub(super) fn check(
     logs: &BTreeMap<Key, KeyLog>,
     readings: &BTreeMap<&Key, FinalReading>,
@@ -54,8 +53,7 @@ pub(super) fn check(
     gone
 }
 
-/// Whether the final reading says what became of everything acknowledged to the key, and came as
-/// far as it says.
+/// Whether the final read reached the reported log end and accounts for every acknowledged value of the key.
 fn is_judged(
     key: &Key,
     log: &KeyLog,
@@ -83,7 +81,7 @@ fn is_judged(
         && writers.all(|(value, writer)| writer.acknowledged.is_none_or(|at| is_read(value, at)))
 }
 
-/// One value per offset and one offset per value.
+/// Checks that each offset has one value and each value has one offset.
 fn check_places(key: &Key, log: &KeyLog, found: &mut FindingCollector) {
     for index in 0..log.offsets().len() {
         if let &[(offset, one), (_, two), ..] = log.values_at(index) {
@@ -108,9 +106,8 @@ fn check_places(key: &Key, log: &KeyLog, found: &mut FindingCollector) {
     }
 }
 
-/// Values that must have been read because something behind them was, and those that the final
-/// reading had to return. First and last index keep this sound for a log that is inconsistent
-/// already.
+/// Finds values that are missing although a later value was read, or although the final read had to return
+/// them. Using each value's first and last index keeps the check sound when a log is already inconsistent.
 fn check_lost(
     key: &Key,
     log: &KeyLog,
@@ -182,7 +179,7 @@ fn check_gaps(
     }
 }
 
-/// Reads of values that failed, were never sent, were sent elsewhere or are not committed.
+/// Finds reads of values whose send failed, that were never sent, were sent to another log, or are uncommitted.
 pub(super) fn check_reads(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
@@ -220,7 +217,7 @@ pub(super) fn check_reads(
     }
 }
 
-/// A value that nobody sent to `key`: perhaps it belongs to another log.
+/// Classifies a value that was never sent to `key`. It may have been sent to another log.
 fn unsent(
     logs: &BTreeMap<Key, KeyLog>,
     key: &Key,
@@ -232,7 +229,7 @@ fn unsent(
         .filter(|(_, log)| log.writer(value).is_some())
         .map(|(other, _)| other);
     let first = others.clone().next();
-    // Another life of the same topic says most.
+    // Prefer another incarnation of the same topic, which is the most specific explanation.
     let home = others.find(|other| other.topic() == key.topic() && other.life() != key.life());
     let key = key.clone();
     match (home, first) {

@@ -1,11 +1,11 @@
-//! What took place in a history, and what lies before what.
+//! Builds the happens-before graph of a history. Its nodes are called moments.
 //!
-//! A send is no atomic thing: each of its values is a moment of its own, and so is each log that
-//! a poll reads. Of a transaction every append is one, every read, and the commit, which comes
-//! after both and before all who read its values.
+//! A send is not atomic, so each of its values is a separate moment, and so is each log that a poll reads. A
+//! transaction also has a commit moment, which follows its appends and reads and precedes every read of its
+//! values.
 //!
-//! Invariant: edges in time number as many as moments. They run over marks, one per completion,
-//! each before the next, instead of from every moment to all later ones.
+//! Invariant: the number of real-time edges is linear in the number of moments. They pass through a chain of
+//! marks, one per completion, instead of connecting each moment to all later ones.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ pub(super) struct Node<'a> {
     operation: Option<OperationIndex>,
     /// What it appends.
     written: Option<(&'a Key, Value)>,
-    /// Index of the event since which it has certainly taken place.
+    /// The index of the event by which this moment has certainly occurred.
     certain_since: Option<u64>,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Node<'a> {
 pub(super) struct Moments<'a> {
     pub(super) nodes: Vec<Node<'a>>,
     pub(super) edges: Vec<Edge>,
-    /// The first append of each log; the others follow in the order of its writers.
+    /// The node of each log's first append. The other appends follow in the order of the log's writers.
     appends: BTreeMap<&'a Key, u32>,
     commits: BTreeMap<OperationIndex, u32>,
 }
@@ -65,7 +65,7 @@ impl<'a> Moments<'a> {
         moments
     }
 
-    /// Whose moment a node is; none of a mark.
+    /// The operation to which a node belongs, or `None` for a mark.
     pub(super) fn operation(&self, node: u32) -> Option<OperationIndex> {
         self.nodes[node as usize].operation
     }
@@ -140,7 +140,7 @@ impl<'a> Moments<'a> {
         }
     }
 
-    /// The append of a value that may be there.
+    /// The node of a value's append, if the value may have been written.
     fn append(&self, key: &Key, log: &KeyLog, value: Value) -> Option<u32> {
         let place = log.writer_place(value)?;
         let is_possible = log.writer(value)?.outcome != Stage::Fail;
@@ -187,15 +187,15 @@ impl<'a> Moments<'a> {
                 };
                 let writer = self.operation(append).filter(|writer| *writer != index);
                 let Some(writer) = writer else { continue };
-                // Who reads a transaction's value comes after all of it.
+                // A read of a transaction's value follows the whole transaction.
                 let source = self.commits.get(&writer).copied().unwrap_or(append);
                 self.edge(source, read, WR);
             }
         });
     }
 
-    /// Every moment lies before the first mark after it is certain, and after the last mark
-    /// before its operation began.
+    /// Adds real-time edges. Each moment follows the last mark before its invocation, and precedes the first
+    /// mark after it has certainly occurred.
     pub(super) fn add_time(&mut self) {
         let nodes = u32::try_from(self.nodes.len()).unwrap_or(u32::MAX);
         let certain = self.nodes.iter().filter_map(|node| node.certain_since);
@@ -227,7 +227,7 @@ impl<'a> Moments<'a> {
         }
     }
 
-    /// The moments of each process operation by operation, with a mark behind each.
+    /// Adds process-order edges, with a mark after each operation of a process.
     pub(super) fn add_processes(&mut self, operations: &[Operation]) {
         let mut moments: BTreeMap<OperationIndex, Vec<u32>> = BTreeMap::new();
         for (node, moment) in (0..).zip(&self.nodes) {
@@ -249,7 +249,7 @@ impl<'a> Moments<'a> {
                 if let Some(before) = before {
                     self.edge(before, node, PROCESS);
                 }
-                // What was certain only later may have happened later.
+                // A moment that became certain only after the operation ended may also have occurred after it.
                 let since = self.nodes[node as usize].certain_since;
                 if since.is_some() && since <= operation.completed {
                     self.edge(node, mark, FREE);

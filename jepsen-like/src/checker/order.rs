@@ -1,8 +1,8 @@
-//! The order in which one process reads and writes, within an operation and across them.
+//! Checks the order of one process's reads and writes, within an operation and across operations.
 //!
-//! A process that reads by assignment is held to the strict order of the log from poll to poll.
-//! A member of a group may be moved by a rebalance, so that only single polls bind it here; what it
-//! skips or repeats from poll to poll is observed, and `starts` says where it may begin.
+//! A consumer with a manual assignment must follow the log without gaps from poll to poll. A rebalance may move
+//! a group member's position, so this file checks members only within a poll and merely counts their jumps
+//! between polls. `starts` checks where a member may resume.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage, Value};
 /// Left-out values that a finding names.
 const SKIPPED_MAX: usize = 8;
 
-/// How a process reads, and how far it came.
+/// A process's mode of reading and its positions.
 #[derive(Default)]
 struct Reader<'a> {
     is_member: bool,
@@ -35,7 +35,7 @@ pub(super) fn check_polls(
     for operation in operations {
         match &operation.action {
             Action::Poll(_) | Action::Txn(_) if operation.outcome == Stage::Info => {
-                // It may have read on, nobody knows how far.
+                // The poll may have advanced the positions by an unknown amount.
                 readers.entry(operation.process).or_default().positions = BTreeMap::new();
             }
             _ if operation.outcome != Stage::Ok => {}
@@ -60,7 +60,7 @@ pub(super) fn check_polls(
     }
 }
 
-/// The polls of one operation: of a transaction there are several.
+/// Checks the polls of one operation. A transaction can contain several.
 fn check_operation<'a>(
     operation: &'a Operation,
     logs: &BTreeMap<Key, KeyLog>,
@@ -99,7 +99,7 @@ fn check_operation<'a>(
 /// From one read to the next.
 struct Step<'a> {
     log: &'a KeyLog,
-    /// What lies before it was trimmed at some time, and may be left out.
+    /// The log start. Earlier records were trimmed at some time, so a poll may skip them.
     start: Offset,
     key: &'a Key,
     reader: OperationIndex,
@@ -144,8 +144,8 @@ impl Step<'_> {
         }
     }
 
-    /// In known offsets; holes that nobody ever saw do not count, nor what was trimmed. Both were
-    /// read, so both are known.
+    /// The distance between two offsets that were read, counting only offsets that were observed and not
+    /// trimmed.
     fn distance(&self, [before, after]: [Offset; 2]) -> i64 {
         let index = |offset| self.log.index(offset).unwrap_or_default();
         let (from, to) = (index(before), index(after));
@@ -169,7 +169,7 @@ impl Step<'_> {
     }
 }
 
-/// Sends that stand in another order than one process made them, and values of one send.
+/// Finds sends of one process, and values of one send, that are stored out of order.
 pub(super) fn check_sends(
     operations: &[Operation],
     logs: &BTreeMap<Key, KeyLog>,
@@ -181,7 +181,7 @@ pub(super) fn check_sends(
         .filter(|operation| operation.outcome != Stage::Fail)
     {
         let writer = OperationIndex(operation.invoked);
-        // A batch may be sent again after later ones; its sequence says where it belongs.
+        // A batch may be resent after later ones, and its sequence number determines its position.
         if matches!(operation.action, Action::Produce(_)) {
             continue;
         }
@@ -191,7 +191,7 @@ pub(super) fn check_sends(
         let is_certain = operation.outcome == Stage::Ok;
         operation.action.each_sent(|key, value, offset| {
             let place = || logs.get(key).filter(|_| is_certain)?.offset_of(value);
-            // Where a value stands whose acknowledgement did not say so.
+            // If the acknowledgement had no offset, use the offset at which the value was read.
             let Some(offset) = offset.or_else(place) else {
                 return;
             };

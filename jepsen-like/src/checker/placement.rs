@@ -1,4 +1,4 @@
-//! Where partitions live: one leader per epoch, and nothing left on nodes that were emptied.
+//! Checks partition placement: each epoch has one leader, and a drained node keeps no replica.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use floe_model::{LeaderEpoch, NodeId};
 use super::FindingCollector;
 use crate::{Action, Anomaly, Key, NodeChange, Operation, OperationIndex, Place, Stage};
 
-/// Finds epochs with two leaders, and emptied nodes that are in use in the end.
+/// Finds epochs with two leaders, and drained or removed nodes that still hold a replica at the end.
 pub(super) fn check(operations: &[Operation], found: &mut FindingCollector) {
     let mut leaders: BTreeMap<(&Key, LeaderEpoch), (NodeId, OperationIndex)> = BTreeMap::new();
-    // Nodes that were emptied and not taken back, with when that was done and what did it.
+    // The nodes that were drained or removed and not added again, each with the time and the operation.
     let mut emptied: BTreeMap<NodeId, (u64, OperationIndex)> = BTreeMap::new();
     let mut places: BTreeMap<&Key, (&Place, OperationIndex)> = BTreeMap::new();
     for operation in operations {
@@ -20,7 +20,7 @@ pub(super) fn check(operations: &[Operation], found: &mut FindingCollector) {
                 (NodeChange::Drain | NodeChange::Remove, Some(completed)) => {
                     emptied.insert(*node, (completed, index));
                 }
-                // Even an attempt may have given it replicas.
+                // Even an attempt to add the node may have given it replicas.
                 (NodeChange::Add, _) => drop(emptied.remove(node)),
                 (NodeChange::Drain | NodeChange::Remove, None) => {}
             },
@@ -43,7 +43,7 @@ pub(super) fn check(operations: &[Operation], found: &mut FindingCollector) {
             _ => {}
         }
     }
-    // Views of the cluster lag behind; the last one of each log counts.
+    // A node's view of the placement can be stale, so only the last one of each log counts.
     for (key, (place, operation)) in places {
         for node in &place.replicas {
             if let Some(&(completed, change)) = emptied.get(node)

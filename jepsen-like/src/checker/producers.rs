@@ -1,4 +1,5 @@
-//! Idempotent producers: each sequence once and in order, and no success for an old epoch.
+//! Checks idempotent producers: each sequence number is stored once and in order, and a fenced epoch never
+//! succeeds.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use crate::{Action, Anomaly, Identity, Key, Operation, OperationIndex, Produce, 
 
 /// Sequences count up to `i32::MAX` and then from 0 again.
 const SEQUENCES: i64 = 1 << 31;
-/// With which every epoch of a producer begins in every log.
+/// The first sequence number of every producer epoch in every log.
 const FIRST: Sequence = Sequence(0);
 
 /// The sequence that follows `count` records.
@@ -49,8 +50,8 @@ impl LastBatch {
     }
 }
 
-/// Follows the sequences through the batches that stand in the logs. The first batch of a producer may
-/// have any sequence unless the log is whole: what came before it may be trimmed or forgotten.
+/// Checks the sequence numbers of the stored batches. Unless the log is whole, a producer's first batch may
+/// have any sequence number, because earlier batches may have been trimmed.
 pub(super) fn check_batches(
     operations: &[Operation],
     whole_logs: bool,
@@ -58,7 +59,7 @@ pub(super) fn check_batches(
 ) {
     for (key, batches) in stored_batches(operations) {
         let mut producers: BTreeMap<ProducerId, LastBatch> = BTreeMap::new();
-        // Up to where every batch from the beginning is known.
+        // Every batch from the start of the log up to this offset is known.
         let mut known = Offset::ZERO;
         for (offset, (batch, operation)) in batches {
             if offset == known {
@@ -97,7 +98,7 @@ pub(super) fn check_batches(
     }
 }
 
-/// Compares the sequence of a batch with the one that was to come.
+/// Compares a batch's sequence number with the expected one.
 fn compare(
     key: &Key,
     identity: Identity,
@@ -132,8 +133,8 @@ fn compare(
 /// The newest epoch acknowledged, per log and producer.
 type NewestEpochs<'a> = BTreeMap<(&'a Key, ProducerId), (ProducerEpoch, OperationIndex)>;
 
-/// Judges what producers were told: no success for an epoch after a newer one had succeeded,
-/// and for the batches of one epoch the places that their sequences demand.
+/// Checks the acknowledgements: no epoch succeeds after a newer one has, and the offsets of one epoch's batches
+/// agree with their sequence numbers.
 pub(super) fn check_acknowledged(
     operations: &[Operation],
     completions: &[usize],
@@ -198,7 +199,8 @@ fn check_sequences(
             run.entry(producer.sequence).or_default().push(batch);
         }
     }
-    // The producer with an epoch that is certainly in the log: all of a later one is in the history.
+    // The last producer with an epoch that is certainly in the log. Its later epochs are entirely in the
+    // history.
     let mut former = None;
     for ((key, producer, epoch), run) in runs {
         let log = logs.get(key);
@@ -212,15 +214,15 @@ fn check_sequences(
     }
 }
 
-/// Where a batch stands; one of which nobody heard has the place where it was read.
+/// A batch's offset. For an unacknowledged batch, it is the offset at which the batch was read.
 fn place_of(batch: &Produce, log: Option<&KeyLog>) -> Option<Offset> {
     batch
         .offset
         .or_else(|| log?.offset_of(*batch.values.first()?))
 }
 
-/// The batches in the order in which their sequences were counted. They wrap around, so that the
-/// first is the one behind the widest hole.
+/// The batches in sequence order. Sequence numbers wrap around, so the first batch is the one after the widest
+/// gap.
 fn in_order<'a, 'b>(run: &'b Run<'a>) -> impl Iterator<Item = &'b Vec<&'a Produce>> {
     let sequences: Vec<i64> = run.keys().map(|sequence| i64::from(sequence.0)).collect();
     let before = sequences.last().into_iter().chain(&sequences);
@@ -232,8 +234,8 @@ fn in_order<'a, 'b>(run: &'b Run<'a>) -> impl Iterator<Item = &'b Vec<&'a Produc
     run.values().skip(first).chain(run.values().take(first))
 }
 
-/// `last` is the furthest that batches which are there, and those that may be there, reach: at first
-/// what was before the run, if that is known.
+/// Checks the batches of one producer epoch. `last` is the furthest point that stored or possibly stored
+/// batches reach, and starts as the state before these batches if that is known.
 fn check_run(
     run: &Run<'_>,
     log: Option<&KeyLog>,
@@ -261,7 +263,7 @@ fn check_run(
         let next = after(any.producer.sequence, any.values.len() as i64);
         let is_beyond = |last: &LastBatch| ahead(last.next, any.producer.sequence) > 0;
         if placed.is_none() && last.as_ref().is_some_and(is_beyond) {
-            // Behind a gap it cannot be there either.
+            // A batch after a sequence gap cannot have been stored.
             continue;
         }
         if let (Some((batch, offset)), Some(last)) = (placed, &last) {

@@ -1,4 +1,4 @@
-//! Metadata is linearizable: every register by itself, and the lives of every topic's name.
+//! Checks that metadata is linearizable, separately for each register and each topic name.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use super::FindingCollector;
 use super::linear::{Call, Outcome, search};
 use crate::{Access, Action, Anomaly, Doubt, Operation, OperationIndex, Stage, TopicChange};
 
-/// Searches an order for the accesses to each piece of metadata. A topic's name is a register
-/// whose state is the incarnation that has it.
+/// Searches for a linearization of the accesses to each register. A topic name is a register that holds the
+/// topic's current incarnation.
 pub(super) fn check(operations: &[Operation], found: &mut FindingCollector) {
     let mut registers: BTreeMap<String, Vec<Call>> = BTreeMap::new();
     for operation in operations {
@@ -44,7 +44,8 @@ pub(super) fn check(operations: &[Operation], found: &mut FindingCollector) {
     }
 }
 
-/// A change of a topic as an access to its name: a life begins where none is, and only it ends.
+/// Models a topic change as a compare-and-set: creation requires a free name, and deletion requires this
+/// incarnation.
 fn life(change: TopicChange, incarnation: u64) -> Access {
     let (from, to) = match change {
         TopicChange::Create => (None, Some(incarnation)),

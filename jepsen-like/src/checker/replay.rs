@@ -1,12 +1,12 @@
-//! What had certainly happened when an operation began.
+//! Replays a history so that a check knows what had certainly happened before each operation began.
 //!
-//! Invariant: `earlier` has seen exactly the operations that had completed as ok before the one
-//! that `later` is given was invoked. Concurrent operations may have happened in either order, so
-//! no check compares them.
+//! Invariant: when `later` receives an operation, `earlier` has received exactly the successful operations that
+//! completed before its invocation. Concurrent operations may have happened in either order, so no check
+//! compares them.
 
 use crate::{Operation, Stage};
 
-/// Places of the operations that happened, in the order of their completions.
+/// The indices of the successful operations, in order of completion.
 pub(super) fn completions(operations: &[Operation]) -> Vec<usize> {
     let places = operations.iter().enumerate();
     let ok = places.filter(|(_, operation)| operation.outcome == Stage::Ok);
@@ -17,8 +17,8 @@ pub(super) fn completions(operations: &[Operation]) -> Vec<usize> {
     order.into_iter().map(|(_, place)| place).collect()
 }
 
-/// Gives each operation to `later` in the order of the invocations, and each that happened to
-/// `earlier` before all that were invoked after its completion.
+/// Passes each operation to `later` in order of invocation. Before that, passes to `earlier` every successful
+/// operation that had completed by then.
 pub(super) fn replay<'a, S>(
     operations: &'a [Operation],
     completions: &[usize],

@@ -1,9 +1,10 @@
-//! Where members of groups begin to read what they are given: where the group's last commit left it.
+//! Checks that a group member starts reading a newly assigned log at the group's committed offset.
 //!
-//! A member reads on as long as nothing told that a log was moved. When it was, all that had been
-//! committed before bind it: where a join tells, before that; else what others had committed before the
-//! member's last operation, and what it had itself before the last poll that knew of no move.
-//! Commits of unknown outcome leave a range, and one that came late may have set the group back.
+//! A member continues from its own position until a rebalance moves the log. After that, it must respect all
+//! earlier commits. If the history has its join, these are the commits before the join. Otherwise they are
+//! other members' commits before this member's last operation, and its own commits before its last poll without
+//! a rebalance. Commits with an unknown outcome widen the allowed range, and a late one may have moved the
+//! offset back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,19 +18,19 @@ use crate::history::behind;
 use crate::version_order::KeyLog;
 use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage};
 
-/// The commits of one group to one log. Both lists are in the order of events, and each entry has the
-/// furthest offset up to then.
+/// The commits of one group to one log. Both lists are in event order, and each entry holds the highest offset
+/// so far.
 #[derive(Default)]
 struct Commits {
     /// By invocation, whatever came of it.
     tried: Vec<(u64, Offset)>,
     /// By completion.
     acknowledged: Vec<(u64, FurthestCommits)>,
-    /// Where commits of unknown outcome may have left the group.
+    /// The offsets of commits with an unknown outcome.
     unsure: BTreeSet<Offset>,
 }
 
-/// The furthest commit, and the furthest by anybody else.
+/// The highest commit, and the highest commit by any other process.
 #[derive(Clone, Copy, Default)]
 struct FurthestCommits {
     offset: Offset,
@@ -68,15 +69,15 @@ type Groups<'a> = BTreeMap<(&'a str, &'a Key), Commits>;
 /// What is known of a process that reads.
 #[derive(Default)]
 struct Reader<'a> {
-    /// When its last operation ended, as index of the event.
+    /// The event index at which the process's last operation completed.
     idle_since: u64,
     /// When its last poll ended.
     polled: u64,
     /// The last offset read, per key.
     positions: BTreeMap<&'a Key, Offset>,
-    /// When it was given each key, as index of the event, if its last join told.
+    /// The event index at which each key was assigned, if the last join reported it.
     given: BTreeMap<&'a Key, u64>,
-    /// Keys that may have been others' since it read them, and an event before which they were not.
+    /// Keys that another member may have owned since this one read them, each with the earliest such event.
     moved: BTreeMap<&'a Key, u64>,
 }
 
@@ -95,7 +96,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Notes that a poll returned a key up to `last`. What moved it meanwhile may have come after that.
+    /// Records that a poll returned a key up to `last`. A rebalance during the poll may have followed the read.
     fn read(&mut self, operation: &Operation, key: &'a Key, last: Offset) {
         self.positions.insert(key, last);
         if !operation.rebalanced.contains(key) {
@@ -107,7 +108,7 @@ impl<'a> Reader<'a> {
         self.idle_since = completed;
         if matches!(operation.action, Action::Poll(_) | Action::Txn(_)) {
             if operation.outcome == Stage::Info {
-                // It may have read on, nobody knows how far.
+                // The poll may have advanced the positions by an unknown amount.
                 for key in self.positions.keys() {
                     self.moved.entry(key).or_insert(self.polled);
                 }
@@ -117,7 +118,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Finds members that begin before or behind where their group can have been.
+/// Finds members that start before or after every offset that their group can have committed.
 pub(super) fn check(
     operations: &[Operation],
     attempts: &attempts::Groups<'_>,
@@ -163,7 +164,7 @@ pub(super) fn check(
     }
 }
 
-/// All that says where a member may begin.
+/// The information that determines where a member may start.
 struct Judge<'a> {
     commits: Groups<'a>,
     attempts: &'a attempts::Groups<'a>,
@@ -172,7 +173,7 @@ struct Judge<'a> {
 }
 
 impl Judge<'_> {
-    /// Where a poll had to begin instead of at `begin`; none if that is right.
+    /// The offset at which a poll should have started, or `None` if `begin` is allowed.
     fn due(
         &self,
         group: &str,
@@ -211,8 +212,8 @@ impl Judge<'_> {
         (begin < earliest && !is_set_back).then_some(earliest)
     }
 
-    /// The same where the group was set by hand. That binds a member that was given the log after it and
-    /// has read nothing of it yet.
+    /// The expected start after a reset. A reset binds a member that was assigned the log afterwards and has
+    /// not read it yet.
     fn due_by_hand(
         &self,
         attempts: &Attempts,
@@ -282,14 +283,14 @@ fn commits<'a>(operations: &'a [Operation], completions: &[usize]) -> Groups<'a>
 }
 
 impl Commits {
-    /// The furthest that was tried before event `index`.
+    /// The highest offset that any commit had attempted before event `index`.
     fn tried_before(&self, index: u64) -> Offset {
         let count = self.tried.partition_point(|(at, _)| *at < index);
         let last = count.checked_sub(1).and_then(|last| self.tried.get(last));
         last.map_or(Offset::ZERO, |(_, offset)| *offset)
     }
 
-    /// The furthest that had been done before event `index`.
+    /// The highest commits that had succeeded before event `index`.
     fn done_before(&self, index: u64) -> FurthestCommits {
         let count = self.acknowledged.partition_point(|(at, _)| *at < index);
         let last = count

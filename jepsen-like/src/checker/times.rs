@@ -1,5 +1,5 @@
-//! Looking up offsets by time: what was found for a time stays, and a later time is never found
-//! before it.
+//! Checks timestamp lookups: the result for a time never changes, and a later time never returns a lower
+//! offset.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,10 +14,10 @@ use crate::{Action, Anomaly, Key, Operation, OperationIndex, Stage};
 /// Stands for nothing that was found.
 const NOTHING: Offset = Offset(-1);
 
-/// Times whose answers lie behind those of all earlier times, and who got them.
+/// The times whose offset is higher than that of all earlier times, each with the lookup that returned it.
 type KnownTimes = BTreeMap<i64, (Offset, OperationIndex)>;
 
-/// Finds answers that contradict another one of the same question or one given before it.
+/// Finds results that contradict another result of the same request or of an earlier one.
 pub(super) fn check(
     operations: &[Operation],
     completions: &[usize],
@@ -77,7 +77,7 @@ fn learn(known: &mut KnownTimes, at_ms: i64, offset: Offset, operation: Operatio
 /// One log in one question.
 struct Question<'a> {
     key: &'a Key,
-    /// What lies before it was trimmed, and is found no more.
+    /// The log start. Earlier records were trimmed, so lookups no longer return them.
     start: Offset,
     operation: OperationIndex,
 }

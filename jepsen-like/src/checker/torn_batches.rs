@@ -1,5 +1,5 @@
-//! Batches of idempotent producers of which nobody heard: they are in the log as a whole and in their
-//! order, or not at all.
+//! Checks that an unacknowledged batch from an idempotent producer is stored either completely and in order, or
+//! not at all.
 
 use std::collections::BTreeMap;
 
@@ -37,12 +37,12 @@ pub(super) fn check(
     }
 }
 
-/// Where a value had to stand by the first that is there, and where it or another value stands, or
-/// the log ended before it.
+/// For the first misplaced or missing value: its expected offset, based on the first value found, and its
+/// actual offset.
 fn torn(values: &[Value], log: &KeyLog, end: Option<Offset>) -> Option<[Offset; 2]> {
     let mut known = (0..).zip(values);
     let base = known.find_map(|(place, value)| Some(log.offset_of(*value)?.0 - place))?;
-    // All of a batch is committed at once, so that no end lies within it.
+    // A batch is committed atomically, so the log cannot end inside it.
     let is_cut = |due: Offset| end.is_some_and(|end| end.0 > base && end <= due);
     (0..).zip(values).find_map(|(place, value)| {
         let due = behind(Offset(base), place);

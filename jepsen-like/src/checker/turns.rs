@@ -1,9 +1,8 @@
-//! Members that commit one log in turns, though neither was told that it moved.
+//! Finds two members that alternately commit to one log although neither saw a rebalance.
 //!
-//! Where generations are known, joins tell who owns what. Members whose client library keeps them to
-//! itself say only which keys a rebalance moved, at the end of the poll after it. One that commits
-//! before and after another member had lost the log and got it back, and hears of that with its next
-//! poll at the latest.
+//! If generations are known, joins show who owns each log. A client library that hides generations only reports
+//! which keys a rebalance moved, at the end of the next poll. A member that commits before and after another
+//! member must have lost and regained the log, so its next poll must report a rebalance.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +18,7 @@ struct Commit {
     completed: u64,
 }
 
-/// The commits of one group to one log that were invoked last: of all, and of another member.
+/// A group's most recently invoked commit to a log, and the most recent one by a different member.
 #[derive(Default)]
 struct LatestCommits {
     any: Option<Commit>,
@@ -48,11 +47,12 @@ impl LatestCommits {
     }
 }
 
-/// What one member did since it last heard of a move.
+/// What one member has done since it last saw a rebalance.
 #[derive(Default)]
 struct Member<'a> {
     commits: BTreeMap<&'a Key, Commit>,
-    /// Logs that somebody else had meanwhile, unless the next poll tells of a move.
+    /// Logs to which another member committed in between. Each is an anomaly unless the next poll reports a
+    /// rebalance.
     suspects: BTreeMap<&'a Key, Anomaly>,
 }
 
@@ -62,7 +62,7 @@ struct Groups<'a> {
     latest: BTreeMap<(&'a str, &'a Key), LatestCommits>,
 }
 
-/// Finds logs that two members own at a time.
+/// Finds logs that two members own at the same time.
 pub(super) fn check(operations: &[Operation], completions: &[usize], found: &mut FindingCollector) {
     let mut groups = Groups::default();
     replay(
@@ -80,7 +80,7 @@ pub(super) fn check(operations: &[Operation], completions: &[usize], found: &mut
     );
 }
 
-/// Visits the logs of an acknowledged commit of a generation that nobody knows.
+/// Visits each log of an acknowledged commit whose generation is unknown.
 fn each_commit<'a>(operation: &'a Operation, mut visit: impl FnMut(&'a str, &'a Key, Commit)) {
     if let (
         Action::Commit {

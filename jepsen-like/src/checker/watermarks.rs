@@ -1,10 +1,12 @@
-//! What leaders say of the bounds of their logs: high watermark and log start never fall, and
-//! nothing that was read or acknowledged lies beyond what a later leader calls committed.
+//! Checks the log bounds that leaders report.
 //!
-//! A leader that was deposed and does not know it may speak of the past. Where leaders name their
-//! epochs, one of an older epoch than the newest in the history is not held to what came before: its
-//! successor may have been at work for long when somebody first named that. An answer without an
-//! epoch has no such excuse.
+//! Invariants:
+//! - The high watermark and the log start never decrease.
+//! - No record that was read or acknowledged lies beyond a later leader's high watermark.
+//!
+//! A deposed leader may report stale bounds. A response with an older epoch than the newest one in the history
+//! is therefore not compared with earlier operations, because its successor may have been leading long before
+//! the history mentions it. A response without an epoch is always compared.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +26,7 @@ struct KnownBounds {
     last: Option<(Offset, OperationIndex)>,
 }
 
-/// Finds bounds that fell, records beyond them, and whole logs that do not begin at their beginning.
+/// Finds bounds that decreased, records beyond the bounds, and whole logs that do not start at offset 0.
 pub(super) fn check(
     operations: &[Operation],
     completions: &[usize],
@@ -68,7 +70,7 @@ pub(super) fn check(
     );
 }
 
-/// The newest epoch of each log that anybody named.
+/// The newest epoch of each log that appears in the history.
 fn newest_epochs(operations: &[Operation]) -> BTreeMap<&Key, LeaderEpoch> {
     let mut newest: BTreeMap<&Key, LeaderEpoch> = BTreeMap::new();
     let mut learn = |key, epoch: LeaderEpoch| {
@@ -123,7 +125,7 @@ fn advance<'a>(known: &mut BTreeMap<&'a Key, KnownBounds>, operation: &'a Operat
     });
 }
 
-/// What must be true of an answer by itself.
+/// Checks the conditions that a response must meet on its own.
 fn check_order(
     key: &Key,
     told: &Watermarks,
@@ -132,7 +134,7 @@ fn check_order(
     found: &mut FindingCollector,
 ) {
     if whole_logs && told.start > Offset::ZERO {
-        // Nothing trims such a log, so that not even a deposed leader's begins later.
+        // A whole log is never trimmed, so even a deposed leader must report a start of 0.
         found.add(Anomaly::OffsetGap {
             key: key.clone(),
             offsets: [Offset(-1), told.start],

@@ -1,7 +1,7 @@
-//! What an operation does: the words of a history, one variant for each value of field `f`.
+//! The kinds of operations in a history, with one variant for each value of the field `f`.
 //!
-//! A completion repeats the action of its invocation with the results filled in. Variants are
-//! only ever added, so that old histories stay readable.
+//! A completion repeats the action of its invocation with the results filled in. Variants are never removed, so
+//! that old histories stay readable.
 
 use std::collections::BTreeMap;
 
@@ -20,12 +20,12 @@ pub struct SentValue {
     /// What.
     #[serde(rename = "v")]
     pub value: Value,
-    /// Where it ended up, if the answer said so.
+    /// The value's offset, if the response reported one.
     #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<Offset>,
 }
 
-/// Offsets and values per key, as they came.
+/// The offsets and values of each key, in the order in which they were returned.
 pub type PolledValues = BTreeMap<Key, Vec<(Offset, Value)>>;
 
 /// The next offset to read, per key.
@@ -41,7 +41,7 @@ pub enum Step {
     Poll(#[serde(deserialize_with = "unique::map")] PolledValues),
 }
 
-/// The place of a batch among all that one idempotent producer sent to a key.
+/// A batch's producer id, epoch and first sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
@@ -56,8 +56,8 @@ pub struct Identity {
     pub sequence: Sequence,
 }
 
-/// One batch of an idempotent producer. A retry is an operation of its own with equal content,
-/// the only way in which a value may be sent twice.
+/// One batch from an idempotent producer. A retry is a separate operation with the same content, and is the
+/// only case in which a value may be sent twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Produce {
@@ -67,7 +67,7 @@ pub struct Produce {
     pub producer: Identity,
     /// The values, in this order.
     pub values: Vec<Value>,
-    /// Where the first ended up, if the answer said so.
+    /// The offset of the first value, if the response reported one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<Offset>,
 }
@@ -94,14 +94,14 @@ pub struct Join {
     pub member: String,
     /// The generation that assigned the keys.
     pub generation: i64,
-    /// All keys that are the member's in this generation.
+    /// All keys that are assigned to the member in this generation.
     pub keys: Vec<Key>,
-    /// How the whole group works, if it is known.
+    /// The group's protocol, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<Protocol>,
 }
 
-/// A record batch as it stands in a log.
+/// A record batch as it is stored in a log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Batch {
@@ -117,12 +117,12 @@ pub struct Batch {
     /// When its leader appended it, ms since 1970.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub appended_at_ms: Option<i64>,
-    /// Who made it, if an idempotent producer did.
+    /// The batch's producer, if that was idempotent.
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
     pub producer: Option<Identity>,
 }
 
-/// What a leader says of the bounds of its log.
+/// The bounds of a log, as its leader reports them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Watermarks {
@@ -148,9 +148,9 @@ pub struct Replica {
     pub node: NodeId,
     /// The first offset it holds.
     pub start: Offset,
-    /// The end of what it knows to be committed.
+    /// The replica's high watermark.
     pub committed: Offset,
-    /// All batches in `start..committed`, in order. What lies behind may still change.
+    /// All batches in `start..committed`, in order. Later batches may still be truncated.
     pub batches: Vec<Batch>,
 }
 
@@ -170,7 +170,7 @@ pub enum TopicChange {
 pub enum NodeChange {
     /// It joins, or may hold replicas again.
     Add,
-    /// Its replicas move away; done when none is left.
+    /// The node's replicas are reassigned. The operation completes when none is left.
     Drain,
     /// It leaves for good.
     Remove,
@@ -188,13 +188,13 @@ pub struct Place {
     pub replicas: Vec<NodeId>,
 }
 
-/// One access to a piece of metadata; no state is `null`.
+/// One access to an item of metadata. An absent item has the state `null`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
 pub enum Access {
     /// Returns the state.
     Read {
-        /// What it was; of no meaning before the completion.
+        /// The state that was read. It is meaningful only in the completion.
         value: Option<Value>,
     },
     /// Replaces the state whatever it was.
@@ -202,13 +202,13 @@ pub enum Access {
         /// By this.
         value: Option<Value>,
     },
-    /// Replaces one state by another. Making what must not exist is one from `null`.
+    /// A compare-and-set. Creating an item that must not exist yet is a compare-and-set from `null`.
     Cas {
         /// The state it must find.
         from: Option<Value>,
         /// The state it leaves.
         to: Option<Value>,
-        /// `ok` with `true`: replaced; with `false`: found another state than `from`.
+        /// In an `ok` completion: `true` if the state was replaced, and `false` if it differed from `from`.
         applied: bool,
     },
 }
@@ -222,8 +222,8 @@ pub enum Access {
     deny_unknown_fields
 )]
 pub enum Action {
-    /// Sends values, in this order, as one producer. Not atomic: when the operation ends as
-    /// `info`, a value that has an offset was acknowledged all the same.
+    /// Sends values in order from one producer. This is not atomic: if the operation ends as `info`, the values
+    /// that have an offset were still acknowledged.
     Send(Vec<SentValue>),
     /// Sends one batch with its sequence.
     Produce(Produce),
@@ -231,19 +231,19 @@ pub enum Action {
     Poll(#[serde(deserialize_with = "unique::map")] PolledValues),
     /// A transaction: all of its sends happen, or none.
     Txn(Vec<Step>),
-    /// Reads these keys by itself from now on. Positions of keys it had before stay; one that
-    /// wants to seek starts over as a new process.
+    /// Manually assigns these keys to the process. Keys that it already had keep their positions. To seek, a
+    /// client starts a new process.
     Assign(Vec<Key>),
     /// Reads these topics as a group member from now on.
     Subscribe(Vec<String>),
     /// Is given keys by the group's coordinator.
     Join(Join),
-    /// Commits positions for a group. Nobody seeks backwards except with a reset, so that no
-    /// commit may stand before an earlier one.
+    /// Commits offsets for a group. Only a reset moves backwards, so no commit may be lower than an earlier
+    /// one.
     Commit {
         /// The group.
         group: String,
-        /// The generation in which the member did it.
+        /// The generation in which the member committed.
         generation: i64,
         /// The positions.
         #[serde(deserialize_with = "unique::map")]
@@ -257,7 +257,7 @@ pub enum Action {
         #[serde(deserialize_with = "unique::map")]
         offsets: Positions,
     },
-    /// Sets a group's positions by hand, also backwards.
+    /// Resets a group's offsets, possibly backwards.
     Reset {
         /// The group.
         group: String,
@@ -265,8 +265,8 @@ pub enum Action {
         #[serde(deserialize_with = "unique::map")]
         offsets: Positions,
     },
-    /// The final reading: everything from the start of each key to this end was polled. Invoked
-    /// by a process of its own before those polls, completed after them.
+    /// The final read, in which each key is polled from its start to this end offset. A separate process
+    /// invokes it before those polls and completes it after them.
     Drain(#[serde(deserialize_with = "unique::map")] Positions),
     /// Asks the leaders for the bounds of their logs.
     Watermarks(#[serde(deserialize_with = "unique::map")] BTreeMap<Key, Watermarks>),
@@ -281,13 +281,13 @@ pub enum Action {
     },
     /// Looks at one replica of one key.
     Replica(Replica),
-    /// Makes or deletes a topic. The keys of a life are named `topic#incarnation/partition`.
+    /// Creates or deletes a topic. The keys of an incarnation are named `topic#incarnation/partition`.
     Topic {
         /// What.
         change: TopicChange,
         /// The name.
         topic: String,
-        /// Which life of the name; counts from 1.
+        /// The incarnation of the topic, counted from 1.
         incarnation: u64,
     },
     /// Changes the cluster.
@@ -306,23 +306,23 @@ pub enum Action {
         /// How.
         access: Access,
     },
-    /// Breaks something, from the invocation to the completion; `ok` means that it landed.
+    /// A fault, which lasts from the invocation to the completion. `ok` means that it took effect.
     Fault {
         /// The kind of fault.
         kind: String,
         /// What it hit.
         target: String,
     },
-    /// The run enters a phase; `heal` means that nothing is broken from now on.
+    /// The run enters a phase. `heal` means that no fault is active from now on.
     Phase(String),
-    /// Something rare was seen to happen that the run must provoke often enough.
+    /// Counts a rare event that the run is required to provoke.
     Seen {
         /// What.
         what: String,
         /// How often since it was last told.
         count: u64,
     },
-    /// Somebody saw what must never be and no other operation can say, in words.
+    /// Describes a violation that no other operation can express.
     Trouble(String),
 }
 
@@ -357,7 +357,7 @@ impl Action {
         }
     }
 
-    /// Whether it is something a client does, in contrast to what the harness does or notes.
+    /// Whether a client performs this action, as opposed to the harness.
     #[must_use]
     pub fn is_of_client(&self) -> bool {
         !matches!(

@@ -1,4 +1,4 @@
-//! An event as a line has it: the same fields, and no others.
+//! The strict form of an event for deserialization, which rejects unknown fields.
 
 use std::fmt;
 
@@ -7,8 +7,8 @@ use serde::de::{Deserializer, Error, MapAccess, Visitor};
 
 use super::{Action, Event, Key, Stage};
 
-/// What [`Event`] is read from. Serde cannot refuse unknown fields by itself where others are
-/// flattened: the last field takes what no other has taken.
+/// The source of a deserialized [`Event`]. Serde cannot deny unknown fields together with flattened ones, so
+/// the last field collects all that remain.
 #[derive(Deserialize)]
 pub(super) struct Line {
     #[serde(rename = "i")]

@@ -1,8 +1,9 @@
-//! Pairs invocations with completions.
+//! Pairs invocations with their completions, and rejects malformed histories.
 //!
-//! Invariant: its operations are well formed: indexes and times in order, one operation at a time per
-//! process that ends as the same that began, no value sent twice to a key, no offset before the first.
-//! A history that is not cannot be judged.
+//! Invariants:
+//! - Indices and times are in order, and offsets are not negative.
+//! - A process has one open operation at a time, and its completion matches its invocation.
+//! - No value is sent to a key twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,7 +89,7 @@ impl OperationPairer {
 
     fn check_values(&mut self, index: u64, action: &Action) -> Result<(), HistoryError> {
         if let Action::Produce(batch) = action {
-            // The same batch again is a retry; anything else under its name is not.
+            // The same batch again is a retry. Different values under the same producer and sequence are not.
             let name = (batch.key.clone(), batch.producer);
             match self.batches.get(&name) {
                 Some(values) if *values == batch.values => return Ok(()),
@@ -113,9 +114,8 @@ impl OperationPairer {
     }
 }
 
-/// Whether `completed` can be the end of `invoked`: the same action on the same things. What an
-/// invocation cannot know, the results, may differ. Of a register only the name is compared: its
-/// writers put down at the end what turned out to have happened.
+/// Whether `completed` is the same action with the same arguments as `invoked`. Only the results may differ.
+/// For a register only the name is compared, because the completion records which access actually took place.
 fn fits(invoked: &Action, completed: &Action) -> bool {
     match (invoked, completed) {
         (Action::Send(_), Action::Send(_)) | (Action::Txn(_), Action::Txn(_)) => {
@@ -151,8 +151,8 @@ fn fits(invoked: &Action, completed: &Action) -> bool {
     }
 }
 
-/// Whether a join ended as it began but for what the coordinator says: who the member is, its
-/// generation and its keys. Whoever knows that already may begin with it.
+/// Whether a join's completion differs from its invocation only in the coordinator's response: the member id,
+/// the generation and the keys. The invocation may already contain these.
 fn is_filled_in(before: &Join, after: &Join) -> bool {
     before.group == after.group
         && before.protocol == after.protocol

@@ -1,7 +1,7 @@
-//! Reads a history, line by line.
+//! Parses a history line by line.
 //!
-//! Invariant: nothing that stands in the input is passed over: what is too long, misspelled or there
-//! twice is an error, since it might be the evidence. Only the end of the input may cut a line.
+//! Invariant: no input is ignored, because it might be the evidence of an anomaly. An overlong line, an unknown
+//! field and a duplicate key are errors. Only the last line may be truncated.
 
 use std::io::{self, BufRead, Read};
 
@@ -15,7 +15,7 @@ use super::{Event, Header, History, Key, SCHEMA, Value};
 /// Longest line, bytes.
 const LINE_BYTES_MAX: u64 = 64 << 20;
 
-/// Why a history cannot be judged. Lines count from 1.
+/// Why a history cannot be checked. Line numbers start at 1.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
     /// The input failed.
@@ -26,7 +26,7 @@ pub enum HistoryError {
         /// Why.
         source: io::Error,
     },
-    /// A line is longer than any that a history has.
+    /// A line exceeds the maximum length.
     #[error("line {line} is longer than {limit} bytes")]
     TooLong {
         /// The line.
@@ -34,8 +34,8 @@ pub enum HistoryError {
         /// The most that a line may have.
         limit: u64,
     },
-    /// A line is not the JSON it should be.
-    #[error("line {line} is not a line of a history: {source}")]
+    /// A line is not valid JSON of the expected shape.
+    #[error("line {line} is not a valid history line: {source}")]
     Parse {
         /// The line.
         line: u64,
@@ -51,14 +51,14 @@ pub enum HistoryError {
         /// The version it states.
         schema: u32,
     },
-    /// An index is not the next one, or a time lies before the last.
+    /// An event's index is not consecutive, or its time is earlier than the previous event's.
     #[error("event {index} is out of order")]
     Order {
         /// The event.
         index: u64,
     },
     /// A negative offset. Some clients use one for an unknown offset, which a history must leave out instead.
-    #[error("event {index} has offset {offset}: one that nobody knows is left out")]
+    #[error("event {index} has offset {offset}, but an unknown offset must be omitted")]
     NegativeOffset {
         /// The event.
         index: u64,
@@ -73,7 +73,7 @@ pub enum HistoryError {
         /// Its process.
         process: u64,
     },
-    /// A workload sent a value twice, so that nothing can be concluded from reading it.
+    /// A workload sent a value twice, so reads of that value are ambiguous.
     #[error("event {index} sends {value} to {key} a second time")]
     ValueReused {
         /// The invocation.
@@ -85,7 +85,7 @@ pub enum HistoryError {
     },
 }
 
-/// All of a header that is the same in every version of the format.
+/// The part of the header that is the same in every version of the format.
 #[derive(Deserialize)]
 struct Version {
     schema: u32,
@@ -123,10 +123,10 @@ pub fn read_history(mut input: impl BufRead) -> Result<History, HistoryError> {
     })
 }
 
-/// The next line with its end; none behind the last one.
+/// Reads the next line, including its newline. Returns `None` at the end of the input.
 fn next_line(input: &mut impl BufRead, line: u64) -> Result<Option<Vec<u8>>, HistoryError> {
     let mut bytes = Vec::new();
-    // One byte more than allowed: so a line that the limit cuts is not taken for the last one.
+    // Read one byte more than the limit, so that an overlong line is not mistaken for a truncated last line.
     let mut limited = input.take(LINE_BYTES_MAX + 1);
     let read = limited.read_until(b'\n', &mut bytes);
     read.map_err(|source| HistoryError::Read { line, source })?;

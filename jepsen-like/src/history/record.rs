@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use super::{Action, Event, Header, Key, Stage};
 
-/// Numbers events and writes each as a line. One task owns it; the others send it what they did.
+/// Numbers events and writes each as one line.
 #[derive(Debug)]
 pub struct Recorder<W> {
     out: W,
@@ -16,7 +16,7 @@ impl<W: Write> Recorder<W> {
     /// Writes the header.
     ///
     /// # Errors
-    /// What `out` says.
+    /// Writing to `out` failed.
     pub fn start(mut out: W, header: &Header) -> io::Result<Self> {
         write_line(&mut out, header)?;
         Ok(Self {
@@ -26,11 +26,11 @@ impl<W: Write> Recorder<W> {
         })
     }
 
-    /// Writes one event. A time before the last event's is raised to it, since events of several
-    /// threads may arrive a little late.
+    /// Writes one event. Its time is raised to the previous event's time if necessary, because events from
+    /// several threads may arrive slightly out of order.
     ///
     /// # Errors
-    /// What the output says.
+    /// Writing failed.
     pub fn record(
         &mut self,
         time_ns: u64,
@@ -55,10 +55,10 @@ impl<W: Write> Recorder<W> {
         write_line(&mut self.out, &event)
     }
 
-    /// Writes down what must never be and no other operation can say, as one that `process` does.
+    /// Records a violation as an operation of `process`.
     ///
     /// # Errors
-    /// What the output says.
+    /// Writing failed.
     pub fn record_trouble(&mut self, time_ns: u64, process: u64, what: &str) -> io::Result<()> {
         for stage in [Stage::Invoke, Stage::Ok] {
             let action = Action::Trouble(what.to_owned());
@@ -67,10 +67,10 @@ impl<W: Write> Recorder<W> {
         Ok(())
     }
 
-    /// Ends the history.
+    /// Flushes the history and returns the writer.
     ///
     /// # Errors
-    /// What the output says to the flush.
+    /// The flush failed.
     pub fn finish(mut self) -> io::Result<W> {
         self.out.flush()?;
         Ok(self.out)

@@ -1,5 +1,5 @@
-//! Maps in which no key stands twice. Of two entries of one key a map would keep the last, and the
-//! other might be the evidence.
+//! Deserializes maps and rejects duplicate keys. An ordinary map would keep only the last entry, and the
+//! dropped one might be the evidence of an anomaly.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 
-/// Reads a map; a key that stands there twice is an error.
+/// Deserializes a map. A duplicate key is an error.
 pub(super) fn map<'de, D, K, V>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
 where
     D: Deserializer<'de>,

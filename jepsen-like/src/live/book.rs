@@ -1,4 +1,4 @@
-//! The history of a run, written by everybody in it.
+//! The writer of a run's history, which all clients and the nemesis share.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -14,7 +14,7 @@ use crate::{Action, Header, Key, Recorder, Stage};
 /// Different troubles that are kept.
 const TROUBLES_MAX: usize = 100;
 
-/// The one history; clones write into the same.
+/// A handle to the history. All clones append to the same history.
 #[derive(Clone)]
 pub struct Book {
     /// The time since the run began.
@@ -27,9 +27,9 @@ struct Pages {
     /// Gone when the history is finished.
     recorder: Option<Recorder<Box<dyn Write + Send>>>,
     next_process: u64,
-    /// The first error of the output: what follows it is not there.
+    /// The first write error. Nothing after it was recorded.
     failure: Option<io::Error>,
-    /// What the workload cannot express, each with how often.
+    /// The violations that no operation can express, each with its count.
     troubles: Vec<(String, u64)>,
 }
 
@@ -47,7 +47,8 @@ impl Book {
         Self::write_to(BufWriter::new(File::create(file)?), header, elapsed)
     }
 
-    /// An empty history that goes to `out`, of a run that began `elapsed` ago.
+    /// Creates an empty history that is written to `out`. `elapsed` returns the time since the start of the
+    /// run.
     pub fn write_to(
         out: impl Write + Send + 'static,
         header: &Header,
@@ -66,7 +67,7 @@ impl Book {
         })
     }
 
-    /// A handle on the same history whose clock stands at `elapsed`.
+    /// A handle to the same history that stamps its events with the fixed time `elapsed`.
     #[must_use]
     pub fn at(&self, elapsed: Duration) -> Self {
         Self {
@@ -117,7 +118,7 @@ impl Book {
         self.end(open, Stage::Ok, action, None);
     }
 
-    /// Notes what must not be, and no operation can say. In the history it stands once.
+    /// Records a violation that no operation can express. Repetitions appear in the history only once.
     pub fn trouble(&self, what: impl Into<String>) {
         let what = what.into();
         tracing::debug!(what, "trouble");
@@ -151,7 +152,7 @@ impl Book {
         pages.troubles.iter().map(line).collect()
     }
 
-    /// Ends the history: everything is in the file, and what comes later is left out.
+    /// Flushes and closes the history. Later events are ignored.
     pub fn finish(&self) -> io::Result<()> {
         let mut pages = self.pages.lock();
         match (pages.failure.take(), pages.recorder.take()) {

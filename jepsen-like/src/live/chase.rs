@@ -1,18 +1,19 @@
-//! How far those who consume a topic have come, against what was acknowledged.
+//! Tracks how far the readers and groups of a topic have consumed the acknowledged records.
 //!
-//! Invariant: a follower's progress never falls. A reader that starts over keeps the furthest position it reached.
+//! Invariant: recorded progress never decreases. A reader that starts over keeps the highest position that it
+//! reached.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
 use floe_client::{Offset, PartitionIndex};
 
-/// Who consumes: a reader by itself, the members of a group together.
+/// A consumer of the topic: a single reader, or all members of the group together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Follower {
     /// Reads every partition; the readers of a topic are numbered.
     Reader(usize),
-    /// Has come as far as it has committed.
+    /// The group, whose progress is its committed offsets.
     Group,
 }
 
@@ -25,7 +26,7 @@ impl fmt::Display for Follower {
     }
 }
 
-/// The next offset of each partition; none stands for the first.
+/// The next offset of each partition. A missing entry means the first offset.
 pub(super) type Front = BTreeMap<PartitionIndex, Offset>;
 
 /// One topic and all who follow it.

@@ -1,5 +1,5 @@
-//! The final reading: everything from the beginning of the run to the end of each partition, and
-//! what the groups have committed.
+//! The final read, which fetches every record of the run from each partition, and the groups' committed
+//! offsets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use super::reader::read_on;
 use super::run::{RETRY, Run, assign};
 use crate::{Action, Key, Stage};
 
-/// Reads everything; `false` when it did not come to the end within `limit`.
+/// Performs the final read. Returns `false` if it did not complete within `limit`.
 pub async fn drain<R: Run>(run: &R, client: &Client, groups: &[&str], limit: Duration) -> bool {
     let reading = async {
         while let Err(error) = everything(run, client, groups).await {
@@ -33,10 +33,11 @@ async fn everything<R: Run>(
     Ok(())
 }
 
-/// One reading of the topic from the beginning; an error leaves its operations failed or unknown.
+/// Reads the topic once from the beginning. After an error, the open operations are recorded as failed or
+/// unknown.
 ///
 /// # Errors
-/// What ended it, if that is known.
+/// The error that interrupted the read, if it is known.
 pub async fn drain_once<R: Run>(run: &R, client: &Client) -> Result<(), Option<Error>> {
     let book = run.book();
     let ends = ends(run, client).await?;

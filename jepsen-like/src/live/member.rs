@@ -1,4 +1,4 @@
-//! A member of the group: reads what it is given, commits what it read, leaves now and then.
+//! A group member that reads its assigned partitions, commits its positions, and occasionally leaves the group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,8 +12,8 @@ use crate::{Action, Join, Key, PolledValues, Protocol, Stage};
 
 const CLOSE_LIMIT: Duration = Duration::from_secs(10);
 
-/// Consumes as a member of `group` until the run is over. `session` is its longest time without a sign of
-/// life: short, so that faults outlast it.
+/// Consumes as a member of `group` until the run is over. The `session` timeout should be short, so that faults
+/// outlast it.
 pub async fn consume<R: Run>(run: &R, client: &Client, group: &str, session: Duration, rng: &Rng) {
     while !run.is_over() {
         let builder = client.consumer(group).topics([run.topic()]);
@@ -71,9 +71,9 @@ struct Member<'a, R> {
     group: &'a str,
     process: u64,
     events: RebalanceEvents,
-    /// The next offset of each partition that was read and not taken away since.
+    /// The next offset of each partition that was read and has not been revoked since.
     read: BTreeMap<TopicPartition, Offset>,
-    /// Whether more was there at its last poll.
+    /// Whether more records were available at the last poll.
     is_behind: bool,
 }
 
@@ -81,7 +81,7 @@ impl<R: Run> Member<'_, R> {
     fn subscribe(&self) {
         let (book, topic) = (self.run.book(), self.run.topic().to_owned());
         book.note(self.process, Action::Subscribe(vec![topic]));
-        // Of which group it is. What it is given, and when, only the client library knows.
+        // Record only the group, because the client library does not expose generations or assignments.
         let join = Join {
             group: self.group.to_owned(),
             member: self.process.to_string(),
@@ -92,7 +92,7 @@ impl<R: Run> Member<'_, R> {
         book.note(self.process, Action::Join(join));
     }
 
-    /// Reads for a moment. `false` when the membership is over.
+    /// Polls briefly. Returns `false` if the membership has ended.
     async fn poll(&mut self, consumer: &mut Consumer) -> bool {
         let book = self.run.book();
         let open = book.begin(self.process, Action::Poll(PolledValues::new()));
@@ -113,7 +113,7 @@ impl<R: Run> Member<'_, R> {
         !is_over
     }
 
-    /// Keys that rebalances moved since the last look.
+    /// The keys that rebalances have moved since the last call.
     async fn moved(&mut self) -> Vec<Key> {
         let mut moved = BTreeSet::new();
         while let Ok(Some(event)) = tokio::time::timeout(Duration::ZERO, self.events.next()).await {

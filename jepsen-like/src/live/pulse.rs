@@ -1,4 +1,4 @@
-//! What can be seen of a run while it lasts: counts, gaps, who lags, and what is being done.
+//! Live statistics of a run: counts, gaps between acknowledgements, consumer lag, and the current activity.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::chase::{Chase, Follower, Front};
 
-/// Of one topic; shared by everybody who uses it.
+/// The live statistics of one topic, shared by all its clients.
 #[derive(Clone)]
 pub struct Pulse {
     shared: Arc<PulseCore>,
@@ -20,12 +20,12 @@ struct PulseCore {
     followers: usize,
     acked: AtomicU64,
     operations: AtomicU64,
-    /// Set by the last acknowledgement and by what happens now; never held across a call.
+    /// The acknowledgement times and the current activity. The lock is never held across an await.
     beats: Mutex<Beats>,
 }
 
 struct Beats {
-    /// When each partition acknowledged last; none before its first.
+    /// The time of each partition's last acknowledgement, or `None` before the first.
     last_acks: Vec<Option<Duration>>,
     longest_gap: Duration,
     chase: Chase,
@@ -40,7 +40,7 @@ pub struct Glance {
     pub acked: u64,
     /// Operations ended.
     pub operations: u64,
-    /// Longest time that a partition acknowledged nothing, up to now.
+    /// The longest time so far in which a partition acknowledged nothing.
     pub longest_gap: Duration,
     /// What is being done.
     pub doing: String,
@@ -49,7 +49,7 @@ pub struct Glance {
 }
 
 impl Pulse {
-    /// Of a topic with this many partitions, which these are to consume.
+    /// Creates the statistics of a topic that `followers` will consume.
     pub fn new(topic: &str, partitions: u32, followers: &[Follower]) -> Self {
         let beats = Beats {
             last_acks: vec![None; partitions as usize],
@@ -92,13 +92,13 @@ impl Pulse {
         }
     }
 
-    /// `follower` has consumed all that stands before `next`.
+    /// Records that `follower` has consumed all records before `next`.
     pub fn reached(&self, follower: Follower, partition: PartitionIndex, next: Offset) {
         let mut beats = self.shared.beats.lock();
         beats.chase.reached(follower, partition, next);
     }
 
-    /// Where the logs end, by what was acknowledged so far.
+    /// The end offset of each partition, according to the acknowledgements so far.
     pub(super) fn front(&self) -> Front {
         self.shared.beats.lock().chase.front()
     }
@@ -113,7 +113,7 @@ impl Pulse {
         self.shared.operations.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Something else is being done from now on.
+    /// Sets the description of the current activity.
     pub fn doing(&self, what: impl Into<String>) {
         self.shared.beats.lock().doing = what.into();
     }
@@ -130,12 +130,12 @@ impl Pulse {
         last_acks.all(|last| last.is_some_and(|last| last >= since))
     }
 
-    /// Longest time that a partition acknowledged nothing between two acknowledgements.
+    /// The longest time between two acknowledgements of one partition.
     pub fn longest_gap(&self) -> Duration {
         self.shared.beats.lock().longest_gap
     }
 
-    /// How it stands at `now`. A gap that lasts counts as far as it goes.
+    /// The statistics at `now`. A gap that is still open counts with its length so far.
     pub fn glance(&self, now: Duration) -> Glance {
         let beats = self.shared.beats.lock();
         let silent = beats.last_acks.iter().flatten();

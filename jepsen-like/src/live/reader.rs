@@ -1,4 +1,4 @@
-//! Readers of all partitions by assignment, from the beginning of the run.
+//! Readers that are manually assigned all partitions and read from the start of the run.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +40,7 @@ pub async fn read<R: Run>(run: &R, client: &Client, follower: Follower, rng: &Rn
     }
 }
 
-/// A reader from its beginning to its end.
+/// One reader instance, from its creation until it is dropped.
 struct Life<'a, R> {
     run: &'a R,
     follower: Follower,
@@ -50,7 +50,7 @@ struct Life<'a, R> {
 }
 
 impl<R: Run> Life<'_, R> {
-    /// Reads up to an error; one that `ends` gives up after a while at the end of the logs.
+    /// Reads until an error occurs. If `ends` is set, it also stops after some time at the end of the logs.
     async fn read(&mut self, mut reader: Consumer, ends: bool, rng: &Rng) {
         let run = self.run;
         let mut polls = run.polls(rng);

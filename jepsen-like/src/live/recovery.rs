@@ -1,7 +1,8 @@
-//! After the faults: everything is healed, and must work again for all who use it.
+//! Checks that the cluster serves all clients again after the faults are healed.
 //!
-//! Invariant: whoever is not served again within a limit is a trouble of the history. That readers
-//! and groups caught up is seen in it, so that a history without their part shows nothing.
+//! Invariants:
+//! - A partition, reader or group that misses its time limit is recorded as a violation.
+//! - Each reader and group that catches up is recorded too, so a history without them is inconclusive.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,23 +11,23 @@ use super::chase::Front;
 use super::{Book, Pulse};
 use crate::Action;
 
-/// For readers and groups to come to what was acknowledged: longer than sessions, rebalances and the
-/// patience of connections together.
+/// The time limit for readers and groups to catch up. It exceeds the session, rebalance and connection timeouts
+/// together.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// What a history says of each reader and each group that caught up after the faults.
+/// The event that is recorded for each reader and group that caught up after the faults.
 const CAUGHT_UP: &str = "caught-up";
 
-/// What must be seen in a history whose topics have so many readers and groups.
+/// The events that a history with this many readers and groups must contain.
 #[must_use]
 pub fn coverage_min(followers: usize) -> BTreeMap<String, u64> {
     [(CAUGHT_UP.to_owned(), followers as u64)].into()
 }
 
-/// Waits until every partition acknowledges something at `since` or later.
+/// Waits until every partition has acknowledged a record at or after `since`.
 ///
 /// # Errors
-/// A topic that does not within `limit`.
+/// Returns a topic that misses `limit`.
 pub async fn all_acknowledge<'a>(
     pulses: &[&'a Pulse],
     since: Duration,
@@ -38,14 +39,14 @@ pub async fn all_acknowledge<'a>(
     silent.map_or(Ok(()), |pulse| Err(pulse.topic()))
 }
 
-/// Notes that everything is healed. Every partition must acknowledge again within `limit`, and then
-/// all who consume must come to what was acknowledged by then.
+/// Records that all faults are healed. Every partition must acknowledge again within `limit`, and all consumers
+/// must then catch up with the records acknowledged so far.
 pub async fn come_back(book: &Book, pulses: &[&Pulse], limit: Duration) {
     book.note(book.new_process(), Action::Phase("heal".to_owned()));
     if let Err(topic) = all_acknowledge(pulses, book.elapsed(), limit).await {
         let limit_s = limit.as_secs();
         book.trouble(format!(
-            "a partition of {topic} acknowledges nothing for {limit_s} s though all is healed"
+            "a partition of {topic} acknowledged no write within {limit_s} s after the faults ended"
         ));
     }
     let fronts: Vec<(&Pulse, Front)> = pulses.iter().map(|pulse| (*pulse, pulse.front())).collect();
@@ -61,8 +62,8 @@ pub async fn come_back(book: &Book, pulses: &[&Pulse], limit: Duration) {
         for follower in behind {
             let (topic, limit_s) = (pulse.topic(), CATCH_UP_LIMIT.as_secs());
             book.trouble(format!(
-                "{follower} of {topic} has not come in {limit_s} s to what was acknowledged, \
-                 though all is healed"
+                "{follower} of {topic} did not catch up with the acknowledged records within \
+                 {limit_s} s after the faults ended"
             ));
         }
     }

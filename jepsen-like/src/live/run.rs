@@ -1,4 +1,4 @@
-//! What a run, real or simulated, is to its clients, and what all of them do alike.
+//! The interface between a real or simulated run and its clients, and the operations that all clients share.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,13 +15,13 @@ use crate::{Action, Key, PolledValues, SentValue, Stage, Value};
 
 /// Before something that failed is tried again.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
-/// Values of one process lie this far from another's.
+/// The size of the range of values that each process may send.
 const VALUES_PER_PROCESS: u64 = 1 << 24;
-/// Waits this long for the first message of a poll.
+/// How long a poll waits for its first message.
 const FIRST: Duration = Duration::from_millis(500);
 /// And this long for each further one.
 const FURTHER: Duration = Duration::from_millis(3);
-/// Most messages in one poll, including those that are not of this run.
+/// The maximum number of messages in one poll, including messages from outside this run.
 const POLL_MESSAGES_MAX: usize = 500;
 pub(super) const FETCH_WAIT: Duration = Duration::from_millis(200);
 
@@ -31,15 +31,15 @@ pub trait Run: Sync {
     fn book(&self) -> &Book;
     /// The name of the topic.
     fn topic(&self) -> &str;
-    /// Where the run begins in each partition of the topic.
+    /// The offset at which the run starts in each partition.
     fn begin(&self) -> BTreeMap<PartitionIndex, Offset>;
     /// The log of a partition.
     fn key(&self, partition: PartitionIndex) -> Key;
-    /// The value of a record of this run. What must not be there is a trouble.
+    /// The unique value of a record from this run. An unexpected record is reported as a violation.
     fn value_of(&self, message: &Message) -> Option<Value>;
     /// A record was acknowledged.
     fn acked(&self, partition: PartitionIndex, offset: Offset);
-    /// `follower` has consumed all that stands before `next`.
+    /// Reports that `follower` has consumed all records before `next`.
     fn reached(&self, follower: Follower, partition: PartitionIndex, next: Offset);
     /// An operation ended.
     fn operation_ended(&self) {}
@@ -49,7 +49,7 @@ pub trait Run: Sync {
     fn over(&self) -> impl Future<Output = ()> + Send;
     /// What a client does between two operations.
     fn pause(&self, rng: &Rng) -> impl Future<Output = ()> + Send;
-    /// After how many polls a reader or a member gives way to another.
+    /// The number of polls after which a reader or member is replaced by a new one.
     fn polls(&self, rng: &Rng) -> u64;
 }
 
@@ -58,7 +58,7 @@ pub(super) struct PollOutcome {
     pub(super) polled: PolledValues,
     /// What ended it.
     pub(super) error: Option<Error>,
-    /// Whether it took as much as it may: then more is there, and nobody pauses.
+    /// Whether the poll returned the maximum number of messages, in which case the caller polls again at once.
     pub(super) is_full: bool,
 }
 
@@ -69,8 +69,8 @@ pub fn values_of(process: u64) -> Range<Value> {
     first..first + VALUES_PER_PROCESS
 }
 
-/// Sends records, each with its partition and value, and writes down what came of it. `true` when all
-/// was acknowledged.
+/// Sends records, each with its partition and value, and records the outcome. Returns `true` if all were
+/// acknowledged.
 pub async fn send<R: Run>(
     run: &R,
     producer: &Producer,
@@ -114,7 +114,7 @@ pub async fn send<R: Run>(
     stage == Stage::Ok
 }
 
-/// A reader of every partition from `front` on, as a process of its own.
+/// Creates a reader of all partitions that starts at `front`, as a new process of the history.
 pub(super) async fn assign<R: Run>(
     run: &R,
     client: &Client,

@@ -1,8 +1,9 @@
-//! What clients do during a run: producers, readers by assignment, members of a group.
+//! The clients of a run against a real cluster: producers, manually assigned readers, and group members.
 //!
-//! Everything works on one topic that may be somebody's. Invariant: a record of this run is
-//! known by its value, `RUN VALUE PADDING`, and everything else in the topic is left out; what
-//! stood there before the run is not read.
+//! They use one topic, which other applications may use too.
+//!
+//! Invariant: the run recognizes its records by their value, `RUN VALUE PADDING`, and ignores all others.
+//! Records from before the run are not read.
 
 mod produce;
 
@@ -24,7 +25,7 @@ const MEMBERS: usize = 2;
 /// Who consumes the topic of a run.
 pub const FOLLOWERS: [Follower; READERS + 1] =
     [Follower::Reader(0), Follower::Reader(1), Follower::Group];
-/// Longest time of a member without a sign of life.
+/// The session timeout of a group member.
 const SESSION: Duration = Duration::from_secs(6);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Padding of a value, bytes at most.
@@ -55,7 +56,7 @@ pub struct Workload {
     pub client: Client,
     /// Where records go.
     pub target: Target,
-    /// Stands before each value, and in the names of group and scratch topic.
+    /// The run's id. It prefixes each value, and is part of the names of the group and the temporary topic.
     pub run: String,
     /// The history.
     pub book: Book,
@@ -89,7 +90,7 @@ impl Workload {
         tasks
     }
 
-    /// Reads everything; `false` when it did not come to the end within `limit`.
+    /// Performs the final read. Returns `false` if it did not complete within `limit`.
     pub async fn drain(&self, limit: Duration) -> bool {
         drain(self, &self.client, &[&self.run], limit).await
     }
@@ -122,7 +123,7 @@ impl Run for Workload {
         Key(format!("{}/{}", self.target.topic, partition.0))
     }
 
-    /// In a scratch topic a record of somebody else is a trouble.
+    /// In the run's own temporary topic, a foreign record is a violation.
     fn value_of(&self, message: &Message) -> Option<Value> {
         let text = message.value.as_deref();
         let text = text.and_then(|bytes| std::str::from_utf8(bytes).ok());
@@ -132,7 +133,7 @@ impl Run for Workload {
         });
         if value.is_none() && self.target.is_scratch {
             let place = self.key(message.partition);
-            let what = format!("a record that nobody sent at {place}@{}", message.offset);
+            let what = format!("unexpected record at {place}@{}", message.offset);
             self.book.trouble(what);
         }
         value

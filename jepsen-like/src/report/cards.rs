@@ -1,4 +1,4 @@
-//! One card for each kind of anomaly and for what makes a run say little.
+//! Renders one card for each kind of anomaly, and for each reason why a run is inconclusive.
 
 use super::Page;
 use super::rows;
@@ -6,10 +6,10 @@ use super::slice::slices;
 use super::text::{escape, grouped, put};
 use crate::Anomaly;
 
-/// Findings of one kind that are spelled out.
+/// The number of findings per kind that are shown in detail.
 const EXAMPLES_MAX: usize = 3;
 
-/// Why the run may show nothing, and what no history can express.
+/// Renders the remarks and the reasons why the run may be inconclusive.
 pub(super) fn doubts(out: &mut String, page: &Page<'_>) {
     if page.report.doubts.is_empty() && page.remarks.is_empty() {
         return;
@@ -57,7 +57,7 @@ pub(super) fn anomalies(out: &mut String, page: &Page<'_>) {
         let examples = findings.examples.len().min(EXAMPLES_MAX);
         for (place, (finding, slice)) in shown.by_ref().take(examples).enumerate() {
             if place == 1 {
-                out.push_str("<details><summary>more of them</summary>\n");
+                out.push_str("<details><summary>More examples</summary>\n");
             }
             example(out, page, finding, &slice);
         }

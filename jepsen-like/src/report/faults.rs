@@ -1,4 +1,4 @@
-//! When what was broken, and the kinds of operations in numbers.
+//! Computes the intervals of the faults, and the counts and latencies of each kind of operation.
 
 use std::collections::BTreeMap;
 
@@ -30,9 +30,9 @@ pub struct OperationCounts {
     pub fail: u64,
     /// Those of unknown outcome.
     pub info: u64,
-    /// The time within which half of the successful ones were done, ns.
+    /// The median latency of the successful operations.
     pub latency_p50_ns: u64,
-    /// The same for 99 in a hundred, ns.
+    /// The 99th percentile latency of the successful operations.
     pub latency_p99_ns: u64,
     /// The slowest successful one, ns.
     pub latency_max_ns: u64,
@@ -85,7 +85,7 @@ pub(super) fn counts(history: &History) -> BTreeMap<&'static str, OperationCount
     counts.into_iter().map(finish).collect()
 }
 
-/// The value that `percent` of a hundred do not exceed; 0 of nothing.
+/// The given percentile of a sorted slice, or 0 if it is empty.
 pub(super) fn percentile(sorted: &[u64], percent: usize) -> u64 {
     let place = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
     sorted.get(place).copied().unwrap_or(0)

@@ -5,10 +5,12 @@ use super::text::{escape, put, seconds};
 
 /// Width of a plot; everything scales with the page.
 pub(super) const WIDTH: f64 = 1000.0;
-/// Room for names on the left and for nothing on the right.
+/// The left margin, which holds the labels.
 const LEFT: f64 = 112.0;
 const RIGHT: f64 = 12.0;
-/// Below the plot stands the time.
+/// The number of characters that fit into the left margin.
+const NAME_CHARS_MAX: usize = 16;
+/// The height of the time axis below the plot.
 const AXIS: f64 = 22.0;
 /// Marks of the time axis at most.
 const TICKS_MAX: f64 = 12.0;
@@ -70,7 +72,7 @@ impl Frame {
         out.push_str("</svg>\n");
     }
 
-    /// A rectangle over a time and from one height down to another, at least visible.
+    /// Draws a rectangle over a time span and a vertical range, at least one unit wide.
     pub(super) fn bar(
         &self,
         out: &mut String,
@@ -92,11 +94,13 @@ impl Frame {
     /// A name left of the plot.
     pub(super) fn name(out: &mut String, y: f64, name: &str) {
         let x = LEFT - 8.0;
-        let short: String = name.chars().take(18).collect();
-        let dots = if short == name { "" } else { "…" };
+        // Keep the end of a long name, because partitions of one topic differ only there.
+        let dropped = name.chars().count().saturating_sub(NAME_CHARS_MAX);
+        let short: String = name.chars().skip(dropped).collect();
+        let dots = if dropped == 0 { "" } else { "…" };
         put!(
             out,
-            "<text class=\"name\" x=\"{x}\" y=\"{y:.1}\">{}{dots}</text>\n",
+            "<text class=\"name\" x=\"{x}\" y=\"{y:.1}\">{dots}{}</text>\n",
             escape(&short)
         );
     }
@@ -112,7 +116,7 @@ impl Frame {
     }
 }
 
-/// A step of 1, 2 or 5 times a power of ten that gives few enough marks.
+/// The distance between axis ticks: 1, 2 or 5 times a power of ten, so that there are at most `TICKS_MAX`.
 fn tick_step(end_s: f64) -> f64 {
     let mut power = 1e-6;
     loop {
@@ -133,6 +137,13 @@ fn round(seconds: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_name_keeps_its_partition_number() {
+        let mut out = String::new();
+        Frame::name(&mut out, 0.0, "floe-chaos-0123456789abcdef/3");
+        assert!(out.contains(">…23456789abcdef/3<"), "{out}");
+    }
 
     #[test]
     fn marks_are_few_and_round() {

@@ -1,4 +1,4 @@
-//! The plots: what was broken, how much was done, how fast, and what could not be written.
+//! Draws the plots of faults, throughput, write latency and availability.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ const LANE: f64 = 20.0;
 const CHART: f64 = 170.0;
 /// Logs shown; the worst come first.
 const KEYS_MAX: usize = 24;
-/// Shorter times without an answer are no outage, ns.
+/// A shorter time without an acknowledgement does not count as an outage.
 pub(crate) const OUTAGE_NS: u64 = 250_000_000;
 
 /// One lane for each kind of fault.
@@ -88,7 +88,7 @@ pub(super) fn latency(out: &mut String, end_ns: u64, series: &Series, faults: &[
     );
     let frame = Frame::new(end_ns, CHART);
     let y = |ns: u64| CHART - (CHART - 8.0) * ((ns.max(1) as f64).log10() - low) / (high - low);
-    frame.open(out, "Latency of writes", faults);
+    frame.open(out, "Write latency", faults);
     for power in low as i32..=high as i32 {
         let ns = 10_f64.powi(power) as u64;
         Frame::rule(out, y(ns), &duration(ns));
@@ -101,7 +101,7 @@ pub(super) fn latency(out: &mut String, end_ns: u64, series: &Series, faults: &[
     Frame::close(out);
 }
 
-/// One line; it breaks where nothing was done.
+/// Draws one latency line, with a break wherever no write completed.
 fn line(
     out: &mut String,
     class: &str,
@@ -115,7 +115,7 @@ fn line(
         if let Some(latency) = bucket.latency_ns {
             let (x, y) = point(place, latency[which]);
             let step = if is_open { 'L' } else { 'M' };
-            // A lone point is drawn too: the line ends are round.
+            // The tiny horizontal step and the round line caps make a single point visible.
             put!(out, "{step}{x:.1} {y:.1}h.01");
         }
         is_open = bucket.latency_ns.is_some();

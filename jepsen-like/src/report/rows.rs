@@ -1,4 +1,4 @@
-//! Operations of a slice as rows of a table, reduced to what a finding speaks of.
+//! Renders the operations of a slice as table rows, reduced to the records that a finding refers to.
 
 use floe_model::Offset;
 
@@ -8,12 +8,12 @@ use crate::anomaly::Dependency;
 use crate::evidence::Subject;
 use crate::{Action, Anomaly, History, Key, Operation, Stage, Value};
 
-/// Places of a log shown around one that a finding speaks of.
+/// The number of records shown on each side of one that the finding refers to.
 const AROUND: usize = 2;
-/// Places of a log shown of one operation.
+/// The maximum number of records shown for one operation.
 const PLACES_MAX: usize = 24;
 
-/// The steps of a circle.
+/// The steps of a cycle.
 pub(super) fn cycle(out: &mut String, finding: &Anomaly) {
     let (Anomaly::G0 { cycle }
     | Anomaly::G0Process { cycle }
@@ -26,10 +26,10 @@ pub(super) fn cycle(out: &mut String, finding: &Anomaly) {
     };
     for link in cycle {
         let because = match link.because {
-            Dependency::Ww => "wrote right before",
-            Dependency::Wr => "wrote what was read by",
-            Dependency::Process => "came before, in one process,",
-            Dependency::Realtime => "had completed before",
+            Dependency::Ww => "wrote directly before",
+            Dependency::Wr => "wrote a value that was read by",
+            Dependency::Process => "preceded, in the same process,",
+            Dependency::Realtime => "completed before the start of",
         };
         put!(out, "<p><b>{}</b> {because} <b>{}</b>", link.from, link.to);
         if let (Some(key), Some(value)) = (&link.key, link.value) {
@@ -45,9 +45,9 @@ pub(super) fn operations(out: &mut String, history: &History, subject: &Subject,
         return;
     }
     out.push_str(
-        "<div class=\"table\"><table>\n<tr><th class=\"number\">op</th><th class=\"number\">at\
-         </th><th class=\"number\">took</th><th class=\"number\">process</th><th>outcome</th>\
-         <th>what</th></tr>\n",
+        "<div class=\"table\"><table>\n<tr><th class=\"number\">op</th><th class=\"number\">start\
+         </th><th class=\"number\">duration</th><th class=\"number\">process</th><th>outcome</th>\
+         <th>operation</th></tr>\n",
     );
     for operation in slice
         .iter()
@@ -88,7 +88,7 @@ fn what(out: &mut String, operation: &Operation, subject: &Subject) {
         touches.push((key, value, offset))
     });
     if touches.is_empty() {
-        // Small by nature: the whole value, as it is in the history.
+        // Operations without records are small, so show their JSON from the history.
         let json = serde_json::to_value(action).unwrap_or_default();
         let text = json.get("v").map(ToString::to_string).unwrap_or_default();
         let short: String = text.chars().take(400).collect();
@@ -120,7 +120,7 @@ fn what(out: &mut String, operation: &Operation, subject: &Subject) {
     places(out, &touches, subject);
 }
 
-/// The places of logs that the finding speaks of and those around them.
+/// Renders the records that the finding refers to, with their neighbours.
 fn places(out: &mut String, touches: &[(&Key, Option<Value>, Option<Offset>)], subject: &Subject) {
     let is_meant = |&(key, value, offset): &(&Key, Option<Value>, Option<Offset>)| {
         subject.keys.contains(key)
@@ -137,7 +137,7 @@ fn places(out: &mut String, touches: &[(&Key, Option<Value>, Option<Offset>)], s
         shown[place.saturating_sub(AROUND)..end].fill(true);
     }
     if !shown.contains(&true) {
-        // The finding means the operation as a whole.
+        // The finding refers to the operation as a whole, so show its first records.
         let few = touches.len().min(2 * AROUND + 1);
         shown[..few].fill(true);
     }

@@ -1,4 +1,4 @@
-//! A run in equal steps of time: how much was done in each, and how fast.
+//! Divides a run into equal time buckets, with the operation counts and write latencies of each.
 
 use super::faults::percentile;
 use crate::{Action, History, Stage};
@@ -12,7 +12,7 @@ pub(super) struct Bucket {
     pub(super) ok: u64,
     pub(super) info: u64,
     pub(super) fail: u64,
-    /// Of successful writes: half, 99 in a hundred and all were at least this fast, ns.
+    /// The median, 99th percentile and maximum latency of the successful writes.
     pub(super) latency_ns: Option<[u64; 3]>,
 }
 

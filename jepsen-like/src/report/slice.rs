@@ -1,7 +1,7 @@
-//! The smallest slice of a history that shows a finding.
+//! Selects the smallest slice of a history that shows a finding.
 //!
-//! It holds the operations that a finding names, and of all others the first that wrote, read or
-//! committed each of its values and offsets in another way than those before.
+//! A slice contains the operations that the finding names. It also contains the first operation for each
+//! distinct way in which one of the finding's values or offsets was written, read or committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::{Action, Anomaly, History, Key, Operation, Value};
 /// Operations of one slice.
 const OPERATIONS_MAX: usize = 12;
 
-/// Places in `history.operations`, in order, one list per finding.
+/// For each finding, the sorted indices of its slice in `history.operations`.
 pub(super) fn slices(history: &History, findings: &[&Anomaly]) -> Vec<Vec<usize>> {
     let mut search = Search::new(findings);
     for (place, operation) in history.operations.iter().enumerate() {
@@ -38,7 +38,7 @@ pub(super) fn slices(history: &History, findings: &[&Anomaly]) -> Vec<Vec<usize>
     slices
 }
 
-/// What an operation does with a place of a log: two that do the same show nothing new.
+/// How an operation accesses a record. A second operation with the same access adds no information.
 type Touch = (&'static str, Key, Option<Value>, Option<Offset>);
 
 struct Search {
@@ -91,7 +91,7 @@ impl Search {
     }
 }
 
-/// Visits every place of a log that an action speaks of.
+/// Visits every value and offset that an action refers to.
 pub(super) fn each_touch<'a>(
     action: &'a Action,
     mut visit: impl FnMut(&'a Key, Option<Value>, Option<Offset>),

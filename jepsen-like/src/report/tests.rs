@@ -62,7 +62,7 @@ fn outline(html: &str) -> Vec<String> {
 fn a_page_has_its_parts_in_order() {
     page(&broken(), |page| {
         let expected = "header, h1, section.facts, figure, svg Faults, figure, \
-            svg Operations per second, figure, svg Latency of writes, figure, svg Availability, \
+            svg Operations per second, figure, svg Write latency, figure, svg Availability, \
             h2, section.card, section.card.doubtful, h2, \
             section.card#phantom, h3, table, section.card#internal-poll-skip, h3, table, \
             h2, table, h2, table, h2, table, footer";

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-/// Appends `text` so that HTML shows it as it is, also inside a quoted attribute.
+/// Appends `text`, escaped for HTML content and quoted attributes.
 pub(super) fn escape_into(out: &mut String, text: &str) {
     for character in text.chars() {
         match character {
@@ -11,7 +11,7 @@ pub(super) fn escape_into(out: &mut String, text: &str) {
             '>' => out.push_str("&gt;"),
             '"' => out.push_str("&quot;"),
             '\'' => out.push_str("&#39;"),
-            // Control characters are no text, and turn the direction of what follows.
+            // Replace control characters, and characters that change the text direction.
             '\u{0}'..='\u{8}'
             | '\u{b}'
             | '\u{c}'
@@ -24,7 +24,7 @@ pub(super) fn escape_into(out: &mut String, text: &str) {
     }
 }
 
-/// `text` as HTML shows it as it is.
+/// Returns `text` escaped for HTML.
 pub(super) fn escape(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     escape_into(&mut out, text);

@@ -1,4 +1,4 @@
-"""Kafka clients that write down what they do: idempotent producers, a reader, a group.
+"""Kafka clients that report their operations: idempotent producers, a reader and a consumer group.
 
 Usage: clients.py SERVERS TOPIC RUN PARTITIONS. Each operation is one line on stdout when it is
 about to begin, held until its number comes back on stdin, and one line when it has ended. The end
@@ -24,7 +24,7 @@ DELIVERY_TIMEOUT_MS = 30_000
 SESSION_MS = 6_000
 POLL_MAX = 500
 STARTS_OVER_BELOW = 100_000
-# Nothing in a run takes records away or spoils them.
+# These errors are violations, because a run never deletes or corrupts records.
 WRONG = {KafkaError._AUTO_OFFSET_RESET, KafkaError.OFFSET_OUT_OF_RANGE, KafkaError._BAD_MSG, KafkaError.INVALID_MSG}
 PATIENT = {"reconnect.backoff.ms": 50, "reconnect.backoff.max.ms": 1_000, "socket.timeout.ms": 5_000}
 
@@ -46,7 +46,7 @@ def key(partition):
 
 
 class Operation:
-    """One operation. Begins when the history has it."""
+    """One operation, which starts only after its invocation is recorded."""
 
     def __init__(self, who, f, v):
         self.number, self.who, self.f = next(numbers), who, f
@@ -62,12 +62,12 @@ class Operation:
 
 
 def trouble(what):
-    """What must never be, and no other operation can say."""
+    """Reports a violation that no other operation can express."""
     Operation(f"trouble {next(lives)}", "trouble", what).end("ok", what)
 
 
 class Over(Exception):
-    """Nothing more is to be begun."""
+    """No further operation may start."""
 
 
 def listen():
@@ -89,7 +89,7 @@ def producer():
 
 
 def produce(partition, shared):
-    """Sends to one partition, and so waits for no other. Its producer is that of other partitions too."""
+    """Sends to one partition, independently of the others. All partitions share the producer."""
     while not stop.is_set():
         life = next(lives)
         value = life * VALUES_PER_LIFE
@@ -157,7 +157,7 @@ def messages_of(reader):
             continue
         run, value = message.value().split(b" ")[:2]
         if run.decode() != RUN:
-            bad = f"a record that nobody sent, at {key(message.partition())}@{message.offset()}"
+            bad = f"unexpected record at {key(message.partition())}@{message.offset()}"
             trouble(bad)
             continue
         found.setdefault(key(message.partition()), []).append([message.offset(), int(value)])
@@ -165,7 +165,7 @@ def messages_of(reader):
 
 
 def read():
-    """From the beginning again and again while the topic is small, then from where it had come to."""
+    """Rereads from the start while the topic is small, and later resumes from its last position."""
     front = dict.fromkeys(range(PARTITIONS), 0)
     while not stop.is_set():
         if sum(front.values()) < STARTS_OVER_BELOW:

@@ -1,4 +1,4 @@
-//! Disks without power, without room, and with syncs that fail.
+//! Disk faults: power cuts, full disks and failing syncs.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use crate::failure::Failure;
 use crate::node::Node;
 use crate::plan::Strike;
 
-/// Between two power cuts of one machine, at most: so that some come while it recovers.
+/// The longest uptime between two power cuts. It is short, so that some cuts interrupt crash recovery.
 const LIFE_MAX: Duration = Duration::from_millis(1_500);
 /// How long a process may outlive its disk in a power cut.
 const AFTERGLOW_MAX: Duration = Duration::from_millis(30);
 
 impl Nemesis {
-    /// Takes the power from machines, again and again. How many lost it.
+    /// Cuts the power of the victims repeatedly, and returns the number of power cuts.
     pub(super) async fn cut_power(&mut self, strike: &Strike) -> Result<u64, Failure> {
         let rng = self.rng.clone();
         let cuts = self
@@ -44,7 +44,7 @@ impl Nemesis {
         }
         let (mut was_full, end) = (false, Instant::now() + strike.length);
         while Instant::now() < end {
-            // Files that the node removes make room: it is taken at once.
+            // The node frees space by removing files, so keep filling the disk.
             for volume in &volumes {
                 was_full |= volume.is_full() || volume.fill();
             }

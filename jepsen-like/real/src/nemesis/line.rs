@@ -1,4 +1,4 @@
-//! What happens to lines: cuts, loss, resets, thin and slow ones.
+//! Network faults: cut links, packet loss, connection resets, low bandwidth and delay.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use crate::network::relay::Relay;
 use crate::plan::Strike;
 use crate::proxy::{Gate, Rule};
 
-/// Resets are short: a connection needs only one.
+/// A reset fault is short, because one reset is enough to break a connection.
 const RESETS_MAX: Duration = Duration::from_millis(600);
 /// Of a thin line, kbit/s.
 const RATES_KBIT: [u32; 4] = [128, 256, 1_024, 4_096];
 
 impl Nemesis {
-    /// Cuts links on the network, or, where there is none, inside the nodes.
+    /// Cuts links in the virtual network or, without one, inside the nodes.
     pub(super) async fn cut(&mut self, strike: &Strike) -> Result<u64, Failure> {
         let Some(network) = self.network.filter(|network| network.filters) else {
             return Ok(self.cut_inside(strike).await);
@@ -54,7 +54,7 @@ impl Nemesis {
         u64::from(landed)
     }
 
-    /// Lets nothing pass between the victims and the clients.
+    /// Blocks all traffic between the victims and the clients.
     pub(super) async fn cut_clients(&mut self, strike: &Strike) -> Result<u64, Failure> {
         let Some(network) = self.network else {
             return Ok(self.hold_at_proxies(strike, Rule::Shut, false).await);
@@ -140,7 +140,7 @@ impl Nemesis {
 }
 
 impl Nemesis {
-    /// Where nodes have no network of their own: the same before each victim.
+    /// Without network namespaces, applies `rule` in the proxy in front of each victim.
     async fn hold_at_proxies(&self, strike: &Strike, rule: Rule, with_peers: bool) -> u64 {
         let before = self.felt(strike);
         for gate in self.gates(strike, with_peers) {
@@ -169,7 +169,7 @@ impl Nemesis {
     }
 }
 
-/// Waits, mends, and says whether packets were dropped meanwhile.
+/// Waits for the fault's duration, heals the network, and reports whether packets were dropped.
 async fn mended(network: Network, strike: &Strike, before: u64) -> Result<u64, Failure> {
     tokio::time::sleep(strike.length).await;
     let after = network.dropped().await;

@@ -11,14 +11,14 @@ use crate::failure::Failure;
 use crate::node::Node;
 use crate::plan::Strike;
 
-/// A life between two deaths of one strike, at most: so that some die while they recover.
+/// The longest uptime between two kills. It is short, so that some kills interrupt crash recovery.
 const LIFE_MAX: Duration = Duration::from_millis(900);
-/// A starved process runs this long in each turn, and stands still for the rest.
+/// A starved process runs for this long in each period and is stopped for the rest.
 const TURN_RUNS: Duration = Duration::from_millis(10);
 const TURN_STANDS: Duration = Duration::from_millis(90);
 
 impl Nemesis {
-    /// SIGKILL and a new start, again and again. How many died.
+    /// Kills and restarts the victims repeatedly, and returns the number of kills.
     pub(super) async fn kill(&mut self, strike: &Strike) -> Result<u64, Failure> {
         let rng = self.rng.clone();
         let dying = self
@@ -49,7 +49,7 @@ impl Nemesis {
         u64::from(stopped)
     }
 
-    /// A tenth of the time runs, the rest stands still.
+    /// Lets the victims run for only a tenth of the time.
     pub(super) async fn starve(&mut self, strike: &Strike) -> u64 {
         let deadline = Instant::now() + strike.length;
         let mut stopped = false;

@@ -1,7 +1,9 @@
-//! A slow line: a program that carries every frame between a node's cable and the bridge, late.
+//! Delays a node's traffic with a relay program between its veth pair and the bridge.
 //!
-//! Kernels without `netem` cannot delay by themselves. Invariant: the cable hangs at the bridge
-//! itself again once the relay is taken out, also where the program has failed.
+//! The relay is needed because kernels without `netem` cannot delay packets.
+//!
+//! Invariant: removing the relay attaches the node directly to the bridge again, even if the program has
+//! failed.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use crate::tool;
 pub(crate) const QUIET: &str = include_str!("quiet.pl");
 /// Carries the frames.
 pub(crate) const RELAY: &str = include_str!("relay.pl");
-/// For the program to end once its input has.
+/// The time limit for the relay to exit after its stdin is closed.
 const END_LIMIT: Duration = Duration::from_secs(5);
 
 /// A relay that is at work.
@@ -53,13 +55,13 @@ impl Relay {
         Ok(Self { node, process })
     }
 
-    /// Takes it out. How many frames it has carried.
+    /// Removes the relay, and returns how many frames it forwarded.
     pub(crate) async fn take_out(mut self) -> Result<u64, Failure> {
         drop(self.process.stdin.take());
         let mut said = String::new();
         if let Some(mut stdout) = self.process.stdout.take() {
             let reading = stdout.read_to_string(&mut said);
-            // One that hangs has carried nothing that counts.
+            // If the relay hangs, its frames are not counted.
             drop(tokio::time::timeout(END_LIMIT, reading).await);
         }
         drop(self.process.start_kill());

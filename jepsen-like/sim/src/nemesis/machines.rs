@@ -1,4 +1,4 @@
-//! The machines of a run: what a fault does to them, and what takes it back.
+//! Applies each kind of fault to the simulated machines, and undoes it.
 
 mod disks;
 mod links;
@@ -31,7 +31,7 @@ pub struct Machines {
 pub enum Undo {
     /// These directions are mended.
     Mend(Vec<(String, String)>),
-    /// These nodes start, after their links are mended.
+    /// Restores the links of these nodes and then starts them.
     Start {
         /// Which.
         nodes: Vec<u32>,
@@ -42,7 +42,7 @@ pub enum Undo {
     SetClock { node: u32 },
     /// The disk has room again.
     MakeRoom { node: u32 },
-    /// The disk works again; the supervisor starts the node if it gave up.
+    /// Repairs the disk. If the node has exited, the supervisor restarts it.
     RepairDisk { node: u32 },
     /// The machine loses power and starts.
     PowerCycle { node: u32, torn: bool },
@@ -80,7 +80,7 @@ pub enum Undo {
     Accept { node: u32 },
     /// Leaderships stay where they are.
     EndStorm,
-    /// Replicas stay where they are, or go on to where they were told.
+    /// Stops starting reassignments. Those in progress continue.
     EndMigration,
     /// It was over when it happened.
     Nothing,
@@ -215,7 +215,7 @@ impl Machines {
         }
     }
 
-    /// Whether the moment for a fault has come: a write can be torn while it is under way.
+    /// Whether the fault can take effect now. A torn write needs a write in progress.
     pub fn is_moment_for(&self, fault: Fault) -> bool {
         match fault {
             Fault::TornWrite { victim } => self.seat(self.resolve(victim)).is_writing(),
@@ -228,7 +228,7 @@ impl Machines {
         self.nodes().any(|node| sim_runs(sim, node))
     }
 
-    /// The faults that cut a link which nothing cuts yet.
+    /// One fault for each link that is not cut yet, which would cut that link.
     pub fn whole_links(&self) -> Vec<Fault> {
         let is_whole =
             |one: &str, other: &str| !self.links.cuts(one, other) && !self.links.cuts(other, one);
@@ -243,7 +243,7 @@ impl Machines {
         whole
     }
 
-    /// Everything that a fault can change, as text.
+    /// A description of all state that a fault can change.
     pub fn fingerprint(&self, sim: &mut Sim<'_>) -> String {
         let (storm, migration) = (self.signals.is_storm(), self.signals.is_migration());
         let mut all = format!("{} {storm} {migration}", self.links.fingerprint());
@@ -307,9 +307,10 @@ impl Machines {
 }
 
 impl Undo {
-    /// Whether the fault is one of `minority` alone: of its machine, or of its links to other nodes.
+    /// Whether the fault affects only `minority`: its machine, or its links to other nodes.
     ///
-    /// A fault that only keeps clients from a node is not, because the other nodes cannot detect it.
+    /// A fault that only separates clients from a node does not qualify, because the other nodes cannot detect
+    /// it.
     pub fn is_confined_to(&self, minority: u32) -> bool {
         match self {
             Self::Mend(cuts) => cuts.iter().all(|(from, to)| {

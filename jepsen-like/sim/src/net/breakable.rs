@@ -13,19 +13,18 @@ use turmoil::net::TcpStream;
 
 use super::{DialAttempt, Route};
 
-/// Works like the stream inside until it is reset; then every call fails. While the process is
-/// held no call returns.
+/// Wraps a stream. After a reset every call fails, and while the process is paused no call returns.
 pub struct BreakableStream {
     stream: TcpStream,
     reset: CancellationToken,
-    /// Wakes a reader that waits when the reset comes.
+    /// Wakes a waiting reader when the connection is reset.
     waiting: Pin<Box<WaitForCancellationFutureOwned>>,
     /// Where written bytes go.
     route: Route,
-    /// The write that comes now is late, and those behind it with it.
+    /// The delay of the next write, which also holds up all later writes.
     late: Option<Pin<Box<Sleep>>>,
     gate: Gate,
-    /// Counts as connected for as long as it lives.
+    /// Keeps the connection counted as open while the stream exists.
     _dialled: Option<DialAttempt>,
 }
 

@@ -1,4 +1,4 @@
-//! Who connects to whom: seen from the network, which no host can fool.
+//! Counts connection attempts in the network itself, so that the oracle need not trust the nodes' own counters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ struct Direction {
 }
 
 impl Dials {
-    /// An attempt begins; it or its connection lasts as long as what is returned.
+    /// Records an attempt. It counts as open until the returned guard is dropped.
     pub(super) fn begin(&self, from: &str, to: &str) -> DialAttempt {
         let direction = (from.to_owned(), to.to_owned());
         let mut directions = self.directions.lock();

@@ -1,7 +1,7 @@
-//! What the way between two hosts does to messages besides being cut: losses and spikes.
+//! Packet loss and latency spikes on the route between two hosts.
 //!
-//! A lost segment is sent again by TCP after a timeout that doubles, and what follows it in the
-//! stream waits: to the ends a loss is a delay. So both kinds of bad weather make a write late.
+//! TCP retransmits a lost segment after a timeout that doubles, and later bytes of the stream wait for it. The
+//! endpoints therefore see a loss as a delay, and both faults are simulated by delaying a write.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use floe_env::Rng;
 
 use super::Links;
 
-/// TCP's first timeout for an answer; it doubles with every loss in a row.
+/// TCP's initial retransmission timeout. It doubles with each consecutive loss.
 const RETRANSMIT_AFTER: Duration = Duration::from_millis(200);
 /// Losses in a row at most.
 const LOSSES_MAX: u32 = 5;
@@ -59,7 +59,7 @@ pub struct Route {
 }
 
 impl Route {
-    /// How late the next message is, for the weather at both ends.
+    /// The delay of the next message, given the faults at both ends.
     pub(super) fn delay(&self) -> Option<Duration> {
         let weather = self.links.weather_between(&self.from, &self.to);
         let delays = weather.into_iter().flatten();

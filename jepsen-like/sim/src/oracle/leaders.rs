@@ -1,6 +1,9 @@
-//! Election safety: one leader of a group in an epoch, and none that goes on serving when another
-//! does. A leader that was replaced hears of it, or misses a majority and fences itself; for the
-//! moment that takes there may be two, of which the older one cannot commit anything.
+//! Checks election safety.
+//!
+//! Invariants:
+//! - A Raft group has at most one leader per epoch.
+//! - Two leaders serve at the same time only briefly, until the older one learns of its successor or fences
+//!   itself. The older one cannot commit anything meanwhile.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +14,7 @@ use floe_raft::RoleState;
 use super::NodeSight;
 use crate::book::Book;
 
-/// A leader that another replaced may believe in itself for so long.
+/// The longest time that a deposed leader may continue to serve.
 const OVERLAP_MAX: Duration = Duration::from_secs(2);
 
 /// Who was seen to lead.
@@ -31,7 +34,7 @@ impl Leaders {
             .values()
             .filter(|sight| sight.is_up && !sight.is_paused);
         for (&group, sight) in up.flat_map(|sight| &sight.replicas) {
-            // What a node says of others is hearsay; that it leads it must know.
+            // Only a node's claim about itself counts, because its view of other nodes may be stale.
             let RoleState::Leader { .. } = sight.role.state else {
                 continue;
             };

@@ -1,4 +1,4 @@
-//! Log matching, leader completeness, and that what is committed is on a majority's disks.
+//! Checks log matching, leader completeness, and that every committed entry is on the disks of a majority.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use floe_raft::RoleState;
 use super::{NodeSight, ReplicaSight};
 use crate::book::Book;
 
-/// Committed entries of a group that are remembered to compare others with.
+/// The number of committed entries per Raft group that are kept for comparison.
 const KEPT: usize = 64;
 
 /// What is committed.
@@ -18,7 +18,7 @@ pub struct Logs {
     compared: u64,
 }
 
-/// Some committed entries of one group, the newest among them.
+/// A sample of one Raft group's committed entries, including the newest.
 #[derive(Default)]
 struct CommittedEntries {
     ids: BTreeMap<LogIndex, LogId>,
@@ -79,8 +79,8 @@ fn all(
     nodes.values().flat_map(|sight| &sight.replicas)
 }
 
-/// A committed entry must be in every log that is applied that far, and in that of every leader
-/// of its term or a later one.
+/// Checks that a committed entry is in every log that is applied past it, and in the log of every leader of the
+/// same or a later term.
 fn check_prefix(group: RaftGroupId, sight: &ReplicaSight, committed: LogId, book: &Book) {
     let progress = &sight.progress;
     if progress.is_damaged || progress.start >= Some(committed) {
@@ -106,8 +106,8 @@ fn check_prefix(group: RaftGroupId, sight: &ReplicaSight, committed: LogId, book
     }
 }
 
-/// Whether a majority of the replicas that were seen has a committed entry on disk. One that was
-/// never seen since it was made counts as having it.
+/// Checks that a majority of the replicas has a committed entry on disk. A replica that has not been observed
+/// yet is assumed to have it.
 fn check_majority(
     group: RaftGroupId,
     committed: LogId,

@@ -1,5 +1,5 @@
-//! A node that does not reach another tries again soon: pauses between attempts stay bounded,
-//! however long the other was away.
+//! Checks that a node keeps trying to reconnect to a peer: its backoff stays bounded, however long the peer is
+//! down.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::book::Book;
 use crate::cluster::Seat;
 
-/// A node may leave another alone for so long; between attempts it pauses a second at most.
+/// The longest allowed time without a connection attempt. The real backoff is at most one second.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
-/// Since when each node has left another alone.
+/// For each pair of disconnected nodes, the time of the last connection attempt.
 #[derive(Default)]
 pub struct Patience {
     idle: BTreeMap<(u32, u32), IdleSpell>,

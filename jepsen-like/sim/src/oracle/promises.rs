@@ -1,5 +1,5 @@
-//! What a replica promised outlives its process: the vote that it gave and the entries that it
-//! reported as durable. Within one life no position falls.
+//! Checks that a replica's vote and its durable entries survive a restart, and that its epoch, vote and high
+//! watermark never decrease while it runs.
 
 use floe_model::RaftGroupId;
 
@@ -11,8 +11,8 @@ use crate::book::Book;
 pub struct Promises;
 
 impl Promises {
-    /// What the last life left must be there in this one. `before` was seen right before the
-    /// crash, or a little earlier if the process ended by itself.
+    /// Checks a restarted replica against `before`, which was observed just before the crash, or slightly
+    /// earlier if the process exited by itself.
     pub(super) fn check_restart(
         &self,
         group: RaftGroupId,
@@ -27,7 +27,7 @@ impl Promises {
         let node = now.node;
         let (was, is) = (before.ballot, now.ballot);
         let is_lower = is.term < was.term;
-        // Whatever it voted, a replica follows who was elected in that term.
+        // A replica follows the winner of a term, even if it voted for another candidate.
         let elected = is.is_elected && !was.is_elected;
         let other = is.term == was.term && is.candidate != was.candidate && !elected;
         if is_lower || other {
@@ -38,8 +38,7 @@ impl Promises {
         let Some(durable) = before.log.progress().durable else {
             return;
         };
-        // A leader of a later term may take back what was not committed; the leader of the
-        // entry's own term never does.
+        // Only a leader of a later term may truncate an uncommitted entry.
         let is_binding = is.term == durable.term || before.log.progress().applied >= Some(durable);
         let is_here = now.progress.start >= Some(durable)
             || now.log.log_id_at(durable.index) == Some(durable);

@@ -1,4 +1,5 @@
-//! State machines are equal after equal entries, and what proves ownership is handed out once.
+//! Checks that replicas have equal state after applying the same entries, and that fencing tokens are never
+//! reused.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +22,13 @@ pub struct States {
     digests: BTreeMap<RaftGroupId, BTreeMap<LogIndex, (u64, ReplicaId)>>,
     owners: BTreeMap<(GroupName, TopicIdPartition, FencingToken), MemberId>,
     newest: BTreeMap<(GroupName, TopicIdPartition), (Generation, FencingToken)>,
-    /// Replicas whose state was not what it should be at the last look.
+    /// Replicas whose state differed from the others' at the last check.
     suspects: BTreeMap<(RaftGroupId, ReplicaId), (LogIndex, u64)>,
     compared: u64,
 }
 
 impl States {
-    /// How often two replicas were at the same entry.
+    /// How often two replicas were compared at the same applied index.
     pub(super) fn compared(&self) -> u64 {
         self.compared
     }
@@ -44,7 +45,7 @@ impl States {
             if first == digest {
                 self.suspects.remove(&suspect);
             } else if self.suspects.insert(suspect, (applied, digest)) == Some((applied, digest)) {
-                // Seen twice: not a snapshot that is being installed.
+                // The same difference was seen twice, so a snapshot installation in progress cannot explain it.
                 book.trouble(format!(
                     "{group}: the states of replicas {replica} and {} differ after entry {applied}",
                     state.replica_id
@@ -58,7 +59,7 @@ impl States {
         self.check_tokens(&broker.metadata_state(), book);
     }
 
-    /// A token belongs to one member for ever, and those of a partition grow.
+    /// Checks that each token belongs to only one member, and that a partition's tokens increase.
     fn check_tokens(&mut self, state: &State, book: &Book) {
         for (name, record) in state.groups() {
             for (&partition, owned) in &record.owners {

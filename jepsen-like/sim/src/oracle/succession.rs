@@ -1,5 +1,5 @@
-//! A replica is succeeded by another only where its disk was replaced or has rotted, or where
-//! replicas were told to move: on a sound disk nothing gets lost, so there is nothing to make good.
+//! Checks that a replica is replaced only after its disk was wiped or corrupted, or after a reassignment. A
+//! healthy disk loses nothing, so any other replacement indicates a bug.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use floe_model::{NodeId, RaftGroupId, ReplicaId};
 use crate::book::Book;
 use crate::cluster::Seat;
 
-/// The replicas that there should be, as last decided.
+/// The replica assignment in the newest metadata seen so far.
 #[derive(Default)]
 pub struct Succession {
     version: u64,

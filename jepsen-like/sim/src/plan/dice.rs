@@ -1,8 +1,9 @@
-//! The plan of a seed.
+//! Derives a fault plan from a seed.
 //!
-//! Some runs are calm and some are storms, but every one has thirty faults a minute and more.
-//! Bits rot, or the disk is replaced, on one machine of a run at most, and not in a run in which
-//! all machines lose power: what is wrong on one disk must still be right on two.
+//! Invariants:
+//! - The fault rate varies by seed, but is at least thirty per minute.
+//! - At most one machine per run has its disk corrupted or replaced, and never in a run in which all machines
+//!   lose power. Data that is lost on one disk must be intact on the two others.
 
 use floe_env::Rng;
 
@@ -10,14 +11,14 @@ use super::{Fault, Limits, LivenessPlan, NemesisPlan, TimedFault, Victim};
 
 const NODES: u32 = 3;
 const PARTITIONS: u32 = 4;
-/// Before the first fault, so that something is there to be lost.
+/// The time before the first fault, in which clients write data that could be lost.
 const WARMUP_MS: u64 = 1_500;
 /// Landed faults that a minute must have.
 const FAULTS_PER_MINUTE: u64 = 30;
 
-/// Faults beyond these that a plan has at least: the last ones may find no time to land.
+/// A plan has at least this many faults more than required, because the last ones may not land in time.
 const SPARE_FAULTS: usize = 5;
-/// Longest time without any node: nothing happens in it.
+/// The longest outage of all nodes. A longer one would test nothing more.
 const DARK_MAX_MS: u64 = 2_000;
 
 /// How often each kind comes.
@@ -56,7 +57,7 @@ const WEIGHTS: &[(&str, u64)] = &[
 ];
 
 impl NemesisPlan {
-    /// The plan of a seed. Half of its faults are of the kinds in `bias`, if there are any.
+    /// Derives the plan of a seed. If `bias` names kinds of faults, half of the faults are of those kinds.
     pub fn from_seed(rng: &Rng, length_ms: u64, clients: u32, bias: &[&str]) -> Self {
         let is_rotten = rng.chance(0.2) || bias.contains(&"rot");
         let is_wiped = rng.chance(0.4) && !bias.contains(&"rot");
@@ -81,7 +82,7 @@ impl NemesisPlan {
         }
         let faults_min = length_ms * FAULTS_PER_MINUTE / 60_000;
         let enough = usize::try_from(faults_min).unwrap_or(usize::MAX) + SPARE_FAULTS;
-        // The last part of a fault may lie behind the end.
+        // The later steps of a compound fault may fall after the end of the run.
         faults.retain(|timed| timed.at_ms < length_ms);
         while faults.len() < enough {
             faults.push(dice.bystander(length_ms));
@@ -126,7 +127,7 @@ impl Dice {
         "kill"
     }
 
-    /// Adds a fault, or the several that a kind consists of. Returns when the last one began.
+    /// Adds a fault, or all steps of a compound fault. Returns the start time of the last step.
     fn add(&mut self, kind: &str, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
         match kind {
             "crash-loop" => return self.crash_loop(at_ms, faults),
@@ -136,7 +137,8 @@ impl Dice {
             "comeback" => return self.comebacks(at_ms, faults),
             _ => {}
         }
-        // Not in the first seconds, when there is nothing to rot, and with time to heal.
+        // Corrupt a disk only once it holds data, and after it has had time to recover from the last
+        // corruption.
         let rots = at_ms >= 4_000 && at_ms - self.last_rot_ms >= 4_000;
         if let Some(node) = self.rotten.filter(|_| rots && self.rng.chance(0.4)) {
             self.last_rot_ms = at_ms;
@@ -156,14 +158,14 @@ impl Dice {
             };
             faults.push(TimedFault {
                 at_ms,
-                // So short that its peers still know what it had acknowledged.
+                // The outage is so short that the peers still remember what the node had acknowledged.
                 for_ms: 20 + self.rng.below(60),
                 fault,
             });
             return at_ms;
         }
         let for_ms = match kind {
-            // So long that the pauses between attempts to reach it would have grown far.
+            // The outage is so long that an unbounded reconnect backoff would become visible.
             "long-isolate" => 12_000 + self.rng.below(10_000),
             "power-cut-all" => self.duration_ms().min(DARK_MAX_MS),
             _ => self.duration_ms(),
@@ -176,7 +178,7 @@ impl Dice {
         at_ms
     }
 
-    /// A fault that may come at any time, also while a node must be left to itself.
+    /// A fault that can be added at any time, because it does not disturb a compound fault.
     fn bystander(&self, length_ms: u64) -> TimedFault {
         let kind = if self.rng.chance(0.5) {
             "cut-client"
@@ -273,28 +275,29 @@ impl Dice {
         }
     }
 
-    /// One node dies again and again while it recovers.
+    /// Crashes one node repeatedly during its crash recovery.
     fn crash_loop(&self, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
         self.crashes(one_of(&self.rng, NODES), 150, at_ms, faults)
     }
 
-    /// A node is away until the others have purged what it lacks, and dies again and again while
-    /// it takes their snapshots.
+    /// Keeps a node away until the others have purged the entries that it lacks, then crashes it repeatedly
+    /// while it installs their snapshots.
     fn rejoin(&self, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
         let node = one_of(&self.rng, NODES);
         let victim = Victim::Node(node);
-        // A leader takes a while to give up what it would have sent, and then purges.
+        // A leader waits a while for a missing follower before it purges the entries.
         let for_ms = 6_000 + self.rng.below(5_000);
         faults.push(TimedFault {
             at_ms,
             for_ms,
             fault: Fault::Isolate { victim },
         });
-        // Nothing else happens meanwhile: the others must go on writing and trimming.
+        // No other fault runs meanwhile, because the other nodes must keep writing and trimming.
         self.crashes(node, 600, at_ms + for_ms + self.rng.below(300), faults)
     }
 
-    /// One after the other, so that nothing else gets in the way: few nodes give up anything.
+    /// Adds several comebacks in a row, undisturbed by other faults, because only few of them cause a
+    /// truncation.
     fn comebacks(&self, mut at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
         for _ in 0..2 + self.rng.below(4) {
             at_ms = self.comeback(at_ms, faults) + 100 + self.rng.below(400);
@@ -302,12 +305,13 @@ impl Dice {
         at_ms
     }
 
-    /// A node was alone with all clients, and dies soon after it gave up what only it had. Until
-    /// then nobody writes to the others: what it got instead is less than what it gave up.
+    /// Isolates a node together with all clients, and crashes it soon after it has rejoined and truncated its
+    /// uncommitted entries. No client writes to the other nodes meanwhile, so the replacement entries are fewer
+    /// than the truncated ones.
     fn comeback(&self, at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
         let node = one_of(&self.rng, NODES);
         let victim = Victim::Node(node);
-        // Until the others have elected somebody, and until it has heard of that.
+        // Long enough for the other nodes to elect a leader, and then for this node to learn of it.
         let alone_ms = 500 + self.rng.below(200);
         let back_ms = 200 + self.rng.below(300);
         let mut add = |at_ms, for_ms, fault| {
@@ -328,7 +332,7 @@ impl Dice {
         dies_ms
     }
 
-    /// Kills and power cuts of a node, up to `pause_ms` apart.
+    /// Adds kills and power cuts of one node, at most `pause_ms` apart.
     fn crashes(
         &self,
         node: u32,
@@ -370,7 +374,7 @@ impl Dice {
         at_ms
     }
 
-    /// A wall clock that jumps to and fro.
+    /// Makes a wall clock jump back and forth.
     fn skew_strobe(&self, mut at_ms: u64, faults: &mut Vec<TimedFault>) -> u64 {
         let node = one_of(&self.rng, NODES);
         for _ in 0..2 + self.rng.below(4) {
@@ -386,7 +390,7 @@ impl Dice {
     }
 
     fn skew(&self, node: u32) -> Fault {
-        // An hour now and then: the wrong time zone.
+        // Occasionally the skew is up to an hour, as with a wrong time zone.
         let most_ms = if self.rng.chance(0.2) {
             3_600_000
         } else {
@@ -400,7 +404,7 @@ impl Dice {
         }
     }
 
-    /// Mostly around the timeouts that decide who is gone, sometimes far beyond them.
+    /// A fault duration: usually close to the failure detector's timeouts, and sometimes much longer.
     fn duration_ms(&self) -> u64 {
         match self.rng.below(16) {
             0..4 => self.rng.below(150),

@@ -62,7 +62,7 @@ impl Limits {
         }
     }
 
-    /// A backlog that exceeds twice the tail memory, unless that is the largest one, and the smaller journals.
+    /// A backlog size that exceeds the smaller journals, and twice the tail memory unless that is 4 MiB.
     pub(super) fn backlog_bytes(&self) -> u64 {
         (3 * self.tail_bytes).clamp(MIB, 2 * MIB)
     }

@@ -1,5 +1,4 @@
-//! Speaks to the nodes without the client library: to one at a time, and to the next when that
-//! one does not help.
+//! Sends native requests without the client library, to one node at a time, and switches nodes after an error.
 
 use std::time::Duration;
 
@@ -32,7 +31,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// The connection, if there is one or one can be made.
+    /// Returns the current connection, or tries to open one.
     pub async fn connect(&mut self) -> Option<ClientConnection> {
         if let Some(connection) = &self.connection {
             return Some(connection.clone());
@@ -58,8 +57,8 @@ impl<'a> Caller<'a> {
         self.connection = None;
     }
 
-    /// What was answered, or the code of the refusal; none when nobody knows. Goes on to the
-    /// next node unless this one's word is final.
+    /// Returns the response or its error code, or `None` if the outcome is unknown. Switches to the next node
+    /// unless the response is final.
     pub fn heard<T>(
         &mut self,
         outcome: Result<Result<T, Failure>, CallError>,

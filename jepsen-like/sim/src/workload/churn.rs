@@ -1,7 +1,7 @@
-//! A topic that is made, written, given partitions, read and deleted again and again under one name.
+//! Repeatedly creates, writes, extends, reads and deletes a topic under the same name.
 //!
-//! Every life of it is a log of its own in the history: what is read in one and was sent to
-//! another is a phantom.
+//! Each incarnation is a separate log in the history, so the checker detects a record that is sent to one
+//! incarnation and read from another.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use super::{RETRY, Topic, Workload};
 use crate::signals::Phase;
 
 const NAME: &str = "churn";
-/// After all was healed a life may take this long.
+/// The time limit for one incarnation after all faults are healed.
 const LIFE_LIMIT: Duration = Duration::from_secs(60);
 
-/// Lives until the run is over; the last life is lived to its end.
+/// Runs one incarnation after another until the run is over, and completes the last one.
 pub async fn churn(workload: &Workload, env: &Env) {
     workload.signals.until(Phase::Faults).await;
     let Some(client) = workload.connect(env).await else {
@@ -87,7 +87,7 @@ pub async fn churn(workload: &Workload, env: &Env) {
     }
 }
 
-/// Makes the topic. The one before was deleted for certain.
+/// Creates the topic. The previous incarnation is known to be deleted.
 async fn make(workload: &Workload, client: &Client) {
     let topic = &workload.topic;
     let mut is_unsure = false;
@@ -111,7 +111,7 @@ async fn make(workload: &Workload, client: &Client) {
             }
             Err(error) => {
                 tracing::debug!(%error, "topic not made");
-                // Whatever the error: an earlier attempt may have been carried out.
+                // After any error, the request may still have been applied.
                 is_unsure = true;
             }
         }
@@ -119,7 +119,7 @@ async fn make(workload: &Workload, client: &Client) {
     }
 }
 
-/// Gives the topic another partition, while all it has stays where it is.
+/// Adds a partition to the topic, which must leave the existing ones unchanged.
 async fn grow(topic: &mut Topic, client: &Client) {
     let wanted = topic.partitions + 1;
     loop {
@@ -127,7 +127,7 @@ async fn grow(topic: &mut Topic, client: &Client) {
         if let Err(error) = request.send().await {
             tracing::debug!(%error, "no partition added");
         }
-        // Whatever was answered: an earlier attempt may have been carried out.
+        // Regardless of the response, an earlier attempt may have been applied.
         if let Ok(found) = client.admin().describe_topic(topic.name).await
             && found.partitions.len() == wanted as usize
         {
@@ -153,8 +153,8 @@ async fn fill(workload: &Workload, client: &Client, rng: &Rng) -> Option<Produce
     Some(producer)
 }
 
-/// Sends with a producer from before the topic was deleted and made again. It goes by the name:
-/// the record gets into the new topic or, at a node that has not heard of the deletion, nowhere.
+/// Sends with a producer that was created before the topic was deleted and recreated. The record must reach the
+/// new topic, or be lost at a node that has not learned of the deletion.
 async fn write_late(workload: &Workload, producer: &Producer, rng: &Rng) {
     let topic = &workload.topic;
     let process = workload.book.new_process();
@@ -175,7 +175,7 @@ async fn write_late(workload: &Workload, producer: &Producer, rng: &Rng) {
     }
 }
 
-/// Deletes the topic; `false` if the run is over before that is certain.
+/// Deletes the topic. Returns `false` if the run ends before the deletion is confirmed.
 async fn delete(workload: &Workload, client: &Client) -> bool {
     loop {
         match client.admin().delete_topic(NAME).await {

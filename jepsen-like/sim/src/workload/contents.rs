@@ -1,10 +1,10 @@
-//! What stands in a record: each is made of its value, so that a reader knows all of it.
+//! Derives a record's entire contents from its unique value, so that a reader can verify every field.
 
 use bytes::Bytes;
 use floe_client::{Header, Message, Record};
 use floe_jepsen::Value;
 
-/// All that a record has, told by its value: whatever is lost or altered of it shows. Sizes differ.
+/// The fields of a record, of varying size. All are derived from its value, so any loss or change is detected.
 pub(super) struct Contents {
     pub(super) key: Option<Bytes>,
     pub(super) value: Bytes,
@@ -35,7 +35,7 @@ impl Contents {
         }
     }
 
-    /// The record, for the partition that its key or the client chooses.
+    /// Builds the record without a partition, so the key or the client chooses one.
     pub(super) fn record(self) -> Record {
         let mut record = Record::new(self.value);
         if let Some(key) = self.key {
@@ -49,7 +49,7 @@ impl Contents {
     }
 }
 
-/// The value of a record; none when it is not one of ours, or not as it was sent.
+/// The record's unique value, or `None` if the record is foreign or differs from what was sent.
 pub(super) fn value_of(message: &Message) -> Option<Value> {
     value_in(
         message.key.as_ref(),
@@ -71,7 +71,7 @@ pub(super) fn value_in(
     is_whole.then_some(stated)
 }
 
-/// What a record says that its value is.
+/// The unique value that a record carries, without verifying its other fields.
 pub(super) fn stated_value(message: &Message) -> Option<Value> {
     stated(message.value.as_ref())
 }

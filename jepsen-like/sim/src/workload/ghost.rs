@@ -1,9 +1,10 @@
-//! Two members of a group by hand, one of which does not know when it is over.
+//! Drives two members of a consumer group through raw requests, one of which becomes a zombie.
 //!
-//! The client library lets go of what it lost. A process that was paused knows nothing of that:
-//! it comes back and commits. This workload plays both members and says what must never be: a
-//! partition given to one while the other holds it, a new owner without a new token, a commit of
-//! a former owner that is taken.
+//! The client library releases partitions that it has lost, but a paused process resumes and commits without
+//! knowing that it lost them. This workload plays both members and checks these invariants:
+//! - A partition is not assigned to one member while the other still holds it.
+//! - A new owner gets a new fencing token.
+//! - A commit by a former owner is refused.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,11 +25,11 @@ use crate::signals::{Phase, Progress};
 /// The group of both members.
 pub const GROUP: &str = "ghosts";
 const SESSION: Duration = Duration::from_secs(2);
-/// What a member may take to give partitions up.
+/// The time that a member is allowed for releasing partitions.
 const PATIENCE: Duration = Duration::from_secs(6);
-/// How long both hold on to what they have: well within `PATIENCE`.
+/// How long both members keep their partitions. It is well within `PATIENCE`.
 const TUG: Duration = Duration::from_millis(1_500);
-/// Longest time for one step of a round; the cluster may be broken meanwhile.
+/// The time limit for one step of a round, during which faults may be active.
 const STEP_LIMIT: Duration = Duration::from_secs(15);
 
 /// Haunts until the run is over.
@@ -46,7 +47,7 @@ pub async fn haunt(workload: &Workload, env: &Env) {
     let mut round = 0_u32;
     while !workload.is_over() {
         round += 1;
-        // A step that found no end in time: the next round begins anew.
+        // If a step timed out, the next round starts from scratch.
         let _unfinished = house.round(round).await.is_none();
         sleep(RETRY * 2).await;
     }
@@ -67,7 +68,7 @@ struct House<'a> {
 }
 
 impl House<'_> {
-    /// One ghost, from its first heartbeat to its last commit. None when it came to no end.
+    /// Runs one zombie from its first heartbeat to its last commit. Returns `None` if a step timed out.
     async fn round(&mut self, round: u32) -> Option<()> {
         let all = self.workload.topic.partitions as usize;
         let mut ghost = self.join(format!("ghost-{round}")).await?;
@@ -103,12 +104,12 @@ impl House<'_> {
         Some(())
     }
 
-    /// The ghost holds on to everything; nothing of that may be given to the heir.
+    /// The ghost keeps all its partitions, so none of them may be assigned to the heir.
     async fn tug(&mut self, ghost: &Member, heir: &mut Member, begun: Instant) -> Option<()> {
         self.beat(ghost).await.ok()?;
         let given = self.beat(heir).await.ok()?;
         take(heir, given);
-        // The ghost is still a member, so it was one all the time.
+        // If the ghost is still a member now, it has been one throughout.
         self.beat(ghost).await.ok()?;
         let is_shared = |key: &&PartitionKey| ghost.held.contains_key(key);
         if begun.elapsed() < PATIENCE / 2
@@ -123,7 +124,7 @@ impl House<'_> {
         Some(())
     }
 
-    /// A heartbeat, and what it says is done. None when the time is up or the member is out.
+    /// Sends a heartbeat and applies the assignment. Returns `None` on a timeout or if the member was removed.
     async fn follow(&mut self, member: &mut Member, deadline: Instant) -> Option<()> {
         if self.workload.is_over() || Instant::now() > deadline {
             return None;
@@ -200,7 +201,7 @@ impl House<'_> {
         self.caller.heard(outcome)
     }
 
-    /// Commits as the owner that `member` is no more.
+    /// Commits as a former owner, and checks that the commit is refused.
     async fn must_not_commit(
         &mut self,
         member: &Member,

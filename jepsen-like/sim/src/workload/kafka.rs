@@ -1,7 +1,7 @@
-//! Clients that speak the Kafka protocol, on the topic that the native ones use.
+//! Clients that speak the Kafka protocol and use the same topic as the native clients.
 //!
-//! What they do stands in the history in the same words, so that both protocols are held to one
-//! log. The seed says which kind of group its members form.
+//! Their operations are recorded in the same history, so both protocols are checked against one log. The seed
+//! determines which group protocol the consumers use.
 
 mod classic;
 mod consumer;
@@ -18,10 +18,10 @@ pub use produce::run as produce;
 /// Nodes that may be asked.
 const NODES: u32 = 3;
 
-/// How members of a group find out what is theirs.
+/// The protocol by which group members receive their assignments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupProtocol {
-    /// They join a generation, and one of them says who gets what.
+    /// The members join a generation, and the group leader computes the assignment.
     Classic,
     /// The coordinator says it in heartbeats (KIP-848).
     Consumer,

@@ -1,5 +1,4 @@
-//! Asks for the ends of the logs and for places in them by time, and looks whether the records there
-//! are what was asked for.
+//! Looks up log ends and offsets by timestamp, and verifies the results against the records at those offsets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -87,7 +86,7 @@ async fn ask_for_times(workload: &Workload, client: &Client, rng: &Rng) {
     }
 }
 
-/// The record at `offset` is of `at_ms` or later, and the one before it is not.
+/// Checks that the record at `offset` is the first one with a timestamp of at least `at_ms`.
 async fn check_place(
     workload: &Workload,
     client: &Client,
@@ -100,7 +99,7 @@ async fn check_place(
         .reader()
         .assign(workload.topic.name, partition.0, Start::Offset(from))
         .out_of_range(OutOfRange::Fail)
-        // One record at a time, however small that is.
+        // Fetch as little as possible, which is one batch.
         .prefetch_bytes(1);
     let Ok(mut reader) = reader.fetch_wait(RETRY).build().await else {
         return;

@@ -1,5 +1,5 @@
-//! Moves replicas between the nodes for as long as the nemesis wants it, as an operator of one of
-//! them would with Kafka's tools.
+//! Reassigns replicas between nodes while the migration fault is active, as an operator would with Kafka's
+//! tools.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::signals::Signals;
 const PAUSE_MS: u64 = 800;
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// Gives orders through this node for as long as it lives.
+/// Requests reassignments through this node for as long as it runs.
 pub async fn migrate(broker: &Broker, signals: &Signals, rng: &Rng, nodes: u32) -> Infallible {
     loop {
         if !signals.is_migration() {
@@ -39,7 +39,7 @@ async fn order(broker: &Broker, signals: &Signals, rng: &Rng, nodes: u32) {
     }
     let partition = u32::try_from(rng.below(partitions)).unwrap_or(0);
     signals.migrates(partition);
-    // Now and then the move under way is cancelled.
+    // Occasionally cancel the reassignment in progress.
     let places = (!rng.chance(0.1)).then(|| draw(rng, nodes));
     let index = PartitionIndex(partition);
     match broker
@@ -51,7 +51,7 @@ async fn order(broker: &Broker, signals: &Signals, rng: &Rng, nodes: u32) {
     }
 }
 
-/// All nodes or all but one, in any order: one disk alone would be no replication.
+/// Chooses all nodes or all but one, in random order. A single replica could lose data legitimately.
 fn draw(rng: &Rng, nodes: u32) -> Vec<NodeId> {
     let mut left: Vec<NodeId> = (1..=nodes).map(NodeId).collect();
     let mut drawn = Vec::new();

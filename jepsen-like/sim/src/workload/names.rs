@@ -1,8 +1,7 @@
-//! Two clients make and delete topics under the same names at the same time.
+//! Two clients concurrently create and delete topics with the same names.
 //!
-//! A name is a register of the metadata: `null` while no topic has it, [`TAKEN`] while one does. It is
-//! used for a few seconds only, so that few accesses can be concurrent and an order of them is found
-//! soon.
+//! Each name is checked as a linearizable register, which holds [`TAKEN`] while a topic has the name and `null`
+//! otherwise. A name is used for only a few seconds, which keeps the linearizability search small.
 
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use crate::signals::Phase;
 
 /// What a name holds while a topic has it.
 const TAKEN: Value = 1;
-/// For so long a name is fought for.
+/// How long the clients compete for one name.
 const TERM_S: u64 = 4;
 const REST: Duration = Duration::from_millis(1_500);
 

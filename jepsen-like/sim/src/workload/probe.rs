@@ -1,8 +1,9 @@
-//! An idempotent producer by hand: repeats, leaves gaps, comes back as a zombie.
+//! An idempotent producer that sends raw requests in order to repeat batches, skip sequence numbers and act as
+//! a zombie.
 //!
-//! The client library never does what a broken or paused producer does. This one speaks the
-//! protocol itself. What must be refused and is not, or gets another place when it is repeated,
-//! is a trouble of the run; everything it sends is in the history like any other send.
+//! The client library never behaves like a broken or paused producer, so this one speaks the protocol itself.
+//! It reports a violation if an invalid batch is accepted, or if a repeated batch gets a different offset. Its
+//! sends are recorded in the history like all others.
 
 use std::collections::VecDeque;
 
@@ -88,7 +89,7 @@ pub async fn probe(workload: &Workload, env: &Env) {
 }
 
 impl Prober<'_> {
-    /// A producer from its first batch to its zombie's last.
+    /// Runs one producer from its first batch to its last batch as a zombie.
     async fn round(&mut self, placed: &mut VecDeque<(Batch, Offset)>) {
         let Some(identity) = self.identity().await else {
             return;
@@ -127,12 +128,12 @@ impl Prober<'_> {
         if self.send(process, &successor.filled()).await.is_some() {
             self.must_fail(process, &zombie.filled(), "a batch of a fenced producer")
                 .await;
-            // The successor's epoch forgot what the former one sent.
+            // The new epoch has replaced the state of the old one, so this batch cannot be repeated.
             placed.pop_back();
         }
     }
 
-    /// All that a producer may have in flight is remembered, so that it can repeat any of it.
+    /// Checks that the partition deduplicates every batch that a producer may have in flight.
     async fn must_be_known(&mut self, sent: &[(Batch, Offset)]) {
         for (batch, offset) in sent {
             match self.produce(batch).await {
@@ -207,7 +208,7 @@ impl Prober<'_> {
         outcome
     }
 
-    /// Tries the nodes in turn until one of them says something of the batch.
+    /// Tries the nodes in turn until one returns a definite outcome for the batch.
     async fn produce(&mut self, batch: &Batch) -> Outcome {
         let mut was_sent = false;
         for _ in 0..TRIES {
@@ -291,7 +292,7 @@ impl Batch {
             Sequence(self.sequence),
         );
         builder.push(&Record {
-            // An old one would be removed by retention.
+            // Retention would remove a record with an old timestamp.
             timestamp_ms: wall_now_ms(),
             key: contents.key,
             value: Some(contents.value),

@@ -1,4 +1,4 @@
-//! A producer: some records at a time, to one or several partitions, each value once.
+//! A native producer that sends a few records at a time to one or more partitions. Each value is sent once.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub async fn run(workload: &Workload, client: &Client, rng: &Rng) {
         if write(workload, &open, process, values.by_ref().take(count), rng).await {
             producer = Some(open);
         } else {
-            // What failed may still happen: nothing is promised of its order with what follows.
+            // A failed send may still be applied later, out of order, so continue as a new process.
             process = workload.book.new_process();
             producer = rng.chance(0.7).then_some(open);
         }

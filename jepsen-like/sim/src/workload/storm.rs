@@ -1,4 +1,4 @@
-//! Moves leaderships around for as long as the nemesis wants it.
+//! Keeps transferring leaderships while the storm fault is active.
 
 use std::time::Duration;
 

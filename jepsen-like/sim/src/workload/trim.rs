@@ -1,8 +1,8 @@
-//! A log that is always trimmed, by order or because it keeps few bytes: replicas that were away
-//! find their entries purged and take a snapshot instead.
+//! Writes a log that is constantly trimmed, by request or by size retention, so that a replica that was down
+//! needs a snapshot.
 //!
-//! It stays out of the history, whose checker wants to read everything; what it checks by
-//! itself is that no acknowledged record above the log start changes or goes missing.
+//! This log is not part of the history, because the checker expects to read every record. The workload itself
+//! checks that no acknowledged record after the log start changes or disappears.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::signals::{Phase, Progress};
 /// The topic that is trimmed.
 pub const TOPIC: &str = "trimmed";
 const PARTITION: PartitionIndex = PartitionIndex(0);
-/// Records of one send; together about a tenth of a partition segment.
+/// The number of records per send, which is about a tenth of a partition segment.
 const RECORDS: u64 = 8;
 const RECORD_BYTES: usize = 6_000;
 /// Records that stay.
@@ -26,9 +26,9 @@ const KEPT: i64 = 60;
 /// Only slightly more than the stored size of a record with its overhead, so that a segment removed too early
 /// shows as too few records.
 const STORED_BYTES: i64 = 6_500;
-/// Whole segments go, so that more than `KEPT` stay, but never so many.
+/// Retention removes whole segments, so more than `KEPT` records remain, but never this many.
 const KEPT_MAX: i64 = 240;
-/// Attempts at the final reading; the power may go meanwhile.
+/// The number of attempts at the final read, which a power cut may interrupt.
 const FINAL_TRIES: u32 = 60;
 /// Waits this long for a message.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -40,11 +40,11 @@ struct KnownLog {
     /// Everything below may be gone.
     trimmed: Offset,
     next_value: Value,
-    /// Records behind the last acknowledged one that may be there.
+    /// The number of records with an unknown outcome after the last acknowledged one.
     unsure: i64,
     /// Where the log began when it was last read.
     start: Offset,
-    /// Whether the log is trimmed by its size, and by nobody's order.
+    /// Whether the log is trimmed by size retention rather than by request.
     is_by_size: bool,
 }
 
@@ -101,7 +101,7 @@ pub async fn trim(workload: &Workload, env: &Env) {
 }
 
 impl KnownLog {
-    /// Whatever is not among the newest records may be gone.
+    /// Notes that size retention may have removed all but the newest records.
     fn is_cut(&mut self) {
         if let Some((&last, _)) = self.acknowledged.last_key_value() {
             let before = Offset(last.0 + self.unsure - KEPT);
@@ -110,7 +110,7 @@ impl KnownLog {
         }
     }
 
-    /// Whether more is there than the topic keeps.
+    /// Whether the log is longer than its retention allows.
     fn is_too_long(&self) -> bool {
         let last = self.acknowledged.last_key_value();
         self.is_by_size && last.is_some_and(|(last, _)| last.0 - self.start.0 > KEPT_MAX)
@@ -165,7 +165,7 @@ async fn cut(known: &mut KnownLog, client: &Client) {
     };
     let before = Offset((last.0 - KEPT).max(0));
     if before > known.trimmed {
-        // Whether it was carried out or not: these records may be gone from now on.
+        // Even if the request fails, these records may be deleted from now on.
         known.trimmed = before;
         let admin = client.admin();
         let asked = admin.trim(TOPIC, PARTITION, before);
@@ -174,7 +174,7 @@ async fn cut(known: &mut KnownLog, client: &Client) {
     known.acknowledged = known.acknowledged.split_off(&known.trimmed);
 }
 
-/// Reads from the start to the last record that is known; `false` when that was not possible.
+/// Reads from the log start to the last known record. Returns `false` if that was not possible.
 async fn read(workload: &Workload, known: &mut KnownLog, client: &Client) -> bool {
     let reader = client
         .reader()

@@ -1,7 +1,7 @@
-//! A producer: some records at a time to each partition, each value once.
+//! A producer that sends a few records at a time to each partition. Each value is sent once.
 //!
-//! Invariant: each partition has a lane of its own, a process of the history, so that one that cannot
-//! be written holds up nobody who writes to another.
+//! Invariant: each partition has its own lane, which is a separate process in the history, so an unavailable
+//! partition delays no other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use super::Workload;
 use crate::live::run::{RETRY, Run as _, send, values_of};
 
 const RECORDS_MAX: u32 = 12;
-/// Of a producer, in one send to every partition.
+/// The maximum number of records that a producer sends in one round over all partitions.
 const RECORDS_MAX_OF_ALL: u32 = 48;
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(8);
-/// Between two large sends of a producer, at most: this is a test beside other work, not a benchmark.
+/// The longest pause between two large sends. The load is light, because the cluster may be doing other work.
 const PAUSE_MAX: Duration = Duration::from_millis(75);
-/// Between two sends to a partition, at most, however many there are.
+/// The longest pause between two sends to one partition, however many partitions there are.
 const LANE_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// Sends until the run is over.
@@ -45,8 +45,8 @@ pub(super) async fn run(workload: &Workload, rng: &Rng) {
     while lanes.join_next().await.is_some() {}
 }
 
-/// Records of one send to a partition, and the time up to the next, at most. A producer sends about as
-/// many records whatever the number of partitions, and to each often enough to see when it is down.
+/// The maximum number of records per send to a partition, and the longest pause before the next send. The total
+/// rate is about the same for any number of partitions, and each is written often enough to reveal an outage.
 fn pace(partitions: u32) -> (u32, Duration) {
     let records_max = (RECORDS_MAX_OF_ALL / partitions.max(1)).clamp(1, RECORDS_MAX);
     let pause_max = PAUSE_MAX.saturating_mul(partitions) * (records_max + 1) / (RECORDS_MAX + 1);
@@ -90,8 +90,8 @@ impl Lane {
         }
     }
 
-    /// One process, up to an outcome that nobody knows: what failed may still happen, and nothing
-    /// is promised of its order with what follows.
+    /// Sends as one process of the history until a send has an unknown outcome. That send may be applied later,
+    /// out of order, so the caller continues as a new process.
     async fn life(&self) {
         let process = self.workload.book.new_process();
         let mut values = values_of(process);

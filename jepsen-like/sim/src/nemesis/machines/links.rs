@@ -25,7 +25,7 @@ impl Machines {
         self.cut(sim, format!("{from}>{to}"), vec![(from, to)])
     }
 
-    /// A client host does not reach a node.
+    /// Cuts the link between a client host and a node.
     pub(super) fn cut_client(&self, sim: &Sim<'_>, client: u32, node: u32) -> FaultOutcome {
         let (client, node) = (client_name(client), node_name(node));
         let target = format!("{client}|{node}");
@@ -33,8 +33,7 @@ impl Machines {
         self.cut(sim, target, cuts)
     }
 
-    /// A node does not hear the other nodes (`deaf`), or is not heard (`mute`); clients still
-    /// reach it.
+    /// Blocks a node's incoming (`deaf`) or outgoing (`mute`) peer traffic. Clients can still reach it.
     pub(super) fn isolate(&self, sim: &Sim<'_>, node: u32, deaf: bool, mute: bool) -> FaultOutcome {
         let node = node_name(node);
         let mut cuts = Vec::new();
@@ -49,7 +48,7 @@ impl Machines {
         self.cut(sim, node, cuts)
     }
 
-    /// Cuts all links of a node, those to clients too; says which.
+    /// Cuts all links of a node, including those to clients, and returns them.
     pub(super) fn cut_off(&self, sim: &Sim<'_>, node: u32) -> Vec<Direction> {
         let name = node_name(node);
         let others = self.others(&name).into_iter().chain(self.client_names());
@@ -60,13 +59,13 @@ impl Machines {
         cuts
     }
 
-    /// Messages to and from a node take long.
+    /// Raises the latency of messages to and from a node.
     pub(super) fn slow_down(&self, sim: &Sim<'_>, node: u32, latency: Duration) -> FaultOutcome {
         self.set_latency(sim, node, latency);
         FaultOutcome::on(node_name(node), Undo::SpeedUp { node })
     }
 
-    /// How long messages to and from a node take at most.
+    /// Sets the maximum latency of messages to and from a node.
     pub(super) fn set_latency(&self, sim: &Sim<'_>, node: u32, latency: Duration) {
         let name = node_name(node);
         self.links.note_latency(&name, latency);
@@ -75,14 +74,14 @@ impl Machines {
         }
     }
 
-    /// Messages to and from a node get lost or are late.
+    /// Adds packet loss or latency spikes to a node's links.
     pub(super) fn spoil_weather(&self, node: u32, weather: Weather) -> FaultOutcome {
         let target = node_name(node);
         self.links.set_weather(&target, Some(weather));
         FaultOutcome::on(target, Undo::ClearUp { node })
     }
 
-    /// Messages to and from a node are held back.
+    /// Holds back all messages to and from a node.
     pub(super) fn hold(&self, sim: &Sim<'_>, node: u32) -> FaultOutcome {
         let target = node_name(node);
         self.links.note_held(&target, true);
@@ -101,7 +100,7 @@ impl Machines {
         }
     }
 
-    /// All connections of a node break at once.
+    /// Resets all connections of a node at once.
     pub(super) fn reset(&self, sim: &mut Sim<'_>, node: u32) -> FaultOutcome {
         let target = node_name(node);
         if !sim_runs(sim, node) {
@@ -127,7 +126,7 @@ impl Machines {
                 continue;
             }
             sim.repair_oneway(from.as_str(), to.as_str());
-            // Held back before it was cut, and not released because it was cut.
+            // The link may have been held before it was cut. Its release was skipped while it was cut.
             let is_held = self.links.is_held(from) || self.links.is_held(to);
             if !is_held && !self.links.cuts(to, from) {
                 sim.release(from.as_str(), to.as_str());
@@ -148,7 +147,7 @@ impl Machines {
         }
     }
 
-    /// A link that is cut stays so: releasing it would mend it.
+    /// The hosts whose link to `name` is not cut. Releasing a cut link in turmoil would repair it.
     fn uncut_from(&self, name: &str) -> Vec<String> {
         let others = self.others(name).into_iter().chain(self.client_names());
         let is_whole =

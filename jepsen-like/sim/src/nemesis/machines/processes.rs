@@ -1,4 +1,4 @@
-//! Faults of processes and of the power they run on.
+//! Process faults and power cuts.
 
 use floe_env::CrashPlan;
 use turmoil::Sim;
@@ -7,7 +7,7 @@ use super::{FaultOutcome, Machines, Undo, sim_runs};
 use crate::cluster::node_name;
 
 impl Machines {
-    /// Kills processes; with `power`, whole machines, which say nothing to their peers.
+    /// Kills processes. With `power`, the machines go down too, so their peers receive no connection resets.
     pub(super) fn crash(
         &self,
         sim: &mut Sim<'_>,
@@ -56,7 +56,7 @@ impl Machines {
         FaultOutcome::on(target, Undo::Resume { node })
     }
 
-    /// Cuts the power of a machine whose bits will have rotted when it is back.
+    /// Cuts the power of a machine whose disk will be corrupted before it restarts.
     pub(super) fn switch_off_to_rot(
         &self,
         sim: &mut Sim<'_>,
@@ -81,7 +81,7 @@ impl Machines {
         }
     }
 
-    /// Cuts the power of a machine whose disk will be a new one when it is back.
+    /// Cuts the power of a machine whose disk will be replaced before it restarts.
     pub(super) fn switch_off_to_wipe(&self, sim: &mut Sim<'_>, node: u32) -> FaultOutcome {
         match self.crash(sim, &[node], Some(false)) {
             FaultOutcome::Landed {
@@ -100,7 +100,7 @@ impl Machines {
         }
     }
 
-    /// Starts a machine that is off, with wrong bits.
+    /// Flips bits on the disk of a machine that is off, and starts it.
     pub(super) fn start_rotten(&self, sim: &mut Sim<'_>, node: u32, journal: bool, bits: u32) {
         if !sim_runs(sim, node) {
             self.seat(node).rot_disk(journal, bits);
@@ -120,10 +120,10 @@ impl Machines {
     pub fn start(&self, sim: &mut Sim<'_>, node: u32) {
         let name = node_name(node);
         if sim.is_host_running(name.as_str()) {
-            // It is still stopping: the supervisor starts it when it has ended.
+            // The process is still stopping. The supervisor restarts it once it has exited.
             return;
         }
-        // A process that ended by itself left no lock and no open file behind.
+        // Release the locks and open files of the process that exited.
         self.seat(node).crash_disk(CrashPlan::Process);
         self.links.set_process_down(&name, false);
         sim.bounce(name.as_str());
@@ -139,7 +139,7 @@ impl Machines {
 
     fn end_process(&self, sim: &mut Sim<'_>, node: u32, plan: CrashPlan) {
         let name = node_name(node);
-        // The disk first: nothing that is done while the process is dropped may reach it.
+        // Crash the disk first, so that writes made while the process is dropped cannot reach it.
         self.seat(node).crash_disk(plan);
         sim.crash(name.as_str());
         self.links.set_process_down(&name, true);

@@ -57,7 +57,7 @@ pub async fn live(
     Ok(())
 }
 
-/// Enters the next generation and hears what is its own in it.
+/// Joins the next generation and receives this member's assignment.
 async fn join(member: &mut Member<'_>, rng: &Rng) -> Result<(), MembershipEnd> {
     while !member.workload.is_over() {
         let Some(coordinator) = member.coordinator().await else {
@@ -133,7 +133,7 @@ fn join_request(member: &Member<'_>) -> JoinGroupRequest {
     }
 }
 
-/// The leader gives partitions to all members in turn.
+/// Builds the SyncGroup request, in which the leader assigns partitions round-robin.
 fn sync_request(member: &Member<'_>, joined: &JoinGroupResponse) -> SyncGroupRequest {
     let members = joined.members.iter().map(|one| one.member_id.as_str());
     let members: BTreeSet<&str> = members.collect();

@@ -1,4 +1,4 @@
-//! Membership in a group whose coordinator assigns (KIP-848): one heartbeat says it all.
+//! Membership in a KIP-848 group, in which the coordinator assigns partitions through heartbeats.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ const LEAVE_EPOCH: i32 = -1;
 /// What the member has told its coordinator, and what it must tell next.
 struct Talk {
     topic_id: TopicId,
-    /// The coordinator does not know for certain what the member holds.
+    /// Whether the next heartbeat must carry the member's full state, because the coordinator may not know it.
     says_all: bool,
 }
 
@@ -51,7 +51,7 @@ pub async fn live(
     Ok(())
 }
 
-/// Says that it lives, and does what it is told.
+/// Sends a heartbeat and applies the assignment in the response.
 async fn heartbeat(
     member: &mut Member<'_>,
     talk: &mut Talk,
@@ -85,7 +85,7 @@ async fn heartbeat(
     }
 }
 
-/// Gives up what is no more its own, after a last commit of it, and takes what is new.
+/// Commits and releases the revoked partitions, and takes over the newly assigned ones.
 async fn follow(
     member: &mut Member<'_>,
     talk: &mut Talk,
@@ -108,7 +108,7 @@ async fn follow(
         }
     };
     if !member.held.is_subset(&held) {
-        // In the epoch of the answer: the one before is over.
+        // Use the epoch of the response, because the previous one has ended.
         member.generation = answer.member_epoch;
         member.commit(tally).await?;
     }

@@ -1,4 +1,4 @@
-//! Reads partitions from where a member stands, each at its leader.
+//! Fetches each of a member's partitions from its leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,19 +16,19 @@ use super::wire::{TIMEOUT, Wire};
 use crate::workload::contents::value_in;
 use crate::workload::{Topic, Workload};
 
-/// The last version in which topics have names.
+/// The last Fetch version that identifies topics by name.
 const VERSION: i16 = 12;
 /// How long a leader waits for a record.
 const WAIT: Duration = Duration::from_millis(100);
 const PARTITION_BYTES_MAX: i32 = 64 << 10;
-/// Bytes before those that the length field of a batch counts, which ends there.
+/// The end of a batch's length field. The length counts only the bytes after it.
 const LENGTH_END: usize = 12;
 const LIMITS: Limits = Limits {
     batch_bytes_max: 16 << 20,
     decompressed_bytes_max: 16 << 20,
 };
 
-/// Reads what follows `positions`, which move behind it.
+/// Fetches the records from `positions` on, and advances the positions.
 pub async fn fetch(
     workload: &Workload,
     wire: &mut Wire<'_>,
@@ -96,7 +96,7 @@ fn request(topic: &Topic, partitions: &[u32], positions: &BTreeMap<u32, Offset>)
     }
 }
 
-/// The values from `position` on, which moves behind them.
+/// Extracts the values from `position` on, and advances the position.
 fn take(
     workload: &Workload,
     key: &Key,
@@ -123,9 +123,9 @@ fn take(
         for (offset, record) in records.into_iter().filter(|(at, _)| at >= position) {
             match value_in(record.key.as_ref(), record.value.as_ref(), &record.headers) {
                 Some(value) => read.push((offset, value)),
-                None => workload.book.trouble(format!(
-                    "a record that nobody sent, or not as it is, at {key}@{offset}"
-                )),
+                None => workload
+                    .book
+                    .trouble(format!("unexpected or altered record at {key}@{offset}")),
             }
         }
         *position = batch.next_offset().max(*position);
@@ -133,7 +133,7 @@ fn take(
     read
 }
 
-/// The batches that lie back to back; none if the bytes are anything else.
+/// Parses consecutive batches. Returns `None` if the bytes are malformed.
 fn batches(slices: &RecordSlices) -> Option<Vec<StampedBatch>> {
     let mut rest = Bytes::from(slices.slices().concat());
     let mut batches = Vec::new();

@@ -1,12 +1,11 @@
-//! A member of a Kafka group: reads what it is given, commits what it read, and sometimes sleeps
-//! longer than its session and commits then, not knowing that its time is over.
+//! A member of a Kafka consumer group, which reads its partitions and commits its positions.
 //!
-//! A member of a new generation sometimes commits in the former one too, as if that had been on its
-//! way for long; the checker knows that neither may succeed. A KIP-848 member may commit late what it
-//! still holds, so it also commits late what it gave up.
+//! It also sends commits that must be refused. It sometimes sleeps past its session timeout and then commits,
+//! or commits in its previous generation, as a delayed request would. A KIP-848 member may commit in an old
+//! epoch for partitions that it still holds, so this member also commits for partitions that were revoked.
 //!
-//! Invariant: after a commit whose answer did not come the member commits no more. It might be
-//! carried out late and undo a newer one.
+//! Invariant: after a commit without a response, the member commits no more, because that commit could be
+//! applied late and undo a newer one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -30,13 +29,13 @@ use crate::workload::{RETRY, Workload, member_pause};
 
 /// The group of all Kafka consumers.
 pub const GROUP: &str = "ledger";
-/// Longest time without a sign of life; short, so that faults outlast it.
+/// The session timeout. It is short, so that faults outlast it.
 pub const SESSION: Duration = Duration::from_secs(3);
-/// In which the generation may be a member's epoch.
+/// An OffsetCommit version in which the generation field may hold a member epoch.
 const COMMIT_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 9;
 
-/// The membership is over, or nobody knows what became of it.
+/// The membership has ended, or its state is unknown.
 pub struct MembershipEnd;
 
 /// What a commit says.
@@ -52,13 +51,13 @@ pub struct Member<'a> {
     pub process: u64,
     /// Its name in the group.
     pub id: String,
-    /// Its generation, or its epoch; 0 before it has one.
+    /// The member's generation or epoch, which is 0 before it has joined.
     pub generation: i32,
     /// The partitions that are its own.
     pub held: BTreeSet<u32>,
-    /// The next offset of those whose place is known.
+    /// The next offset of each partition whose position is known.
     positions: BTreeMap<u32, Offset>,
-    /// Where it stood in the partitions that were last revoked from it, and in which epoch.
+    /// The member's positions and epoch in the partitions that were last revoked from it.
     revoked: Option<Claim>,
     coordinator: Option<u32>,
 }
@@ -99,7 +98,7 @@ impl Member<'_> {
         self.coordinator
     }
 
-    /// The coordinator has gone, moved, or is not ready.
+    /// Forgets the coordinator, because it has failed, moved or is not ready.
     pub async fn lose_coordinator(&mut self) {
         self.coordinator = None;
         // An isolated node may keep naming the former coordinator.
@@ -139,7 +138,7 @@ impl Member<'_> {
         }
     }
 
-    /// Remembers the part of `former` that the member holds no more.
+    /// Remembers the partitions of `former` that the member no longer holds.
     fn note_revoked(&mut self, former: &Claim) {
         let not_held = |claim: &Claim| {
             let mut positions = claim.positions.clone();
@@ -152,7 +151,7 @@ impl Member<'_> {
         self.revoked = not_held(former).or_else(|| self.revoked.as_ref().and_then(not_held));
     }
 
-    /// Commits as another process, so that the member goes on whatever the answer is.
+    /// Commits as a separate process of the history, so that the member can continue whatever the outcome.
     async fn commit_late(&mut self, claim: &Claim) {
         let process = self.workload.book.new_process();
         if let Err(error) = self.store(process, claim).await {
@@ -190,7 +189,7 @@ impl Member<'_> {
         Ok(())
     }
 
-    /// Asks the group where to go on with partitions that are new.
+    /// Fetches the committed offsets of newly assigned partitions.
     async fn locate(&mut self) {
         let missing: Vec<u32> = self
             .held
@@ -266,7 +265,7 @@ impl Member<'_> {
         }
     }
 
-    /// Stores what `claim` says. The first error that was answered, if there is one.
+    /// Commits the offsets of `claim`, and returns the first error in the response.
     async fn store(&mut self, process: u64, claim: &Claim) -> io::Result<Option<KafkaError>> {
         let Some(coordinator) = self.coordinator().await else {
             return Ok(Some(KafkaError::COORDINATOR_NOT_AVAILABLE));

@@ -1,9 +1,8 @@
-//! An idempotent producer as Kafka's clients are: several batches in flight on one connection, all
-//! that have no answer sent again in their order, a new epoch when one is given up.
+//! An idempotent producer that behaves like Kafka's clients. It keeps several batches in flight on one
+//! connection, resends unacknowledged batches in order, and bumps its epoch when it gives up on one.
 //!
-//! Every batch is an operation with its sequence, so that the checker knows which must follow
-//! which. A batch that was acknowledged is sent once more now and then: the answer might have been
-//! lost, and its place must be the same.
+//! Each batch is recorded with its sequence number, so the checker knows the required order. An acknowledged
+//! batch is occasionally resent, as if the response had been lost, and must get the same offset.
 
 use bytes::Bytes;
 use floe_env::{Env, Rng};
@@ -25,10 +24,10 @@ use crate::workload::{RETRY, Workload, pause};
 
 const VERSION: i16 = 12;
 const INIT_VERSION: i16 = 4;
-/// Who must have a batch before it is answered.
+/// The `acks` value that waits for replication.
 const ALL: i16 = -1;
 const LEADER_ONLY: i16 = 1;
-/// Batches in flight, as many as a partition remembers of a producer.
+/// The maximum number of batches in flight, which is how many a partition remembers per producer.
 const IN_FLIGHT: u64 = 5;
 const BATCH_RECORDS: u64 = 4;
 /// Attempts before a batch is given up.
@@ -112,7 +111,7 @@ impl Producer<'_> {
         }
     }
 
-    /// Nobody knows what became of the last batches: their sequences are never used again.
+    /// Starts over after batches with an unknown outcome, so that their sequence numbers are never reused.
     fn start_over(&mut self, rng: &Rng) {
         if rng.chance(0.5) {
             self.epoch = ProducerEpoch(self.epoch.0 + 1);
@@ -122,7 +121,7 @@ impl Producer<'_> {
         }
     }
 
-    /// Some batches for one partition, with the sequences that come next.
+    /// Builds a few batches for one partition, with the next sequence numbers.
     fn row(&mut self, rng: &Rng) -> Vec<Batch> {
         let partition = u32::try_from(rng.below(self.sequences.len() as u64)).unwrap_or(0);
         let batches = (0..=rng.below(IN_FLIGHT)).map(|_| {
@@ -149,8 +148,8 @@ impl Producer<'_> {
         batches.take(IN_FLIGHT as usize).collect()
     }
 
-    /// One batch, sent once, that only the leader needs to have. Whatever is answered, it may be lost
-    /// with that leader; but it is nowhere twice, nor in another order.
+    /// Sends one batch once, with `acks=1`. It may be lost with its leader even if it is acknowledged, but it
+    /// must not be duplicated or reordered.
     async fn send_loosely(&mut self, rng: &Rng) {
         let topic = &self.workload.topic;
         let partition = u32::try_from(rng.below(u64::from(topic.partitions))).unwrap_or(0);
@@ -182,7 +181,7 @@ impl Producer<'_> {
         }
     }
 
-    /// Sends all batches of a row until each has its place; `false` when that is given up.
+    /// Sends the batches until all are acknowledged. Returns `false` if it gives up.
     async fn send(&mut self, row: &mut [Batch], tally: &mut Tally) -> bool {
         let book = &self.workload.book;
         let begin = |batch: &mut Batch| {
@@ -210,7 +209,7 @@ impl Producer<'_> {
         row.iter().all(|batch| batch.content.offset.is_some())
     }
 
-    /// Sends what has no place yet, again and again. The last error if something is left.
+    /// Retries the unacknowledged batches. Returns the last error if some remain.
     async fn place(&mut self, row: &mut [Batch]) -> Option<KafkaError> {
         let topic = self.workload.topic.name;
         let partition = row.first().map_or(0, |batch| partition_of(&batch.content));
@@ -250,8 +249,7 @@ impl Producer<'_> {
         last.or(Some(KafkaError::REQUEST_TIMED_OUT))
     }
 
-    /// All batches without a place on one connection, then their answers. Returns the first that
-    /// is an error.
+    /// Sends all unacknowledged batches on one connection, reads the responses, and returns the first error.
     async fn exchange(
         &mut self,
         leader: u32,

@@ -1,10 +1,10 @@
-//! How often something happened that a run must show.
+//! Counts events that must occur for a run to be conclusive.
 
 use floe_jepsen::Action;
 
 use crate::book::Book;
 
-/// A count on its way into the history.
+/// A count that has not been recorded in the history yet.
 pub struct Tally {
     what: &'static str,
     count: u64,

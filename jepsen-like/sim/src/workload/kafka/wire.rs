@@ -1,7 +1,6 @@
-//! The wire of a Kafka client: a connection to each node, and who leads what.
+//! The connections of a Kafka client, one per node, and its cache of partition leaders.
 //!
-//! Invariant: a connection whose answer did not come in time is never used again, so that an
-//! answer always belongs to the request before it.
+//! Invariant: a connection is discarded after a timeout, so a response always belongs to the expected request.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +16,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::cluster::kafka_addr;
 
-/// How long an answer may take that nothing has to be waited for.
+/// The timeout for a request that the broker can answer without waiting.
 pub const TIMEOUT: Duration = Duration::from_secs(2);
 /// The largest answer that is believed.
 const FRAME_BYTES_MAX: usize = 32 << 20;
@@ -32,7 +31,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// Sends a request; answers come in the order of the requests.
+    /// Sends a request. Responses arrive in the order of the requests.
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<()> {
         self.sent += 1;
         let frame = request.to_frame(version, self.sent, Some("sim"));
@@ -69,10 +68,10 @@ impl Line {
 pub struct Wire<'a> {
     env: &'a Env,
     nodes: u32,
-    /// The node that is asked what any of them knows.
+    /// The node that receives the requests which any node can answer.
     any: u32,
     lines: BTreeMap<u32, Line>,
-    /// Who leads which partition, as far as it is known.
+    /// The known leader of each partition.
     leaders: BTreeMap<u32, u32>,
 }
 
