@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::failure::Failure;
 use crate::fault::FaultKind;
-use crate::order::Order;
+use crate::round_spec::RoundSpec;
 
 const SECONDS: u64 = 60;
 const NODES: u32 = 3;
@@ -22,7 +22,7 @@ pub(crate) enum Arguments {
         root: PathBuf,
     },
     /// Runs one round inside namespaces that already exist.
-    Round(Order),
+    Round(RoundSpec),
 }
 
 /// Rounds, one after the other.

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use crate::failure::Failure;
-use crate::node::{Blueprint, Node};
+use crate::node::{Node, NodeTemplate};
 
 /// The timeout for a request to a healthy node.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
@@ -28,7 +28,7 @@ const PANIC: &str = "panicked at";
 pub(crate) struct Cluster {
     /// The nodes, ascending from 1.
     pub(crate) nodes: Vec<Node>,
-    blueprint: Blueprint,
+    template: NodeTemplate,
     admin: Admin,
     /// The nodes that may have exited because of an injected fault.
     excused: BTreeSet<u32>,
@@ -37,22 +37,22 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Starts all nodes in `home` and waits until a client finds them.
     pub(crate) async fn form(
-        blueprint: &Blueprint,
+        template: &NodeTemplate,
         home: &Path,
         has_volumes: bool,
         env: &Env,
     ) -> Result<(Self, Client), Failure> {
         let mut nodes = Vec::new();
-        for id in 1..=blueprint.nodes {
-            nodes.push(Node::make(id, home, has_volumes, blueprint).await?);
+        for id in 1..=template.nodes {
+            nodes.push(Node::make(id, home, has_volumes, template).await?);
         }
         for node in &mut nodes {
             node.start()?;
         }
-        let client = connect(blueprint, env).await?;
+        let client = connect(template, env).await?;
         let cluster = Self {
             nodes,
-            blueprint: blueprint.clone(),
+            template: template.clone(),
             admin: client.admin().timeout(ANSWER_LIMIT),
             excused: BTreeSet::new(),
         };
@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     async fn ask(&self, node: u32, request: ChaosRequest) -> Option<ChaosState> {
-        let addr = self.blueprint.own_client_addr(node);
+        let addr = self.template.own_client_addr(node);
         self.admin.chaos(&addr, request).await.ok()
     }
 
@@ -141,7 +141,7 @@ impl Cluster {
     pub(crate) fn panics(&self) -> Vec<String> {
         let mut found = Vec::new();
         for node in &self.nodes {
-            let path = self.blueprint.logs.join(format!("node-{}.log", node.id));
+            let path = self.template.logs.join(format!("node-{}.log", node.id));
             let log = std::fs::read_to_string(path).unwrap_or_default();
             let lines = log.lines().filter(|line| line.contains(PANIC));
             found.extend(lines.map(|line| format!("node {}: {line}", node.id)));
@@ -155,9 +155,9 @@ pub(crate) fn ids(nodes: &[u32]) -> Vec<NodeId> {
     nodes.iter().map(|node| NodeId(*node)).collect()
 }
 
-async fn connect(blueprint: &Blueprint, env: &Env) -> Result<Client, Failure> {
-    let addresses: Vec<_> = (1..=blueprint.nodes)
-        .map(|node| blueprint.client_addr(node))
+async fn connect(template: &NodeTemplate, env: &Env) -> Result<Client, Failure> {
+    let addresses: Vec<_> = (1..=template.nodes)
+        .map(|node| template.client_addr(node))
         .collect();
     let seeds = addresses.join(",");
     let connecting = async {

@@ -136,7 +136,7 @@ impl KafkaClients {
             workload,
         } = self;
         let stop = workload.stop.clone();
-        let mut scribe = Scribe {
+        let mut recorder = DriverRecorder {
             workload: &workload,
             stdin: Some(stdin),
             processes: BTreeMap::new(),
@@ -149,7 +149,7 @@ impl KafkaClients {
                 () = stop.cancelled() => break,
             };
             match line {
-                Ok(Some(line)) => scribe.take_down(&line).await,
+                Ok(Some(line)) => recorder.take_down(&line).await,
                 Ok(None) | Err(_) => {
                     workload
                         .book
@@ -159,10 +159,10 @@ impl KafkaClients {
             }
         }
         // The clients stop when their stdin is closed.
-        scribe.stdin = None;
+        recorder.stdin = None;
         let rest = async {
             while let Ok(Some(line)) = lines.next_line().await {
-                scribe.take_down(&line).await;
+                recorder.take_down(&line).await;
             }
         };
         drop(tokio::time::timeout(STOP_LIMIT, rest).await);
@@ -172,7 +172,7 @@ impl KafkaClients {
 }
 
 /// Turns lines into operations.
-struct Scribe<'a> {
+struct DriverRecorder<'a> {
     workload: &'a Workload,
     /// Dropped to tell the driver to start no more operations.
     stdin: Option<ChildStdin>,
@@ -181,7 +181,7 @@ struct Scribe<'a> {
     open: BTreeMap<u64, OpenOperation>,
 }
 
-impl Scribe<'_> {
+impl DriverRecorder<'_> {
     async fn take_down(&mut self, line: &str) {
         let book = &self.workload.book;
         let said: DriverLine = match serde_json::from_str(line) {

@@ -15,10 +15,10 @@ mod matrix;
 mod nemesis;
 mod network;
 mod node;
-mod order;
 mod plan;
 mod proxy;
 mod round;
+mod round_spec;
 mod series;
 mod summary;
 mod tool;
@@ -32,7 +32,7 @@ use serde::Serialize;
 use crate::arguments::Arguments;
 use crate::doctor::Diagnosis;
 use crate::failure::Failure;
-use crate::order::Order;
+use crate::round_spec::RoundSpec;
 use crate::summary::RoundDocument;
 
 /// Something is not as it should be.
@@ -88,7 +88,7 @@ async fn act() -> Result<u8, Failure> {
 
 /// Runs a round until it completes, its parent exits, or a signal arrives.
 #[expect(clippy::disallowed_methods, reason = "no simulator runs this")]
-async fn while_wanted(order: &Order) -> Result<RoundDocument, Failure> {
+async fn while_wanted(order: &RoundSpec) -> Result<RoundDocument, Failure> {
     let input_ends = tokio::task::spawn_blocking(|| std::io::stdin().read(&mut [0]));
     tokio::select! {
         round = round::run(order) => round,

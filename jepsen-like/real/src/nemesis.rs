@@ -6,7 +6,7 @@
 //! - Each fault is healed before the next one begins.
 
 mod disk;
-mod line;
+mod links;
 mod process;
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::fault::FaultKind;
 use crate::network::Network;
-use crate::plan::{Plan, Strike};
+use crate::plan::{Plan, PlannedFault};
 
 /// The longest time that a fault waits for all nodes to serve before it begins.
 const SETTLE_LIMIT: Duration = Duration::from_secs(10);
@@ -100,7 +100,7 @@ impl Nemesis {
     }
 
     /// Injects and heals one fault, and records it as an operation of the history.
-    pub(crate) async fn strike(&mut self, strike: &Strike) -> Result<(), Failure> {
+    pub(crate) async fn strike(&mut self, strike: &PlannedFault) -> Result<(), Failure> {
         let kind = strike.kind;
         let action = || Action::Fault {
             kind: kind.name().to_owned(),
@@ -133,7 +133,7 @@ impl Nemesis {
     }
 
     /// Injects a fault and returns how often it landed: once for each killed node, and otherwise at most once.
-    async fn perform(&mut self, strike: &Strike) -> Result<u64, Failure> {
+    async fn perform(&mut self, strike: &PlannedFault) -> Result<u64, Failure> {
         match strike.kind {
             FaultKind::Kill => self.kill(strike).await,
             FaultKind::KillAll => Ok(u64::from(self.kill(strike).await? == all(strike))),
@@ -168,7 +168,7 @@ impl Nemesis {
 
     /// Has nodes inject a fault into themselves and waits for its end. The result is nonzero if calls were
     /// affected.
-    async fn suffer(&self, strike: &Strike, fault: &ChaosFault) -> u64 {
+    async fn suffer(&self, strike: &PlannedFault, fault: &ChaosFault) -> u64 {
         let mut before = Vec::new();
         for &node in &strike.victims {
             if let Some(state) = self.cluster.look(node).await
@@ -214,7 +214,7 @@ fn may_end_nodes(kind: FaultKind) -> bool {
     )
 }
 
-fn all(strike: &Strike) -> u64 {
+fn all(strike: &PlannedFault) -> u64 {
     u64::try_from(strike.victims.len()).unwrap_or(u64::MAX)
 }
 

@@ -35,7 +35,7 @@ const PEER: u32 = 3;
 
 /// The settings that all nodes of a round share.
 #[derive(Clone, Debug)]
-pub(crate) struct Blueprint {
+pub(crate) struct NodeTemplate {
     /// The program.
     pub(crate) binary: PathBuf,
     /// How many nodes there are.
@@ -46,7 +46,7 @@ pub(crate) struct Blueprint {
     pub(crate) logs: PathBuf,
 }
 
-impl Blueprint {
+impl NodeTemplate {
     fn port(&self, node: u32, offset: u32) -> String {
         match self.is_isolated {
             true => format!("{}:{}", network::address(node), PORT + offset),
@@ -133,7 +133,7 @@ pub(crate) struct Node {
     pub(crate) volume: Option<Volume>,
     /// The proxy in front of the node, if the node has no network namespace.
     pub(crate) proxy: Option<Proxy>,
-    blueprint: Blueprint,
+    template: NodeTemplate,
     config: PathBuf,
     process: Option<Child>,
 }
@@ -144,7 +144,7 @@ impl Node {
         id: u32,
         home: &Path,
         has_volume: bool,
-        blueprint: &Blueprint,
+        template: &NodeTemplate,
     ) -> Result<Self, Failure> {
         let home = home.join(format!("node-{id}"));
         std::fs::create_dir_all(&home).map_err(Failure::of_file(&home))?;
@@ -156,15 +156,15 @@ impl Node {
             .as_ref()
             .map_or_else(|| home.join("data"), Volume::data_dir);
         let config = home.join("node.toml");
-        std::fs::write(&config, blueprint.config(id, &data_dir))
+        std::fs::write(&config, template.config(id, &data_dir))
             .map_err(Failure::of_file(&config))?;
-        let proxy = blueprint.proxy(id).await?;
-        let (blueprint, process) = (blueprint.clone(), None);
+        let proxy = template.proxy(id).await?;
+        let (template, process) = (template.clone(), None);
         Ok(Self {
             id,
             volume,
             proxy,
-            blueprint,
+            template,
             config,
             process,
         })
@@ -175,8 +175,8 @@ impl Node {
         if self.process.is_some() {
             return Ok(());
         }
-        let binary = &self.blueprint.binary;
-        let mut command = match self.blueprint.is_isolated {
+        let binary = &self.template.binary;
+        let mut command = match self.template.is_isolated {
             true => {
                 let mut command = Command::new("nsenter");
                 let netns = format!("--net=/run/netns/n{}", self.id);
@@ -209,7 +209,7 @@ impl Node {
     }
 
     fn log(&self) -> Result<File, Failure> {
-        let path = self.blueprint.logs.join(format!("node-{}.log", self.id));
+        let path = self.template.logs.join(format!("node-{}.log", self.id));
         let opened = OpenOptions::new().create(true).append(true).open(&path);
         opened.map_err(Failure::of_file(path))
     }

@@ -25,7 +25,7 @@ const DOWN_MAX_MS: u64 = 1_200;
 
 /// One fault of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Strike {
+pub(crate) struct PlannedFault {
     /// Its kind.
     pub(crate) kind: FaultKind,
     /// Whom it hits.
@@ -44,7 +44,7 @@ pub(crate) struct Strike {
     pub(crate) gap: Duration,
 }
 
-impl Strike {
+impl PlannedFault {
     /// For people and histories.
     pub(crate) fn target(&self) -> String {
         let nodes: Vec<_> = self.victims.iter().map(u32::to_string).collect();
@@ -84,7 +84,7 @@ impl Plan {
     }
 
     /// The next fault, or `None` if no kind of fault is available.
-    pub(crate) fn next(&mut self) -> Option<Strike> {
+    pub(crate) fn next(&mut self) -> Option<PlannedFault> {
         if self.deal.is_empty() {
             let often = |kind: &FaultKind| std::iter::repeat_n(*kind, kind.weight());
             self.deal = self.kinds.iter().flat_map(often).collect();
@@ -97,7 +97,7 @@ impl Plan {
     }
 
     /// Some strike of this kind.
-    pub(crate) fn strike(&self, kind: FaultKind) -> Strike {
+    pub(crate) fn strike(&self, kind: FaultKind) -> PlannedFault {
         let rng = &self.rng;
         let all: BTreeSet<u32> = (1..=self.nodes).collect();
         let victims = match kind {
@@ -116,7 +116,7 @@ impl Plan {
             FaultKind::Kill | FaultKind::PowerCut => 1 + rng.below(LIVES_MAX),
             _ => 1,
         };
-        Strike {
+        PlannedFault {
             kind,
             victims,
             cuts,
@@ -160,7 +160,7 @@ mod tests {
 
     use super::*;
 
-    fn strikes(nodes: u32, kinds: &[FaultKind], seed: u64, count: usize) -> Vec<Strike> {
+    fn strikes(nodes: u32, kinds: &[FaultKind], seed: u64, count: usize) -> Vec<PlannedFault> {
         let mut plan = Plan::new(nodes, kinds, Rng::from_seed(seed));
         (0..count).map_while(|_| plan.next()).collect()
     }

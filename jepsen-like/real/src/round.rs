@@ -22,9 +22,9 @@ use crate::isolation;
 use crate::kafka::{self, KafkaClients};
 use crate::nemesis::Nemesis;
 use crate::network::Network;
-use crate::node::Blueprint;
-use crate::order::Order;
+use crate::node::NodeTemplate;
 use crate::plan::Plan;
+use crate::round_spec::RoundSpec;
 use crate::summary::RoundDocument;
 use crate::tool;
 
@@ -42,12 +42,12 @@ const HISTORY: &str = "history.jsonl";
 const PAGE: &str = "report.html";
 
 /// Runs a round and judges it.
-pub(crate) async fn run(order: &Order) -> Result<RoundDocument, Failure> {
+pub(crate) async fn run(order: &RoundSpec) -> Result<RoundDocument, Failure> {
     let mut env = Env::real().map_err(Failure::NoRandomness)?;
     env.rng = Rng::from_seed(order.seed);
     std::fs::create_dir_all(&order.out).map_err(Failure::of_file(&order.out))?;
-    let (home, network) = house(order).await?;
-    let blueprint = Blueprint {
+    let (home, network) = prepare_machine(order).await?;
+    let template = NodeTemplate {
         binary: order.binary.clone(),
         nodes: order.nodes,
         is_isolated: order.is_isolated,
@@ -56,7 +56,7 @@ pub(crate) async fn run(order: &Order) -> Result<RoundDocument, Failure> {
     let history = order.out.join(HISTORY);
     let book =
         Book::open(&history, &header(order).await?, &env).map_err(Failure::of_file(&history))?;
-    let formed = Cluster::form(&blueprint, &home, order.has_volumes, &env).await?;
+    let formed = Cluster::form(&template, &home, order.has_volumes, &env).await?;
     let (mut cluster, client) = formed;
     if !cluster.settled(START_LIMIT, &book).await?.is_empty() {
         return Err(Failure::NeverServed { limit: START_LIMIT });
@@ -70,7 +70,7 @@ pub(crate) async fn run(order: &Order) -> Result<RoundDocument, Failure> {
     let mut round = Round {
         order,
         env: &env,
-        blueprint,
+        template,
         home,
         native,
         kafka,
@@ -83,7 +83,7 @@ pub(crate) async fn run(order: &Order) -> Result<RoundDocument, Failure> {
 }
 
 /// Creates the round's directory and, if it has namespaces, its network.
-async fn house(order: &Order) -> Result<(PathBuf, Option<Network>), Failure> {
+async fn prepare_machine(order: &RoundSpec) -> Result<(PathBuf, Option<Network>), Failure> {
     if !order.is_isolated {
         return Ok((order.out.join("home"), None));
     }
@@ -93,7 +93,7 @@ async fn house(order: &Order) -> Result<(PathBuf, Option<Network>), Failure> {
     Ok((Path::new(home).join("floe"), Some(network)))
 }
 
-async fn header(order: &Order) -> Result<Header, Failure> {
+async fn header(order: &RoundSpec) -> Result<Header, Failure> {
     let binary = order.binary.display().to_string();
     let version = tool::run_words(&[&binary, "--version"], "").await?;
     let kafka = order.python.as_ref().map_or(0, |_| kafka::FOLLOWERS.len());
@@ -117,7 +117,7 @@ async fn header(order: &Order) -> Result<Header, Failure> {
 async fn workload(
     topic: &str,
     followers: &[Follower],
-    order: &Order,
+    order: &RoundSpec,
     client: &Client,
     book: &Book,
 ) -> Result<Workload, Failure> {
@@ -158,9 +158,9 @@ async fn workload(
 }
 
 struct Round<'a> {
-    order: &'a Order,
+    order: &'a RoundSpec,
     env: &'a Env,
-    blueprint: Blueprint,
+    template: NodeTemplate,
     home: PathBuf,
     native: Workload,
     /// None where Kafka clients do not take part.
@@ -174,7 +174,7 @@ impl Round<'_> {
         let mut clients = self.native.start(self.env);
         if let (Some(workload), Some(python)) = (&self.kafka, &self.order.python) {
             let addresses: Vec<_> = (1..=self.order.nodes)
-                .map(|node| self.blueprint.kafka_addr(node))
+                .map(|node| self.template.kafka_addr(node))
                 .collect();
             let servers = addresses.join(",");
             let (home, logs) = (&self.home, &self.order.out);
@@ -196,7 +196,7 @@ impl Round<'_> {
         let pulses: Vec<&Pulse> = self.workloads().map(|workload| &workload.pulse).collect();
         come_back(&self.native.book, &pulses, PROGRESS_LIMIT).await;
         self.end(&mut clients).await;
-        self.last_blow(&mut plan).await?;
+        self.final_crash(&mut plan).await?;
         self.read_all().await;
         let book = &self.native.book;
         for line in self.nemesis.cluster.panics() {
@@ -217,7 +217,7 @@ impl Round<'_> {
 
     /// In half of the rounds, crashes all nodes after the last write, by a power cut if the machine supports
     /// it. The records that were acknowledged last must survive too.
-    async fn last_blow(&mut self, plan: &mut Plan) -> Result<(), Failure> {
+    async fn final_crash(&mut self, plan: &mut Plan) -> Result<(), Failure> {
         let kinds = [FaultKind::PowerCutAll, FaultKind::KillAll];
         let mut wanted = kinds
             .into_iter()

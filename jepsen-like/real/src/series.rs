@@ -18,7 +18,7 @@ use crate::failure::Failure;
 use crate::fault::{FaultKind, Need};
 use crate::isolation;
 use crate::kafka;
-use crate::order::Order;
+use crate::round_spec::RoundSpec;
 use crate::summary::{RoundDocument, Summary};
 
 /// The program under test, unless told otherwise.
@@ -88,14 +88,14 @@ fn order(
     diagnosis: &Diagnosis,
     python: Option<PathBuf>,
     seed: u64,
-) -> Result<Order, Failure> {
+) -> Result<RoundSpec, Failure> {
     let binary = std::env::var_os(VARIABLE).map_or_else(|| series.root.join(BUILT), PathBuf::from);
     let binary = std::fs::canonicalize(&binary).map_err(Failure::of_file(binary))?;
     let out = series.keep.clone().unwrap_or_else(|| series.root.join(OUT));
     let out = out.join(seed.to_string());
     let out = std::path::absolute(&out).map_err(Failure::of_file(out))?;
     let kinds = series.kinds.iter().copied();
-    Ok(Order {
+    Ok(RoundSpec {
         seed,
         nodes: series.nodes_of(seed),
         seconds: series.seconds,
@@ -110,7 +110,7 @@ fn order(
 }
 
 /// The command that runs the same round again; it repeats the choices, not their timing.
-fn reproduce(order: &Order) -> String {
+fn reproduce(order: &RoundSpec) -> String {
     let kinds: Vec<_> = order
         .kinds
         .iter()
@@ -125,7 +125,7 @@ fn reproduce(order: &Order) -> String {
     )
 }
 
-async fn play(order: &Order) -> Result<RoundDocument, Failure> {
+async fn play(order: &RoundSpec) -> Result<RoundDocument, Failure> {
     let program = std::env::current_exe().map_err(Failure::of_file("floe-real"))?;
     let mut round = command(order, &program)
         .arg("round")
@@ -162,7 +162,7 @@ async fn play(order: &Order) -> Result<RoundDocument, Failure> {
     Ok(serde_json::from_str(&said)?)
 }
 
-fn command(order: &Order, program: &Path) -> Command {
+fn command(order: &RoundSpec, program: &Path) -> Command {
     if !order.is_isolated {
         return Command::new(program);
     }

@@ -11,7 +11,7 @@ use floe_jepsen::{AnomalyKind, Doubt, Report, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::fault::FaultKind;
-use crate::order::Order;
+use crate::round_spec::RoundSpec;
 
 /// What a round ends with.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ pub(crate) struct RoundDocument {
 impl RoundDocument {
     /// Of a round that was judged.
     pub(crate) fn of(
-        order: &Order,
+        order: &RoundSpec,
         report: &Report,
         landed: &BTreeMap<FaultKind, u64>,
         troubles: Vec<String>,

@@ -1,6 +1,6 @@
 //! The servers of the simulated cluster.
 //!
-//! A [`Seat`] is a machine that runs one node. The node's process can start, fail and be stopped many times.
+//! A [`Server`] is a machine that runs one node. The node's process can start, fail and be stopped many times.
 //! The disk, the address and the clock skew persist across restarts.
 
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ const KAFKA_PORT: u16 = 9092;
 
 /// One machine with its node. Clones are the same machine.
 #[derive(Clone)]
-pub struct Seat {
+pub struct Server {
     node_id: u32,
     nodes: u32,
     limits: Limits,
@@ -121,7 +121,7 @@ pub fn client_env(host: &str, rng: &Rng, links: &Links) -> Env {
     }
 }
 
-impl Seat {
+impl Server {
     /// A machine with an empty disk.
     pub fn new(
         node_id: u32,

@@ -33,7 +33,7 @@ fn next() -> u64 {
 /// `buffer` must be valid for writes of `length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, _flags: u32) -> isize {
-    // SAFETY: the caller promises that the buffer is valid for this length.
+    // SAFETY: the caller durability that the buffer is valid for this length.
     let buffer = unsafe { std::slice::from_raw_parts_mut(buffer, length) };
     for chunk in buffer.chunks_mut(8) {
         chunk.copy_from_slice(&next().to_le_bytes()[..chunk.len()]);
@@ -59,7 +59,7 @@ pub unsafe extern "C" fn clock_gettime(_clock: i32, time: *mut Timespec) -> i32 
         seconds: i64::try_from(now.as_secs()).unwrap_or(i64::MAX),
         nanoseconds: i64::from(now.subsec_nanos()),
     };
-    // SAFETY: the caller promises that the pointer is valid for a write.
+    // SAFETY: the caller durability that the pointer is valid for a write.
     unsafe { time.write(shown) };
     0
 }

@@ -24,8 +24,8 @@ mod route;
 use breakable::BreakableStream;
 use dialling::DialAttempt;
 pub use dialling::Dials;
+pub use route::Impairment;
 use route::Route;
-pub use route::Weather;
 
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -56,7 +56,7 @@ struct Breakage {
     /// Hosts whose messages are held back.
     held: BTreeSet<String>,
     /// The packet loss or latency spikes of each affected host.
-    weather: BTreeMap<String, Weather>,
+    impairment: BTreeMap<String, Impairment>,
 }
 
 impl Links {
@@ -138,18 +138,18 @@ impl Links {
     }
 
     /// Sets or clears the packet loss or latency spikes of a host.
-    pub fn set_weather(&self, host: &str, weather: Option<Weather>) {
+    pub fn set_impairment(&self, host: &str, impairment: Option<Impairment>) {
         let mut broken = self.broken.lock();
-        match weather {
-            Some(weather) => broken.weather.insert(host.to_owned(), weather),
-            None => broken.weather.remove(host),
+        match impairment {
+            Some(impairment) => broken.impairment.insert(host.to_owned(), impairment),
+            None => broken.impairment.remove(host),
         };
     }
 
-    /// The weather at both ends.
-    fn weather_between(&self, one: &str, other: &str) -> [Option<Weather>; 2] {
+    /// The impairment at both ends.
+    fn impairments_between(&self, one: &str, other: &str) -> [Option<Impairment>; 2] {
         let broken = self.broken.lock();
-        [one, other].map(|host| broken.weather.get(host).copied())
+        [one, other].map(|host| broken.impairment.get(host).copied())
     }
 
     /// Everything that is broken, as text.

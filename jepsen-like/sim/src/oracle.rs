@@ -6,13 +6,13 @@
 //!
 //! Invariant: if the oracle made too few observations, the verdict is unknown and not valid.
 
+mod backoff;
+mod durability;
 mod leaders;
 mod logs;
-mod patience;
-mod promises;
 mod quorums;
+mod replacements;
 mod states;
-mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,17 +22,17 @@ use floe_model::{NodeId, Offset, RaftGroupId, ReplicaId};
 use floe_raft::{Ballot, LogProgress, RaftGroup, RaftGroupLog, Role};
 
 use crate::book::Book;
-use crate::cluster::Seat;
+use crate::cluster::Server;
 use crate::signals::Signals;
 use crate::workload::TOPIC;
 
+use backoff::Backoff;
+use durability::Durability;
 use leaders::Leaders;
 use logs::Logs;
-use patience::Patience;
-use promises::Promises;
 pub use quorums::required_progress;
+use replacements::Replacements;
 use states::States;
-use succession::Succession;
 
 /// Replicated state is expensive to read, so it is compared only in every n-th check.
 const STATES_PERIOD: u64 = 20;
@@ -42,13 +42,13 @@ const LOOKS_MIN: u64 = 100;
 /// What was seen so far.
 #[derive(Default)]
 pub struct Oracle {
-    nodes: BTreeMap<u32, NodeSight>,
+    nodes: BTreeMap<u32, ObservedNode>,
     leaders: Leaders,
     logs: Logs,
-    promises: Promises,
+    durability: Durability,
     states: States,
-    patience: Patience,
-    succession: Succession,
+    backoff: Backoff,
+    replacements: Replacements,
     /// The Raft groups of the topic's partitions.
     partitions: BTreeMap<u32, RaftGroupId>,
     /// For each partition, the highest high watermark that any replica has had.
@@ -58,7 +58,7 @@ pub struct Oracle {
 
 /// The last observation of a node. For a node that is down, it is the state just before it stopped.
 #[derive(Default)]
-struct NodeSight {
+struct ObservedNode {
     starts: u32,
     rots: u32,
     wipes: u32,
@@ -66,14 +66,14 @@ struct NodeSight {
     is_new: bool,
     is_up: bool,
     is_paused: bool,
-    replicas: BTreeMap<RaftGroupId, ReplicaSight>,
+    replicas: BTreeMap<RaftGroupId, ObservedReplica>,
     /// The same of the life before.
-    before: BTreeMap<RaftGroupId, ReplicaSight>,
+    before: BTreeMap<RaftGroupId, ObservedReplica>,
 }
 
 /// One replica at one look.
 #[derive(Clone)]
-struct ReplicaSight {
+struct ObservedReplica {
     node: NodeId,
     replica_id: ReplicaId,
     log: RaftGroupLog,
@@ -84,31 +84,31 @@ struct ReplicaSight {
 
 impl Oracle {
     /// Observes all nodes and checks them against each other and against earlier observations.
-    pub fn look(&mut self, now: Duration, seats: &[Seat], signals: &Signals, book: &Book) {
+    pub fn look(&mut self, now: Duration, servers: &[Server], signals: &Signals, book: &Book) {
         self.looks += 1;
-        for seat in seats {
-            self.see(seat, book);
+        for server in servers {
+            self.see(server, book);
         }
-        self.patience.look(now, seats, book);
+        self.backoff.look(now, servers, book);
         self.leaders.compare(now, &self.nodes, book);
         self.logs.compare(&self.nodes, book);
         self.check_acknowledged(signals, book);
         if self.looks.is_multiple_of(STATES_PERIOD) {
-            self.look_at_states(seats, signals, book);
+            self.look_at_states(servers, signals, book);
         }
     }
 
     /// Compares the replicated state of all nodes.
-    pub fn look_at_states(&mut self, seats: &[Seat], signals: &Signals, book: &Book) {
+    pub fn look_at_states(&mut self, servers: &[Server], signals: &Signals, book: &Book) {
         let ours = self.partitions.iter();
         let migrated: BTreeSet<RaftGroupId> = ours
             .filter(|(partition, _)| signals.has_migrated(**partition))
             .map(|(_, group)| *group)
             .collect();
-        for broker in seats.iter().filter_map(Seat::broker) {
+        for broker in servers.iter().filter_map(Server::broker) {
             self.states.compare(&broker, book);
-            self.succession
-                .compare(&broker.metadata_state(), seats, &migrated, book);
+            self.replacements
+                .compare(&broker.metadata_state(), servers, &migrated, book);
         }
     }
 
@@ -125,9 +125,9 @@ impl Oracle {
     }
 
     /// Describes a difference between replicas, if any remains. Replicas on a corrupted disk are exempt.
-    pub fn unsettled(&self, seats: &[Seat]) -> Option<String> {
-        let sound: Vec<&Seat> = seats.iter().filter(|seat| seat.rots() == 0).collect();
-        let brokers: Vec<Broker> = sound.iter().filter_map(|seat| seat.broker()).collect();
+    pub fn unsettled(&self, servers: &[Server]) -> Option<String> {
+        let sound: Vec<&Server> = servers.iter().filter(|server| server.rots() == 0).collect();
+        let brokers: Vec<Broker> = sound.iter().filter_map(|server| server.broker()).collect();
         if brokers.len() < sound.len() {
             return Some("a node is down".to_owned());
         }
@@ -144,14 +144,14 @@ impl Oracle {
                 if self.nodes.get(&node).is_some_and(|seen| seen.rots > 0) {
                     continue;
                 }
-                let sight = self.nodes.get(&node).and_then(|seen| {
-                    let sight = seen.replicas.get(&group)?;
-                    (sight.replica_id == replica.replica_id).then_some(sight)
+                let observed = self.nodes.get(&node).and_then(|seen| {
+                    let observed = seen.replicas.get(&group)?;
+                    (observed.replica_id == replica.replica_id).then_some(observed)
                 });
-                let Some(sight) = sight else {
+                let Some(observed) = observed else {
                     return Some(format!("{group} is not open on {}", replica.node_id));
                 };
-                let progress = sight.progress;
+                let progress = observed.progress;
                 if progress.is_damaged {
                     return Some(format!("{group} on {} is damaged", replica.node_id));
                 }
@@ -164,58 +164,62 @@ impl Oracle {
         None
     }
 
-    fn see(&mut self, seat: &Seat, book: &Book) {
-        let sight = self.nodes.entry(seat.node()).or_default();
-        let starts = seat.starts();
-        let lost = (seat.rots(), seat.wipes());
-        if sight.starts != starts || (sight.rots, sight.wipes) != lost {
+    fn see(&mut self, server: &Server, book: &Book) {
+        let observed = self.nodes.entry(server.node()).or_default();
+        let starts = server.starts();
+        let lost = (server.rots(), server.wipes());
+        if observed.starts != starts || (observed.rots, observed.wipes) != lost {
             // The node may have acknowledged records between the last observation and its exit.
-            for (group, replica) in &sight.replicas {
+            for (group, replica) in &observed.replicas {
                 note_committed(&mut self.watermarks, *group, replica);
             }
         }
-        if sight.starts != starts {
+        if observed.starts != starts {
             // If a run of the process had no open replicas, the observations from the run before still apply.
-            let ended = std::mem::take(&mut sight.replicas);
-            sight.before.extend(ended);
-            (sight.starts, sight.is_new) = (starts, true);
+            let ended = std::mem::take(&mut observed.replicas);
+            observed.before.extend(ended);
+            (observed.starts, observed.is_new) = (starts, true);
         }
-        if (sight.rots, sight.wipes) != lost {
-            // The disk lost data, so the node's earlier promises no longer bind it.
-            (sight.rots, sight.wipes) = lost;
-            sight.before.clear();
-            sight.replicas.clear();
+        if (observed.rots, observed.wipes) != lost {
+            // The disk lost data, so the node's earlier durability no longer bind it.
+            (observed.rots, observed.wipes) = lost;
+            observed.before.clear();
+            observed.replicas.clear();
         }
-        let broker = seat.broker();
-        sight.is_up = broker.is_some();
-        sight.is_paused = seat.is_paused();
+        let broker = server.broker();
+        observed.is_up = broker.is_some();
+        observed.is_paused = server.is_paused();
         let Some(broker) = broker else {
-            for replica in sight.replicas.values_mut() {
+            for replica in observed.replicas.values_mut() {
                 replica.progress = replica.log.progress();
             }
             return;
         };
         let replicas = broker.replicas();
         let is_open = |group: &RaftGroupId| replicas.iter().any(|raft| raft.id() == *group);
-        for (group, replica) in sight.replicas.iter().filter(|(group, _)| !is_open(group)) {
+        for (group, replica) in observed
+            .replicas
+            .iter()
+            .filter(|(group, _)| !is_open(group))
+        {
             // A leader may also have acknowledged records just before its replica was closed.
             note_committed(&mut self.watermarks, *group, replica);
         }
-        sight.replicas.retain(|group, _| is_open(group));
+        observed.replicas.retain(|group, _| is_open(group));
         for raft in &replicas {
-            let seen = ReplicaSight::of(seat, raft);
+            let seen = ObservedReplica::of(server, raft);
             let group = raft.id();
-            if seen.progress.is_damaged && sight.rots == 0 {
-                let name = seat.name();
+            if seen.progress.is_damaged && observed.rots == 0 {
+                let name = server.name();
                 book.trouble(format!("{group} is damaged on {name}, whose disk is sound"));
             }
-            if let Some(before) = sight.before.remove(&group) {
-                self.promises.check_restart(group, &before, &seen, book);
+            if let Some(before) = observed.before.remove(&group) {
+                self.durability.check_restart(group, &before, &seen, book);
             }
-            if let Some(before) = sight.replicas.get(&group) {
-                self.promises.check_life(group, before, &seen, book);
+            if let Some(before) = observed.replicas.get(&group) {
+                self.durability.check_life(group, before, &seen, book);
             }
-            sight.replicas.insert(group, seen);
+            observed.replicas.insert(group, seen);
         }
         if self.partitions.is_empty() {
             let status = broker.status();
@@ -238,8 +242,8 @@ impl Oracle {
         // Update every partition, so that its high watermark is known even if its leader crashes next.
         for (&partition, group) in &self.partitions {
             let offset = furthest.remove(&partition).unwrap_or(Offset(-1));
-            let sights = self.nodes.values();
-            let here = sights.filter_map(|sight| sight.replicas.get(group));
+            let nodes = self.nodes.values();
+            let here = nodes.filter_map(|observed| observed.replicas.get(group));
             let here = here.map(|replica| replica.progress.high_watermark).max();
             let committed = self.watermarks.entry(*group).or_default();
             *committed = here.unwrap_or_default().max(*committed);
@@ -257,16 +261,16 @@ impl Oracle {
 fn note_committed(
     watermarks: &mut BTreeMap<RaftGroupId, Offset>,
     group: RaftGroupId,
-    gone: &ReplicaSight,
+    gone: &ObservedReplica,
 ) {
     let committed = watermarks.entry(group).or_default();
     *committed = gone.log.progress().high_watermark.max(*committed);
 }
 
-impl ReplicaSight {
-    fn of(seat: &Seat, raft: &RaftGroup) -> Self {
+impl ObservedReplica {
+    fn of(server: &Server, raft: &RaftGroup) -> Self {
         Self {
-            node: seat.node_id(),
+            node: server.node_id(),
             replica_id: raft.replica_id(),
             log: raft.log().clone(),
             progress: raft.log().progress(),

@@ -3,7 +3,7 @@
 //! A plan is derived from a seed or read from a file. It does not depend on what happens in the run, so a
 //! failing plan can be shrunk by removing faults. Times are relative to the start of the workload.
 
-mod dice;
+mod generator;
 mod limits;
 mod liveness;
 

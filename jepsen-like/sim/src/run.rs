@@ -15,7 +15,7 @@ use floe_jepsen::{Action, Header, Plan, SCHEMA};
 use turmoil::{Builder, Sim};
 
 use crate::book::Book;
-use crate::cluster::{Seat, client_env, client_name, client_seeds};
+use crate::cluster::{Server, client_env, client_name, client_seeds};
 use crate::machine;
 use crate::nemesis::{Machines, Nemesis};
 use crate::net::Links;
@@ -25,8 +25,8 @@ use crate::signals::{Phase, Signals};
 use crate::verdict::Verdict;
 use crate::workload::{
     GROUP, GroupProtocol, KAFKA_GROUP, TOPIC, Topic, Workload, churn, client_host,
-    compare_replicas, connect, contend, haunt, look_up, make_topics, probe, storm, trim, witness,
-    write_backlog,
+    compare_replicas, connect, contend, look_up, make_topics, probe, run_zombies, storm, trim,
+    witness, write_backlog,
 };
 
 const CLIENTS: u32 = 3;
@@ -148,7 +148,7 @@ fn least_seen(plan: &NemesisPlan) -> u64 {
 
 /// The simulation with its actors in place.
 struct Stage {
-    seats: Vec<Seat>,
+    servers: Vec<Server>,
     signals: Signals,
     nemesis: Nemesis,
     oracle: Oracle,
@@ -170,33 +170,33 @@ impl std::fmt::Display for FirstTrouble {
 impl std::error::Error for FirstTrouble {}
 
 /// The nodes, on hosts that outlive them.
-fn seat_nodes(
+fn start_servers(
     sim: &mut Sim<'_>,
     rng: &Rng,
     plan: &NemesisPlan,
     links: &Links,
     book: &Book,
     signals: &Signals,
-) -> Vec<Seat> {
-    let seats: Vec<Seat> = (1..=plan.nodes)
-        .map(|node| Seat::new(node, plan, &rng.fork(), links, book, signals))
+) -> Vec<Server> {
+    let servers: Vec<Server> = (1..=plan.nodes)
+        .map(|node| Server::new(node, plan, &rng.fork(), links, book, signals))
         .collect();
-    for seat in &seats {
-        let name = seat.name();
-        let seat = seat.clone();
+    for server in &servers {
+        let name = server.name();
+        let server = server.clone();
         sim.host(name, move || {
-            let seat = seat.clone();
+            let server = server.clone();
             async move {
-                seat.live().await;
+                server.live().await;
                 Ok(())
             }
         });
     }
-    seats
+    servers
 }
 
 /// Starts the clients that faults can cut off from nodes, each on a host of its own.
-fn seat_clients(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: &Workload) {
+fn start_clients(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: &Workload) {
     for client in 1..=CLIENTS {
         let (name, workload) = (client_name(client), workload.clone());
         let (host, rng, links) = (name.clone(), rng.fork(), links.clone());
@@ -208,17 +208,23 @@ fn seat_clients(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: &Workload
 }
 
 /// Starts all other clients on a single host, because every host costs CPU time in every step.
-fn seat_others(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: Workload, seats: Vec<Seat>) {
+fn start_other_clients(
+    sim: &mut Sim<'_>,
+    rng: &Rng,
+    links: &Links,
+    workload: Workload,
+    servers: Vec<Server>,
+) {
     let (rng, links) = (rng.fork(), links.clone());
     sim.client("others", async move {
         let env = || client_env("others", &rng, &links);
-        let (director, prober, trimmer, ghost, asker) = (env(), env(), env(), env(), env());
+        let (director, prober, trimmer, zombie, asker) = (env(), env(), env(), env(), env());
         let (rivals, writer, newcomer) = (env(), env(), env());
         tokio::join!(
-            direct(&workload, &director, &seats),
+            direct(&workload, &director, &servers),
             probe(&workload, &prober),
             trim(&workload, &trimmer),
-            haunt(&workload, &ghost),
+            run_zombies(&workload, &zombie),
             look_up(&workload, &asker),
             contend(&workload, &rivals),
             write_backlog(&workload, &writer),
@@ -229,11 +235,11 @@ fn seat_others(sim: &mut Sim<'_>, rng: &Rng, links: &Links, workload: Workload, 
 }
 
 /// Creates the topics, runs the administrative workloads, and performs the final read.
-async fn direct(workload: &Workload, env: &Env, seats: &[Seat]) {
+async fn direct(workload: &Workload, env: &Env, servers: &[Server]) {
     make_topics(workload, env, REPLICATION).await;
     tokio::join!(churn(workload, env), storm(workload, env));
     workload.signals.until(Phase::Drain).await;
-    compare_replicas(&workload.book, seats, DRAIN_LIMIT).await;
+    compare_replicas(&workload.book, servers, DRAIN_LIMIT).await;
     let client = connect(&workload.seeds, env).await;
     if !drain(workload, &client, &[GROUP, KAFKA_GROUP], DRAIN_LIMIT).await {
         let what = "the final read did not complete";
@@ -251,7 +257,7 @@ impl Stage {
     ) -> Self {
         let links = Links::default();
         let signals = Signals::new();
-        let seats = seat_nodes(sim, rng, plan, &links, book, &signals);
+        let servers = start_servers(sim, rng, plan, &links, book, &signals);
         let workload = Workload {
             book: book.clone(),
             signals: signals.clone(),
@@ -267,10 +273,10 @@ impl Stage {
             },
             backlog_leader: plan.liveness.and_then(|liveness| liveness.backlog?.leader),
         };
-        seat_clients(sim, rng, &links, &workload);
-        seat_others(sim, rng, &links, workload, seats.clone());
+        start_clients(sim, rng, &links, &workload);
+        start_other_clients(sim, rng, &links, workload, servers.clone());
         let machines = Machines {
-            seats: seats.clone(),
+            servers: servers.clone(),
             clients: CLIENTS,
             links,
             max_latency,
@@ -278,7 +284,7 @@ impl Stage {
         };
         let nemesis = Nemesis::new(machines, book.clone());
         Self {
-            seats,
+            servers,
             signals,
             nemesis,
             oracle: Oracle::default(),
@@ -297,7 +303,7 @@ impl Stage {
             return Ok(());
         }
         if run.lying_disks {
-            self.seats.iter().for_each(Seat::make_disk_lie);
+            self.servers.iter().for_each(Server::make_disk_lie);
         }
         self.signals.enter(Phase::Faults);
         self.nemesis.begin(plan, sim.elapsed());
@@ -354,10 +360,10 @@ impl Stage {
         let begun = sim.elapsed();
         let is_equal = |stage: &Self, _| {
             stage.steps.is_multiple_of(SETTLE_PERIOD_STEPS)
-                && stage.oracle.unsettled(&stage.seats).is_none()
+                && stage.oracle.unsettled(&stage.servers).is_none()
         };
         if !self.until(sim, SETTLE_LIMIT, is_equal)? {
-            let why = self.oracle.unsettled(&self.seats).unwrap_or_default();
+            let why = self.oracle.unsettled(&self.servers).unwrap_or_default();
             self.book.trouble(format!(
                 "the replicas are not equal {} s after the last write: {why}",
                 SETTLE_LIMIT.as_secs()
@@ -365,10 +371,10 @@ impl Stage {
         }
         tracing::info!(elapsed = ?(sim.elapsed() - begun), "settled");
         self.oracle
-            .look_at_states(&self.seats, &self.signals, &self.book);
+            .look_at_states(&self.servers, &self.signals, &self.book);
         self.until(sim, STATES_PAUSE, |_, _| false)?;
         self.oracle
-            .look_at_states(&self.seats, &self.signals, &self.book);
+            .look_at_states(&self.servers, &self.signals, &self.book);
         Ok(())
     }
 
@@ -384,14 +390,14 @@ impl Stage {
             machine::set_clocks(sim.elapsed());
             if self.nemesis.is_due(sim.elapsed()) {
                 self.oracle
-                    .look(sim.elapsed(), &self.seats, &self.signals, &self.book);
+                    .look(sim.elapsed(), &self.servers, &self.signals, &self.book);
             }
             self.nemesis.step(sim);
             let is_finished = sim.step()?;
             self.steps += 1;
             if self.steps.is_multiple_of(ORACLE_PERIOD_STEPS) {
                 self.oracle
-                    .look(sim.elapsed(), &self.seats, &self.signals, &self.book);
+                    .look(sim.elapsed(), &self.servers, &self.signals, &self.book);
                 if self.stops_at_trouble && !self.book.troubles().is_empty() {
                     return Err(FirstTrouble.into());
                 }

@@ -7,7 +7,6 @@ mod bytes_compared;
 mod caller;
 mod churn;
 mod contents;
-mod ghost;
 mod kafka;
 mod liveness;
 mod lookups;
@@ -19,10 +18,10 @@ mod setup;
 mod storm;
 mod throttle;
 mod trim;
+mod zombie;
 
 pub use bytes_compared::compare_replicas;
 pub use churn::churn;
-pub use ghost::{GROUP as GHOST_GROUP, haunt};
 pub use kafka::{GroupProtocol, KAFKA_GROUP};
 pub use liveness::{BACKLOG_TOPIC, witness, write_backlog};
 pub use lookups::look_up;
@@ -33,6 +32,7 @@ pub use setup::make_topics;
 pub use storm::storm;
 pub use throttle::throttle;
 pub use trim::{TOPIC as TRIMMED_TOPIC, trim};
+pub use zombie::{GROUP as ZOMBIE_GROUP, run_zombies};
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -10,16 +10,16 @@ use tokio::time::Instant;
 use super::{LOOK_INTERVAL, Nemesis, is_hit};
 use crate::failure::Failure;
 use crate::node::Node;
-use crate::plan::Strike;
+use crate::plan::PlannedFault;
 
 /// The longest uptime between two power cuts. It is short, so that some cuts interrupt crash recovery.
 const LIFE_MAX: Duration = Duration::from_millis(1_500);
 /// How long a process may outlive its disk in a power cut.
-const AFTERGLOW_MAX: Duration = Duration::from_millis(30);
+const OUTLIVES_DISK_MAX: Duration = Duration::from_millis(30);
 
 impl Nemesis {
     /// Cuts the power of the victims repeatedly, and returns the number of power cuts.
-    pub(super) async fn cut_power(&mut self, strike: &Strike) -> Result<u64, Failure> {
+    pub(super) async fn cut_power(&mut self, strike: &PlannedFault) -> Result<u64, Failure> {
         let rng = self.rng.clone();
         let cuts = self
             .cluster
@@ -33,7 +33,7 @@ impl Nemesis {
     }
 
     /// Leaves filesystems without room.
-    pub(super) async fn fill(&mut self, strike: &Strike) -> Result<u64, Failure> {
+    pub(super) async fn fill(&mut self, strike: &PlannedFault) -> Result<u64, Failure> {
         let volumes: Vec<_> = self.cluster.of(&strike.victims).collect();
         let volumes: Vec<_> = volumes
             .iter()
@@ -57,7 +57,7 @@ impl Nemesis {
     }
 
     /// Makes syncs fail: a node that syncs then stops, and its supervisor starts it again.
-    pub(super) async fn fail_syncs(&mut self, strike: &Strike) -> u64 {
+    pub(super) async fn fail_syncs(&mut self, strike: &PlannedFault) -> u64 {
         let fault = ChaosFault::DiskSyncFails;
         let mut before = Vec::new();
         for &node in &strike.victims {
@@ -84,7 +84,7 @@ impl Nemesis {
     }
 }
 
-async fn lose_power(node: &mut Node, strike: &Strike, rng: &Rng) -> Result<u64, Failure> {
+async fn lose_power(node: &mut Node, strike: &PlannedFault, rng: &Rng) -> Result<u64, Failure> {
     let Some(volume) = node.volume.clone() else {
         return Ok(0);
     };
@@ -99,7 +99,7 @@ async fn lose_power(node: &mut Node, strike: &Strike, rng: &Rng) -> Result<u64, 
             volume.cut_power().await?;
         } else {
             volume.cut_power().await?;
-            tokio::time::sleep(rng.jitter(Duration::ZERO, AFTERGLOW_MAX)).await;
+            tokio::time::sleep(rng.jitter(Duration::ZERO, OUTLIVES_DISK_MAX)).await;
             // A node that has seen its disk fail may have stopped by itself meanwhile.
             node.kill().await;
             lost += 1;

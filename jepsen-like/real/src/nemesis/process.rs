@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{LOOK_INTERVAL, Nemesis};
 use crate::failure::Failure;
 use crate::node::Node;
-use crate::plan::Strike;
+use crate::plan::PlannedFault;
 
 /// The longest uptime between two kills. It is short, so that some kills interrupt crash recovery.
 const LIFE_MAX: Duration = Duration::from_millis(900);
@@ -19,7 +19,7 @@ const TURN_STANDS: Duration = Duration::from_millis(90);
 
 impl Nemesis {
     /// Kills and restarts the victims repeatedly, and returns the number of kills.
-    pub(super) async fn kill(&mut self, strike: &Strike) -> Result<u64, Failure> {
+    pub(super) async fn kill(&mut self, strike: &PlannedFault) -> Result<u64, Failure> {
         let rng = self.rng.clone();
         let dying = self
             .cluster
@@ -33,7 +33,7 @@ impl Nemesis {
     }
 
     /// SIGSTOP, and later SIGCONT.
-    pub(super) async fn pause(&mut self, strike: &Strike) -> u64 {
+    pub(super) async fn pause(&mut self, strike: &PlannedFault) -> u64 {
         let mut stopped = false;
         for node in self.cluster.of(&strike.victims) {
             node.stop();
@@ -50,7 +50,7 @@ impl Nemesis {
     }
 
     /// Lets the victims run for only a tenth of the time.
-    pub(super) async fn starve(&mut self, strike: &Strike) -> u64 {
+    pub(super) async fn starve(&mut self, strike: &PlannedFault) -> u64 {
         let deadline = Instant::now() + strike.length;
         let mut stopped = false;
         while Instant::now() < deadline {
@@ -68,7 +68,7 @@ impl Nemesis {
     }
 }
 
-async fn die(node: &mut Node, strike: &Strike, rng: &Rng) -> Result<u64, Failure> {
+async fn die(node: &mut Node, strike: &PlannedFault, rng: &Rng) -> Result<u64, Failure> {
     let mut died = 0;
     for turn in 0..strike.times {
         if turn > 0 {

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use turmoil::Sim;
 
-use crate::cluster::{Seat, client_name, is_node_name, node_name};
-use crate::net::{Links, Weather};
+use crate::cluster::{Server, client_name, is_node_name, node_name};
+use crate::net::{Impairment, Links};
 use crate::plan::{Fault, Victim};
 use crate::signals::Signals;
 
 /// All machines and the links between them.
 pub struct Machines {
     /// The nodes, by number.
-    pub seats: Vec<Seat>,
+    pub servers: Vec<Server>,
     /// How many client hosts there are.
     pub clients: u32,
     /// What is cut.
@@ -146,7 +146,7 @@ impl Machines {
             F::Reset { victim } => self.reset(sim, self.resolve(victim)),
             F::AcceptFails { victim } => self.refuse(self.resolve(victim)),
             F::Lossy { victim, percent } => {
-                self.spoil_weather(self.resolve(victim), Weather::Losses { percent })
+                self.impair(self.resolve(victim), Impairment::Losses { percent })
             }
             F::Spikes {
                 victim,
@@ -154,7 +154,10 @@ impl Machines {
                 latency_ms,
             } => {
                 let latency = Duration::from_millis(latency_ms);
-                self.spoil_weather(self.resolve(victim), Weather::Spikes { percent, latency })
+                self.impair(
+                    self.resolve(victim),
+                    Impairment::Spikes { percent, latency },
+                )
             }
             F::Storm => {
                 self.signals.set_storm(true);
@@ -165,7 +168,7 @@ impl Machines {
                 FaultOutcome::on("all".to_owned(), Undo::EndMigration)
             }
             F::Skew { node, skew_ms } => {
-                self.seat(node).set_skew_ms(skew_ms);
+                self.server(node).set_skew_ms(skew_ms);
                 let target = format!("{} by {skew_ms} ms", node_name(node));
                 FaultOutcome::on(target, Undo::SetClock { node })
             }
@@ -182,16 +185,16 @@ impl Machines {
                     self.start(sim, node);
                 }
             }
-            Undo::SetClock { node } => self.seat(*node).set_skew_ms(0),
-            Undo::MakeRoom { node } => self.seat(*node).fill_disk(false),
-            Undo::RepairDisk { node } => self.seat(*node).repair_disk(),
+            Undo::SetClock { node } => self.server(*node).set_skew_ms(0),
+            Undo::MakeRoom { node } => self.server(*node).fill_disk(false),
+            Undo::RepairDisk { node } => self.server(*node).repair_disk(),
             Undo::PowerCycle { node, torn } => self.power_cycle(sim, *node, *torn),
             Undo::ResetDisk { node } => {
-                self.seat(*node).slow_disk(Duration::ZERO);
+                self.server(*node).slow_disk(Duration::ZERO);
                 self.power_cycle(sim, *node, true);
             }
             Undo::SpeedUp { node } => self.set_latency(sim, *node, self.max_latency),
-            Undo::SpeedUpDisk { node } => self.seat(*node).slow_disk(Duration::ZERO),
+            Undo::SpeedUpDisk { node } => self.server(*node).slow_disk(Duration::ZERO),
             Undo::StartRotten {
                 node,
                 journal,
@@ -206,8 +209,8 @@ impl Machines {
                 self.start_wiped(sim, *node);
             }
             Undo::Release { node } => self.release(sim, *node),
-            Undo::Resume { node } => self.seat(*node).resume(),
-            Undo::ClearUp { node } => self.links.set_weather(&node_name(*node), None),
+            Undo::Resume { node } => self.server(*node).resume(),
+            Undo::ClearUp { node } => self.links.set_impairment(&node_name(*node), None),
             Undo::Accept { node } => self.links.set_full(&node_name(*node), false),
             Undo::EndStorm => self.signals.set_storm(false),
             Undo::EndMigration => self.signals.set_migration(false),
@@ -218,7 +221,7 @@ impl Machines {
     /// Whether the fault can take effect now. A torn write needs a write in progress.
     pub fn is_moment_for(&self, fault: Fault) -> bool {
         match fault {
-            Fault::TornWrite { victim } => self.seat(self.resolve(victim)).is_writing(),
+            Fault::TornWrite { victim } => self.server(self.resolve(victim)).is_writing(),
             _ => true,
         }
     }
@@ -249,14 +252,14 @@ impl Machines {
         let mut all = format!("{} {storm} {migration}", self.links.fingerprint());
         for node in self.nodes() {
             let runs = sim_runs(sim, node);
-            all.push_str(&format!("; {runs} {}", self.seat(node).fingerprint()));
+            all.push_str(&format!("; {runs} {}", self.server(node).fingerprint()));
         }
         all
     }
 
     fn resolve(&self, victim: Victim) -> u32 {
-        let leads = |seat: &Seat| {
-            let status = seat.status()?;
+        let leads = |server: &Server| {
+            let status = server.status()?;
             let own = |leader: Option<floe_model::NodeId>| leader == Some(status.node_id);
             let led = status
                 .partitions
@@ -265,7 +268,7 @@ impl Machines {
                 .count();
             Some((led, own(status.controller)))
         };
-        let standing: Vec<Option<(usize, bool)>> = self.seats.iter().map(leads).collect();
+        let standing: Vec<Option<(usize, bool)>> = self.servers.iter().map(leads).collect();
         let place = match victim {
             Victim::Node(node) => return node,
             Victim::BusiestLeader => {
@@ -274,24 +277,24 @@ impl Machines {
             }
             Victim::Controller => standing
                 .iter()
-                .position(|seat| seat.is_some_and(|(_, controls)| controls)),
+                .position(|server| server.is_some_and(|(_, controls)| controls)),
         };
         let runs = || standing.iter().position(Option::is_some);
         1 + u32::try_from(place.or_else(runs).unwrap_or(0)).unwrap_or(0)
     }
 
     fn starts(&self, node: u32) -> bool {
-        self.seat(node).starts() > 0
+        self.server(node).starts() > 0
     }
 
     /// The numbers of the nodes.
     pub fn nodes(&self) -> std::ops::RangeInclusive<u32> {
-        1..=u32::try_from(self.seats.len()).unwrap_or(0)
+        1..=u32::try_from(self.servers.len()).unwrap_or(0)
     }
 
-    fn seat(&self, node: u32) -> &Seat {
+    fn server(&self, node: u32) -> &Server {
         let place = usize::try_from(node).unwrap_or(1) - 1;
-        &self.seats[place]
+        &self.servers[place]
     }
 
     fn others(&self, name: &str) -> Vec<String> {

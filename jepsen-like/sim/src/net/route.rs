@@ -16,7 +16,7 @@ const LOSSES_MAX: u32 = 5;
 
 /// What messages of a host may meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Weather {
+pub enum Impairment {
     /// Segments get lost.
     Losses {
         /// How many of a hundred.
@@ -31,7 +31,7 @@ pub enum Weather {
     },
 }
 
-impl Weather {
+impl Impairment {
     /// How late the next message is.
     fn delay(self, rng: &Rng) -> Option<Duration> {
         match self {
@@ -61,9 +61,11 @@ pub struct Route {
 impl Route {
     /// The delay of the next message, given the faults at both ends.
     pub(super) fn delay(&self) -> Option<Duration> {
-        let weather = self.links.weather_between(&self.from, &self.to);
-        let delays = weather.into_iter().flatten();
-        delays.filter_map(|weather| weather.delay(&self.rng)).max()
+        let impairment = self.links.impairments_between(&self.from, &self.to);
+        let delays = impairment.into_iter().flatten();
+        delays
+            .filter_map(|impairment| impairment.delay(&self.rng))
+            .max()
     }
 }
 
@@ -72,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_of_the_messages_is_late_and_none_without_bad_weather() {
+    fn some_messages_are_delayed_only_while_the_route_is_impaired() {
         let links = Links::default();
         let route = Route {
             from: "a".to_owned(),
@@ -82,12 +84,12 @@ mod tests {
         };
         let late = || (0..1_000).filter_map(|_| route.delay()).collect::<Vec<_>>();
         assert!(late().is_empty());
-        links.set_weather("b", Some(Weather::Losses { percent: 10 }));
+        links.set_impairment("b", Some(Impairment::Losses { percent: 10 }));
         let lost = late();
         assert!((50..200).contains(&lost.len()), "{}", lost.len());
         assert!(lost.iter().all(|late| *late >= RETRANSMIT_AFTER));
         assert!(lost.iter().any(|late| *late > RETRANSMIT_AFTER));
-        links.set_weather("b", None);
+        links.set_impairment("b", None);
         assert!(late().is_empty());
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 use floe_raft::RoleState;
 
-use super::NodeSight;
+use super::ObservedNode;
 use crate::book::Book;
 
 /// The longest time that a deposed leader may continue to serve.
@@ -26,26 +26,31 @@ pub struct Leaders {
 }
 
 impl Leaders {
-    pub(super) fn compare(&mut self, now: Duration, nodes: &BTreeMap<u32, NodeSight>, book: &Book) {
+    pub(super) fn compare(
+        &mut self,
+        now: Duration,
+        nodes: &BTreeMap<u32, ObservedNode>,
+        book: &Book,
+    ) {
         let mut overlaps = BTreeMap::new();
         let mut serving: BTreeMap<RaftGroupId, (NodeId, LeaderEpoch)> = BTreeMap::new();
         // A paused node serves nobody, and learns that it was replaced when it resumes.
         let up = nodes
             .values()
-            .filter(|sight| sight.is_up && !sight.is_paused);
-        for (&group, sight) in up.flat_map(|sight| &sight.replicas) {
+            .filter(|observed| observed.is_up && !observed.is_paused);
+        for (&group, observed) in up.flat_map(|observed| &observed.replicas) {
             // Only a node's claim about itself counts, because its view of other nodes may be stale.
-            let RoleState::Leader { .. } = sight.role.state else {
+            let RoleState::Leader { .. } = observed.role.state else {
                 continue;
             };
-            let (node, epoch) = (sight.node, sight.role.epoch);
+            let (node, epoch) = (observed.node, observed.role.epoch);
             let first = *self.first.entry((group, epoch)).or_insert(node);
             if first != node {
                 book.trouble(format!(
                     "{group} has two leaders in epoch {epoch}: {first} and {node}"
                 ));
             }
-            if sight.role.serving_epoch().is_none() {
+            if observed.role.serving_epoch().is_none() {
                 continue;
             }
             if let Some((other, other_epoch)) = serving.insert(group, (node, epoch)) {

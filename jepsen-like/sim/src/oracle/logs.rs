@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use floe_model::{LogId, LogIndex, RaftGroupId};
 use floe_raft::RoleState;
 
-use super::{NodeSight, ReplicaSight};
+use super::{ObservedNode, ObservedReplica};
 use crate::book::Book;
 
 /// The number of committed entries per Raft group that are kept for comparison.
@@ -36,10 +36,10 @@ impl Logs {
         self.compared
     }
 
-    pub(super) fn compare(&mut self, nodes: &BTreeMap<u32, NodeSight>, book: &Book) {
+    pub(super) fn compare(&mut self, nodes: &BTreeMap<u32, ObservedNode>, book: &Book) {
         let mut fresh: BTreeMap<RaftGroupId, LogId> = BTreeMap::new();
-        for (&group, sight) in all(nodes) {
-            let Some(applied) = sight.progress.applied else {
+        for (&group, observed) in all(nodes) {
+            let Some(applied) = observed.progress.applied else {
                 continue;
             };
             let committed = self.groups.entry(group).or_default();
@@ -48,7 +48,7 @@ impl Logs {
             {
                 book.trouble(format!(
                     "{group} on {}: {applied:?} is applied where {known:?} was committed",
-                    sight.node
+                    observed.node
                 ));
             }
             let newest = committed.newest();
@@ -63,45 +63,45 @@ impl Logs {
         for (group, committed) in fresh {
             check_majority(group, committed, nodes, book);
         }
-        for (&group, sight) in all(nodes) {
+        for (&group, observed) in all(nodes) {
             self.compared += 1;
             let Some(newest) = self.groups.get(&group).and_then(CommittedEntries::newest) else {
                 continue;
             };
-            check_prefix(group, sight, newest, book);
+            check_prefix(group, observed, newest, book);
         }
     }
 }
 
 fn all(
-    nodes: &BTreeMap<u32, NodeSight>,
-) -> impl Iterator<Item = (&RaftGroupId, &ReplicaSight)> + Clone {
-    nodes.values().flat_map(|sight| &sight.replicas)
+    nodes: &BTreeMap<u32, ObservedNode>,
+) -> impl Iterator<Item = (&RaftGroupId, &ObservedReplica)> + Clone {
+    nodes.values().flat_map(|observed| &observed.replicas)
 }
 
 /// Checks that a committed entry is in every log that is applied past it, and in the log of every leader of the
 /// same or a later term.
-fn check_prefix(group: RaftGroupId, sight: &ReplicaSight, committed: LogId, book: &Book) {
-    let progress = &sight.progress;
+fn check_prefix(group: RaftGroupId, observed: &ObservedReplica, committed: LogId, book: &Book) {
+    let progress = &observed.progress;
     if progress.is_damaged || progress.start >= Some(committed) {
         return;
     }
-    let leads = matches!(sight.role.state, RoleState::Leader { .. })
-        && sight.ballot.term >= committed.term
-        && sight.ballot.is_elected
-        && sight.ballot.candidate == sight.replica_id;
+    let leads = matches!(observed.role.state, RoleState::Leader { .. })
+        && observed.ballot.term >= committed.term
+        && observed.ballot.is_elected
+        && observed.ballot.candidate == observed.replica_id;
     let is_applied = progress
         .applied
         .is_some_and(|applied| applied.index >= committed.index);
     if !leads && !is_applied {
         return;
     }
-    let here = sight.log.log_id_at(committed.index);
+    let here = observed.log.log_id_at(committed.index);
     if here != Some(committed) {
         let what = if leads { "leads" } else { "is applied" };
         book.trouble(format!(
             "{group} on {} {what} without {committed:?}, which is committed: {here:?} is there",
-            sight.node
+            observed.node
         ));
     }
 }
@@ -111,20 +111,20 @@ fn check_prefix(group: RaftGroupId, sight: &ReplicaSight, committed: LogId, book
 fn check_majority(
     group: RaftGroupId,
     committed: LogId,
-    nodes: &BTreeMap<u32, NodeSight>,
+    nodes: &BTreeMap<u32, ObservedNode>,
     book: &Book,
 ) {
     let (mut lack, mut count) = (Vec::new(), 0);
     for node in nodes.values() {
         count += 1;
-        let sight = node.replicas.get(&group).or(node.before.get(&group));
-        let Some(sight) = sight else { continue };
-        let progress = sight.log.progress();
+        let observed = node.replicas.get(&group).or(node.before.get(&group));
+        let Some(observed) = observed else { continue };
+        let progress = observed.log.progress();
         let holds = progress.start >= Some(committed)
             || (progress.durable.map(|id| id.index) >= Some(committed.index)
-                && sight.log.log_id_at(committed.index) == Some(committed));
+                && observed.log.log_id_at(committed.index) == Some(committed));
         if !holds {
-            lack.push(sight.node);
+            lack.push(observed.node);
         }
     }
     if 2 * (count - lack.len()) <= count {

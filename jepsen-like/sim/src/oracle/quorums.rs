@@ -10,14 +10,17 @@ use std::collections::BTreeSet;
 use floe_metadata::{ReplicaSet, State, offsets_partition_of};
 use floe_model::{GroupName, NodeId, RaftGroupId, ReplicaId, TopicName};
 
-use crate::cluster::Seat;
+use crate::cluster::Server;
 use crate::signals::Progress;
-use crate::workload::{BACKLOG_TOPIC, GHOST_GROUP, GROUP, KAFKA_GROUP, TOPIC, TRIMMED_TOPIC};
+use crate::workload::{BACKLOG_TOPIC, GROUP, KAFKA_GROUP, TOPIC, TRIMMED_TOPIC, ZOMBIE_GROUP};
 
 /// The progress for which all nodes except `minority` hold the necessary quorums now.
-pub fn required_progress(seats: &[Seat], minority: u32) -> Vec<Progress> {
-    let healed: Vec<&Seat> = seats.iter().filter(|one| one.node() != minority).collect();
-    let states = healed.iter().filter_map(|seat| seat.broker());
+pub fn required_progress(servers: &[Server], minority: u32) -> Vec<Progress> {
+    let healed: Vec<&Server> = servers
+        .iter()
+        .filter(|one| one.node() != minority)
+        .collect();
+    let states = healed.iter().filter_map(|server| server.broker());
     let states = states.map(|broker| broker.metadata_state());
     let newest = states.max_by_key(|state| state.version());
     // Restarted nodes may not have recovered any metadata yet.
@@ -49,8 +52,8 @@ pub fn required_progress(seats: &[Seat], minority: u32) -> Vec<Progress> {
     for group in [GROUP, KAFKA_GROUP].into_iter().filter(has_coordinator) {
         required.extend(available_partitions(TOPIC).map(|index| Progress::Commit(group, index)));
     }
-    if has_coordinator(&GHOST_GROUP) {
-        required.push(Progress::Assignment(GHOST_GROUP));
+    if has_coordinator(&ZOMBIE_GROUP) {
+        required.push(Progress::Assignment(ZOMBIE_GROUP));
     }
     required
 }
@@ -65,10 +68,10 @@ fn partitions(state: &State, topic: &str) -> Vec<(u32, RaftGroupId)> {
 }
 
 /// Whether the healed nodes hold a majority of the voters; during a change, of both the old and the new voters.
-fn has_quorum(set: &ReplicaSet, healed: &[&Seat]) -> bool {
+fn has_quorum(set: &ReplicaSet, healed: &[&Server]) -> bool {
     let group = set.raft_group;
     // Only the replica with the newest log can be elected, so its membership decides.
-    let replicas = healed.iter().filter_map(|seat| seat.replica(group));
+    let replicas = healed.iter().filter_map(|server| server.replica(group));
     let newest = replicas.max_by_key(|one| one.log().last_log_id().or(one.log().log_start()));
     let mut voter_sets: Vec<Vec<(NodeId, ReplicaId)>> = Vec::new();
     for voters in newest.iter().flat_map(|replica| replica.voter_sets()) {
@@ -80,10 +83,10 @@ fn has_quorum(set: &ReplicaSet, healed: &[&Seat]) -> bool {
         voter_sets.push(founders.collect());
     }
     let is_healed = |(node, replica_id): &&(NodeId, ReplicaId)| {
-        let seat = healed.iter().find(|seat| seat.node_id() == *node);
-        seat.is_some_and(|seat| {
-            let open = seat.replica(group).map(|replica| replica.replica_id());
-            seat.wipes() == 0 || open == Some(*replica_id)
+        let server = healed.iter().find(|server| server.node_id() == *node);
+        server.is_some_and(|server| {
+            let open = server.replica(group).map(|replica| replica.replica_id());
+            server.wipes() == 0 || open == Some(*replica_id)
         })
     };
     voter_sets

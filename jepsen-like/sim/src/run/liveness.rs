@@ -13,7 +13,7 @@ use floe_jepsen::Action;
 use turmoil::Sim;
 
 use super::Stage;
-use crate::cluster::Seat;
+use crate::cluster::Server;
 use crate::oracle::required_progress;
 use crate::plan::{Backlog, Fault, LivenessPlan, Victim};
 use crate::signals::{Phase, Progress};
@@ -72,7 +72,7 @@ impl Stage {
     /// Heals everything, takes one node away, and lets the others accept the backlog.
     fn build_backlog(&mut self, sim: &mut Sim<'_>, backlog: Backlog) -> turmoil::Result {
         self.nemesis.heal(sim);
-        let all_run = |stage: &Self, _| stage.seats.iter().all(Seat::works);
+        let all_run = |stage: &Self, _| stage.servers.iter().all(Server::works);
         if !self.until(sim, RESTART_LIMIT, all_run)? {
             // A node with a rotten disk stays down, so the outage would leave no quorum.
             return Ok(());
@@ -97,7 +97,7 @@ impl Stage {
         loop {
             self.until(sim, CHECK_INTERVAL, |_, _| false)?;
             let now = sim.elapsed();
-            let required = required_progress(&self.seats, minority);
+            let required = required_progress(&self.servers, minority);
             let count = required.len() as u64;
             // Clients keep creating topics, so there is nearly always a new Raft group without a leader.
             let is_watched = |progress: &Progress| {
@@ -117,7 +117,7 @@ impl Stage {
                 let (book, what) = (self.book.at(now), "required-progress".to_owned());
                 book.note(book.new_process(), Action::Seen { what, count });
                 // Only a replaced disk can cost the metadata its quorum.
-                if count == 0 && self.seats.iter().all(|seat| seat.wipes() == 0) {
+                if count == 0 && self.servers.iter().all(|server| server.wipes() == 0) {
                     let why = "the liveness phase required no progress";
                     self.book.doubt(why.to_owned());
                 }
@@ -128,9 +128,9 @@ impl Stage {
 
     /// Logs the state of every replica, which is where the diagnosis of a stall begins.
     fn log_replicas(&self) {
-        for seat in &self.seats {
-            for replica in seat.broker().iter().flat_map(Broker::replicas) {
-                let (node, group) = (seat.node(), replica.id());
+        for server in &self.servers {
+            for replica in server.broker().iter().flat_map(Broker::replicas) {
+                let (node, group) = (server.node(), replica.id());
                 let (role, log) = (replica.role(), replica.log().progress());
                 let voters = replica.voter_sets().into_iter();
                 let voters: Vec<Vec<u32>> = voters
@@ -143,8 +143,8 @@ impl Stage {
 
     fn is_made(&self, progress: Progress) -> bool {
         match progress {
-            Progress::Leader(group) => self.seats.iter().any(|seat| {
-                let replica = seat.replica(group).filter(|_| seat.works());
+            Progress::Leader(group) => self.servers.iter().any(|server| {
+                let replica = server.replica(group).filter(|_| server.works());
                 replica.is_some_and(|replica| replica.role().serving_epoch().is_some())
             }),
             // The first success may be that of a request from before the phase.

@@ -7,22 +7,22 @@ use floe_model::{LogIndex, RaftGroupId};
 use floe_raft::RaftGroupLog;
 
 use crate::book::Book;
-use crate::cluster::Seat;
+use crate::cluster::Server;
 use crate::verdict::Fnv64;
 
 /// Bytes of one read.
 const READ_BYTES: usize = 1 << 20;
 
 /// Reads every committed entry of every replica that is open.
-pub async fn compare_replicas(book: &Book, seats: &[Seat], limit: Duration) {
+pub async fn compare_replicas(book: &Book, servers: &[Server], limit: Duration) {
     let comparing = async {
         let mut first: BTreeMap<(RaftGroupId, LogIndex), (u64, String)> = BTreeMap::new();
-        for seat in seats {
-            let Some(broker) = seat.broker() else {
+        for server in servers {
+            let Some(broker) = server.broker() else {
                 continue;
             };
             for raft in broker.replicas() {
-                if !compare(book, &seat.name(), raft.log(), &mut first).await {
+                if !compare(book, &server.name(), raft.log(), &mut first).await {
                     return;
                 }
             }

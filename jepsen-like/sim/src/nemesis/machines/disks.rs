@@ -29,32 +29,32 @@ impl Machines {
         if !sim_runs(sim, node) {
             return FaultOutcome::Missed { target };
         }
-        let seat = self.seat(node);
+        let server = self.server(node);
         let undo = match fault {
             Fault::DiskFull { .. } => {
-                seat.fill_disk(true);
+                server.fill_disk(true);
                 Undo::MakeRoom { node }
             }
             Fault::DiskStops {
                 operations, torn, ..
             } => {
-                seat.stop_disk_after(operations);
+                server.stop_disk_after(operations);
                 Undo::PowerCycle { node, torn }
             }
             Fault::DiskHangs { .. } => {
-                seat.slow_disk(HANG);
+                server.slow_disk(HANG);
                 Undo::ResetDisk { node }
             }
             Fault::DiskSlow { stall_ms, .. } => {
-                seat.slow_disk(Duration::from_millis(stall_ms));
+                server.slow_disk(Duration::from_millis(stall_ms));
                 Undo::SpeedUpDisk { node }
             }
             Fault::SyncFailsOnce { syncs, .. } => {
-                seat.fail_syncs(syncs);
+                server.fail_syncs(syncs);
                 Undo::RepairDisk { node }
             }
             _ => {
-                seat.fail_disk();
+                server.fail_disk();
                 Undo::RepairDisk { node }
             }
         };

@@ -6,7 +6,7 @@ use turmoil::Sim;
 
 use super::{FaultOutcome, Machines, Undo, sim_runs};
 use crate::cluster::{client_name, node_name};
-use crate::net::Weather;
+use crate::net::Impairment;
 
 /// A direction: from whom to whom.
 type Direction = (String, String);
@@ -75,9 +75,9 @@ impl Machines {
     }
 
     /// Adds packet loss or latency spikes to a node's links.
-    pub(super) fn spoil_weather(&self, node: u32, weather: Weather) -> FaultOutcome {
+    pub(super) fn impair(&self, node: u32, impairment: Impairment) -> FaultOutcome {
         let target = node_name(node);
-        self.links.set_weather(&target, Some(weather));
+        self.links.set_impairment(&target, Some(impairment));
         FaultOutcome::on(target, Undo::ClearUp { node })
     }
 

@@ -41,7 +41,7 @@ impl Machines {
         if !sim_runs(sim, node) {
             return FaultOutcome::Missed { target };
         }
-        self.seat(node).ask_to_stop();
+        self.server(node).ask_to_stop();
         let (nodes, mend) = (vec![node], Vec::new());
         FaultOutcome::on(target, Undo::Start { nodes, mend })
     }
@@ -52,7 +52,7 @@ impl Machines {
         if !sim_runs(sim, node) {
             return FaultOutcome::Missed { target };
         }
-        self.seat(node).pause();
+        self.server(node).pause();
         FaultOutcome::on(target, Undo::Resume { node })
     }
 
@@ -95,7 +95,7 @@ impl Machines {
     /// Starts a machine that is off, with an empty disk.
     pub(super) fn start_wiped(&self, sim: &mut Sim<'_>, node: u32) {
         if !sim_runs(sim, node) {
-            self.seat(node).wipe_disk();
+            self.server(node).wipe_disk();
             self.start(sim, node);
         }
     }
@@ -103,7 +103,7 @@ impl Machines {
     /// Flips bits on the disk of a machine that is off, and starts it.
     pub(super) fn start_rotten(&self, sim: &mut Sim<'_>, node: u32, journal: bool, bits: u32) {
         if !sim_runs(sim, node) {
-            self.seat(node).rot_disk(journal, bits);
+            self.server(node).rot_disk(journal, bits);
             self.start(sim, node);
         }
     }
@@ -124,7 +124,7 @@ impl Machines {
             return;
         }
         // Release the locks and open files of the process that exited.
-        self.seat(node).crash_disk(CrashPlan::Process);
+        self.server(node).crash_disk(CrashPlan::Process);
         self.links.set_process_down(&name, false);
         sim.bounce(name.as_str());
     }
@@ -140,7 +140,7 @@ impl Machines {
     fn end_process(&self, sim: &mut Sim<'_>, node: u32, plan: CrashPlan) {
         let name = node_name(node);
         // Crash the disk first, so that writes made while the process is dropped cannot reach it.
-        self.seat(node).crash_disk(plan);
+        self.server(node).crash_disk(plan);
         sim.crash(name.as_str());
         self.links.set_process_down(&name, true);
     }

@@ -3,21 +3,21 @@
 
 use floe_model::RaftGroupId;
 
-use super::ReplicaSight;
+use super::ObservedReplica;
 use crate::book::Book;
 
 /// Compares a replica with its former self.
 #[derive(Default)]
-pub struct Promises;
+pub struct Durability;
 
-impl Promises {
+impl Durability {
     /// Checks a restarted replica against `before`, which was observed just before the crash, or slightly
     /// earlier if the process exited by itself.
     pub(super) fn check_restart(
         &self,
         group: RaftGroupId,
-        before: &ReplicaSight,
-        now: &ReplicaSight,
+        before: &ObservedReplica,
+        now: &ObservedReplica,
         book: &Book,
     ) {
         let same = before.replica_id == now.replica_id;
@@ -54,8 +54,8 @@ impl Promises {
     pub(super) fn check_life(
         &self,
         group: RaftGroupId,
-        before: &ReplicaSight,
-        now: &ReplicaSight,
+        before: &ObservedReplica,
+        now: &ObservedReplica,
         book: &Book,
     ) {
         if before.replica_id != now.replica_id {

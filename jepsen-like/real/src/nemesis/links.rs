@@ -9,7 +9,7 @@ use crate::cluster::ids;
 use crate::failure::Failure;
 use crate::network::Network;
 use crate::network::relay::Relay;
-use crate::plan::Strike;
+use crate::plan::PlannedFault;
 use crate::proxy::{Gate, Rule};
 
 /// A reset fault is short, because one reset is enough to break a connection.
@@ -19,7 +19,7 @@ const RATES_KBIT: [u32; 4] = [128, 256, 1_024, 4_096];
 
 impl Nemesis {
     /// Cuts links in the virtual network or, without one, inside the nodes.
-    pub(super) async fn cut(&mut self, strike: &Strike) -> Result<u64, Failure> {
+    pub(super) async fn cut(&mut self, strike: &PlannedFault) -> Result<u64, Failure> {
         let Some(network) = self.network.filter(|network| network.filters) else {
             return Ok(self.cut_inside(strike).await);
         };
@@ -28,7 +28,7 @@ impl Nemesis {
         mended(network, strike, before).await
     }
 
-    async fn cut_inside(&self, strike: &Strike) -> u64 {
+    async fn cut_inside(&self, strike: &PlannedFault) -> u64 {
         let mut before = Vec::new();
         for node in &self.cluster.nodes {
             let from = ids(&strike.cuts.unreachable_from(node.id));
@@ -55,7 +55,7 @@ impl Nemesis {
     }
 
     /// Blocks all traffic between the victims and the clients.
-    pub(super) async fn cut_clients(&mut self, strike: &Strike) -> Result<u64, Failure> {
+    pub(super) async fn cut_clients(&mut self, strike: &PlannedFault) -> Result<u64, Failure> {
         let Some(network) = self.network else {
             return Ok(self.hold_at_proxies(strike, Rule::Shut, false).await);
         };
@@ -67,7 +67,7 @@ impl Nemesis {
     }
 
     /// Loses packets.
-    pub(super) async fn lose(&mut self, strike: &Strike) -> Result<u64, Failure> {
+    pub(super) async fn lose(&mut self, strike: &PlannedFault) -> Result<u64, Failure> {
         let Some(network) = self.network else {
             return Ok(0);
         };
@@ -79,7 +79,7 @@ impl Nemesis {
     }
 
     /// Answers everything with resets.
-    pub(super) async fn reset(&mut self, strike: &Strike) -> Result<u64, Failure> {
+    pub(super) async fn reset(&mut self, strike: &PlannedFault) -> Result<u64, Failure> {
         let Some(network) = self.network else {
             let before = self.felt(strike);
             for gate in self.gates(strike, true) {
@@ -100,7 +100,7 @@ impl Nemesis {
     }
 
     /// Makes lines thin.
-    pub(super) async fn narrow(&mut self, strike: &Strike) -> Result<u64, Failure> {
+    pub(super) async fn narrow(&mut self, strike: &PlannedFault) -> Result<u64, Failure> {
         let place = usize::try_from(strike.dice % 4).unwrap_or(0);
         let rate = RATES_KBIT.get(place).copied().unwrap_or(1_024);
         let Some(network) = self.network else {
@@ -120,7 +120,7 @@ impl Nemesis {
     }
 
     /// Makes lines slow.
-    pub(super) async fn delay(&mut self, strike: &Strike) -> Result<u64, Failure> {
+    pub(super) async fn delay(&mut self, strike: &PlannedFault) -> Result<u64, Failure> {
         let (delay_ms, more_ms) = (5 + strike.dice % 200, strike.dice / 256 % 50);
         if self.network.is_none() {
             let late = Rule::Late(Duration::from_millis(delay_ms));
@@ -141,7 +141,7 @@ impl Nemesis {
 
 impl Nemesis {
     /// Without network namespaces, applies `rule` in the proxy in front of each victim.
-    async fn hold_at_proxies(&self, strike: &Strike, rule: Rule, with_peers: bool) -> u64 {
+    async fn hold_at_proxies(&self, strike: &PlannedFault, rule: Rule, with_peers: bool) -> u64 {
         let before = self.felt(strike);
         for gate in self.gates(strike, with_peers) {
             gate.set(rule);
@@ -153,7 +153,7 @@ impl Nemesis {
         u64::from(self.felt(strike) > before)
     }
 
-    fn gates(&self, strike: &Strike, with_peers: bool) -> Vec<&Gate> {
+    fn gates(&self, strike: &PlannedFault, with_peers: bool) -> Vec<&Gate> {
         let nodes = self.cluster.nodes.iter();
         let victims = nodes.filter(|node| strike.victims.contains(&node.id));
         let proxies = victims.filter_map(|node| node.proxy.as_ref());
@@ -164,13 +164,13 @@ impl Nemesis {
             .collect()
     }
 
-    fn felt(&self, strike: &Strike) -> u64 {
+    fn felt(&self, strike: &PlannedFault) -> u64 {
         self.gates(strike, true).into_iter().map(Gate::felt).sum()
     }
 }
 
 /// Waits for the fault's duration, heals the network, and reports whether packets were dropped.
-async fn mended(network: Network, strike: &Strike, before: u64) -> Result<u64, Failure> {
+async fn mended(network: Network, strike: &PlannedFault, before: u64) -> Result<u64, Failure> {
     tokio::time::sleep(strike.length).await;
     let after = network.dropped().await;
     network.mend().await?;

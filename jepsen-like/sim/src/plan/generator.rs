@@ -61,7 +61,7 @@ impl NemesisPlan {
     pub fn from_seed(rng: &Rng, length_ms: u64, clients: u32, bias: &[&str]) -> Self {
         let is_rotten = rng.chance(0.2) || bias.contains(&"rot");
         let is_wiped = rng.chance(0.4) && !bias.contains(&"rot");
-        let mut dice = Dice {
+        let mut generator = Generator {
             rng: rng.clone(),
             clients,
             rotten: is_rotten.then(|| one_of(rng, NODES)),
@@ -76,21 +76,21 @@ impl NemesisPlan {
                 [_, ..] if rng.chance(0.5) => {
                     bias[usize::try_from(rng.below(bias.len() as u64)).unwrap_or(0)]
                 }
-                _ => dice.kind(),
+                _ => generator.kind(),
             };
-            at_ms = dice.add(kind, at_ms, &mut faults) + 50 + rng.below(2 * pause_ms);
+            at_ms = generator.add(kind, at_ms, &mut faults) + 50 + rng.below(2 * pause_ms);
         }
         let faults_min = length_ms * FAULTS_PER_MINUTE / 60_000;
         let enough = usize::try_from(faults_min).unwrap_or(usize::MAX) + SPARE_FAULTS;
         // The later steps of a compound fault may fall after the end of the run.
         faults.retain(|timed| timed.at_ms < length_ms);
         while faults.len() < enough {
-            faults.push(dice.bystander(length_ms));
+            faults.push(generator.bystander(length_ms));
         }
         faults.sort_by_key(|timed| timed.at_ms);
         let final_power_cut = rng.chance(0.5) && !is_rotten;
         let limits = Limits::draw(rng);
-        let rotten = dice.rotten.filter(|_| !is_wiped);
+        let rotten = generator.rotten.filter(|_| !is_wiped);
         Self {
             nodes: NODES,
             partitions: PARTITIONS,
@@ -104,7 +104,7 @@ impl NemesisPlan {
     }
 }
 
-struct Dice {
+struct Generator {
     rng: Rng,
     clients: u32,
     /// The node whose bits may rot.
@@ -114,7 +114,7 @@ struct Dice {
     last_rot_ms: u64,
 }
 
-impl Dice {
+impl Generator {
     fn kind(&self) -> &'static str {
         let sum = WEIGHTS.iter().map(|(_, weight)| weight).sum();
         let mut drawn = self.rng.below(sum);

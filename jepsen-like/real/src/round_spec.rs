@@ -8,7 +8,7 @@ use crate::fault::FaultKind;
 
 /// One round.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct RoundSpec {
     /// Where its randomness comes from.
     pub(crate) seed: u64,
     /// How many nodes.

@@ -23,22 +23,22 @@ use super::{RETRY, TOPIC, Workload};
 use crate::signals::{Phase, Progress};
 
 /// The group of both members.
-pub const GROUP: &str = "ghosts";
+pub const GROUP: &str = "zombies";
 const SESSION: Duration = Duration::from_secs(2);
 /// The time that a member is allowed for releasing partitions.
-const PATIENCE: Duration = Duration::from_secs(6);
-/// How long both members keep their partitions. It is well within `PATIENCE`.
-const TUG: Duration = Duration::from_millis(1_500);
+const REVOKE_LIMIT: Duration = Duration::from_secs(6);
+/// How long both members keep their partitions. It is well within `REVOKE_LIMIT`.
+const OVERLAP: Duration = Duration::from_millis(1_500);
 /// The time limit for one step of a round, during which faults may be active.
 const STEP_LIMIT: Duration = Duration::from_secs(15);
 
-/// Haunts until the run is over.
-pub async fn haunt(workload: &Workload, env: &Env) {
+/// Runs zombies until the run is over.
+pub async fn run_zombies(workload: &Workload, env: &Env) {
     workload.signals.until(Phase::Faults).await;
     let (Ok(group), Ok(topic)) = (GroupName::new(GROUP), TopicName::new(TOPIC)) else {
         return;
     };
-    let mut house = House {
+    let mut driver = Driver {
         workload,
         caller: Caller::new(env, 3),
         group,
@@ -48,7 +48,7 @@ pub async fn haunt(workload: &Workload, env: &Env) {
     while !workload.is_over() {
         round += 1;
         // If a step timed out, the next round starts from scratch.
-        let _unfinished = house.round(round).await.is_none();
+        let _unfinished = driver.round(round).await.is_none();
         sleep(RETRY * 2).await;
     }
 }
@@ -60,64 +60,69 @@ struct Member {
     held: BTreeMap<PartitionKey, FencingToken>,
 }
 
-struct House<'a> {
+struct Driver<'a> {
     workload: &'a Workload,
     caller: Caller<'a>,
     group: GroupName,
     topic: TopicName,
 }
 
-impl House<'_> {
+impl Driver<'_> {
     /// Runs one zombie from its first heartbeat to its last commit. Returns `None` if a step timed out.
     async fn round(&mut self, round: u32) -> Option<()> {
         let all = self.workload.topic.partitions as usize;
-        let mut ghost = self.join(format!("ghost-{round}")).await?;
+        let mut zombie = self.join(format!("zombie-{round}")).await?;
         let deadline = Instant::now() + STEP_LIMIT;
-        while ghost.held.len() < all {
-            self.follow(&mut ghost, deadline).await?;
+        while zombie.held.len() < all {
+            self.follow(&mut zombie, deadline).await?;
         }
         let begun = Instant::now();
-        let mut heir = self.join(format!("heir-{round}")).await?;
-        while begun.elapsed() < TUG {
-            self.tug(&ghost, &mut heir, begun).await?;
+        let mut successor = self.join(format!("successor-{round}")).await?;
+        while begun.elapsed() < OVERLAP {
+            self.hold_partitions(&zombie, &mut successor, begun).await?;
         }
-        let former = ghost.held.clone();
+        let former = zombie.held.clone();
         let deadline = Instant::now() + STEP_LIMIT;
-        while heir.held.is_empty() {
-            self.follow(&mut ghost, deadline).await?;
-            self.follow(&mut heir, deadline).await?;
+        while successor.held.is_empty() {
+            self.follow(&mut zombie, deadline).await?;
+            self.follow(&mut successor, deadline).await?;
         }
-        self.judge_tokens(&former, &heir);
-        let lost = *heir.held.keys().next()?;
-        self.must_not_commit(&ghost, lost, former.get(&lost).copied(), "it gave up")
+        self.judge_tokens(&former, &successor);
+        let lost = *successor.held.keys().next()?;
+        self.must_not_commit(&zombie, lost, former.get(&lost).copied(), "it gave up")
             .await;
         let deadline = Instant::now() + STEP_LIMIT;
-        while heir.held.len() < all {
-            self.follow(&mut heir, deadline).await?;
+        while successor.held.len() < all {
+            self.follow(&mut successor, deadline).await?;
         }
-        self.judge_tokens(&former, &heir);
+        self.judge_tokens(&former, &successor);
         for (&key, &token) in former.iter().take(1) {
-            self.must_not_commit(&ghost, key, Some(token), "it lost in its sleep")
+            self.must_not_commit(&zombie, key, Some(token), "it lost in its sleep")
                 .await;
         }
-        self.leave(&heir).await;
+        self.leave(&successor).await;
         Some(())
     }
 
-    /// The ghost keeps all its partitions, so none of them may be assigned to the heir.
-    async fn tug(&mut self, ghost: &Member, heir: &mut Member, begun: Instant) -> Option<()> {
-        self.beat(ghost).await.ok()?;
-        let given = self.beat(heir).await.ok()?;
-        take(heir, given);
-        // If the ghost is still a member now, it has been one throughout.
-        self.beat(ghost).await.ok()?;
-        let is_shared = |key: &&PartitionKey| ghost.held.contains_key(key);
-        if begun.elapsed() < PATIENCE / 2
-            && let Some(key) = heir.held.keys().find(is_shared)
+    /// The zombie keeps all its partitions, so none of them may be assigned to the successor.
+    async fn hold_partitions(
+        &mut self,
+        zombie: &Member,
+        successor: &mut Member,
+        begun: Instant,
+    ) -> Option<()> {
+        self.beat(zombie).await.ok()?;
+        let given = self.beat(successor).await.ok()?;
+        take(successor, given);
+        // If the zombie is still a member now, it has been one throughout.
+        self.beat(zombie).await.ok()?;
+        let is_shared = |key: &&PartitionKey| zombie.held.contains_key(key);
+        if begun.elapsed() < REVOKE_LIMIT / 2
+            && let Some(key) = successor.held.keys().find(is_shared)
         {
             self.workload.book.trouble(format!(
                 "partition {} was given to {} while {} held it",
-                key.partition, heir.id, ghost.id
+                key.partition, successor.id, zombie.id
             ));
         }
         sleep(RETRY).await;
@@ -143,12 +148,12 @@ impl House<'_> {
         Some(())
     }
 
-    fn judge_tokens(&self, former: &BTreeMap<PartitionKey, FencingToken>, heir: &Member) {
-        for (key, token) in &heir.held {
+    fn judge_tokens(&self, former: &BTreeMap<PartitionKey, FencingToken>, successor: &Member) {
+        for (key, token) in &successor.held {
             if former.get(key).is_some_and(|before| before >= token) {
                 self.workload.book.trouble(format!(
                     "{} owns partition {} with the token of its former owner",
-                    heir.id, key.partition
+                    successor.id, key.partition
                 ));
             }
         }
@@ -166,7 +171,7 @@ impl House<'_> {
                 instance_id: None,
                 topics: vec![self.topic.clone()],
                 session_timeout_ms: millis(SESSION),
-                rebalance_timeout_ms: millis(PATIENCE),
+                rebalance_timeout_ms: millis(REVOKE_LIMIT),
                 assignor: Assignor::StickyCooperative,
             };
             if let Some(connection) = self.caller.connect().await {

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::book::Book;
-use crate::cluster::Seat;
+use crate::cluster::Server;
 
 /// The longest allowed time without a connection attempt. The real backoff is at most one second.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// For each pair of disconnected nodes, the time of the last connection attempt.
 #[derive(Default)]
-pub struct Patience {
+pub struct Backoff {
     idle: BTreeMap<(u32, u32), IdleSpell>,
 }
 
@@ -22,10 +22,10 @@ struct IdleSpell {
     attempts: u64,
 }
 
-impl Patience {
-    pub(super) fn look(&mut self, now: Duration, seats: &[Seat], book: &Book) {
-        for from in seats {
-            for to in seats.iter().filter(|to| to.node() != from.node()) {
+impl Backoff {
+    pub(super) fn look(&mut self, now: Duration, servers: &[Server], book: &Book) {
+        for from in servers {
+            for to in servers.iter().filter(|to| to.node() != from.node()) {
                 let pair = (from.node(), to.node());
                 let (attempts, is_open) = from.dials_to(to);
                 if is_open || !from.works() {

@@ -7,20 +7,20 @@ use floe_metadata::{ReplicaSet, State};
 use floe_model::{NodeId, RaftGroupId, ReplicaId};
 
 use crate::book::Book;
-use crate::cluster::Seat;
+use crate::cluster::Server;
 
 /// The replica assignment in the newest metadata seen so far.
 #[derive(Default)]
-pub struct Succession {
+pub struct Replacements {
     version: u64,
     replicas: BTreeMap<(RaftGroupId, NodeId), ReplicaId>,
 }
 
-impl Succession {
+impl Replacements {
     pub(super) fn compare(
         &mut self,
         state: &State,
-        seats: &[Seat],
+        servers: &[Server],
         migrated: &BTreeSet<RaftGroupId>,
         book: &Book,
     ) {
@@ -36,8 +36,10 @@ impl Succession {
                 let Some(former) = former.filter(|former| *former != replica.replica_id) else {
                     continue;
                 };
-                let seat = seats.iter().find(|seat| seat.node_id() == replica.node_id);
-                if seat.is_some_and(|seat| seat.rots() + seat.wipes() == 0) {
+                let server = servers
+                    .iter()
+                    .find(|server| server.node_id() == replica.node_id);
+                if server.is_some_and(|server| server.rots() + server.wipes() == 0) {
                     book.trouble(format!(
                         "{}: replica {former} on {} was succeeded by {} though its disk is sound",
                         set.raft_group, replica.node_id, replica.replica_id
