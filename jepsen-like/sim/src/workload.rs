@@ -58,6 +58,8 @@ const RETRY: Duration = Duration::from_millis(100);
 const BREATH: Duration = Duration::from_millis(60);
 /// Longest time between two bursts.
 const REST: Duration = Duration::from_secs(3);
+/// The longest pause of a group member while its commits are subject to a time limit.
+const TIMED_PAUSE_MAX: Duration = Duration::from_millis(160);
 
 /// What all workers of a client host share.
 #[derive(Clone)]
@@ -205,7 +207,7 @@ pub async fn client_host(workload: Workload, env: Env) {
 async fn member_pause(workload: &Workload, rng: &Rng) {
     match workload.signals.phase() {
         Phase::Liveness | Phase::Converge => {
-            tokio::time::sleep(rng.jitter(Duration::ZERO, BREATH)).await
+            tokio::time::sleep(rng.jitter(Duration::ZERO, TIMED_PAUSE_MAX)).await
         }
         _ => pause(rng).await,
     }
