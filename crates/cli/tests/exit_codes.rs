@@ -218,7 +218,7 @@ fn a_misspelt_environment_variable_is_warned_of_with_the_right_one() {
         assert_eq!(output.status.code(), Some(0));
         let said = String::from_utf8(output.stderr).unwrap();
         assert!(
-            said.contains("FLOE_STORAGE_DATA_DIR sets nothing"),
+            said.contains("FLOE_STORAGE_DATA_DIR has no effect"),
             "{said}"
         );
         assert!(said.contains("FLOE_STORAGE__DATA_DIR"), "{said}");
