@@ -3,12 +3,12 @@
 //! Invariant: everything is a pure function of its arguments. No clock, no randomness, no I/O; random
 //! bytes arrive in the edits. A password never gets here: only what it is checked against.
 
-mod asker;
+mod acl_index;
 mod edit;
 mod implied_edits;
+mod principal;
 mod quota;
 mod rule;
-mod rules;
 mod scram;
 mod scram_record;
 mod secret;
@@ -20,13 +20,14 @@ mod users;
 #[cfg(test)]
 mod tests;
 
-pub use asker::{Asker, Protocol};
+pub use acl_index::RULES_MAX;
 pub use edit::{AccessEdit, EditRefusal, TooMany};
+pub use principal::{Principal, Protocol};
 pub use quota::{ClientQuota, QuotaEntity, QuotaKey, QuotaName, QuotaRate, QuotaShare};
 pub use rule::{
-    Grant, ImpossibleTopic, NamePattern, Need, Operation, Permission, Resource, ResourceKind, Rule,
+    Grant, ImpossibleTopic, NamePattern, Operation, Permission, RequiredPermission, Resource,
+    ResourceKind, Rule,
 };
-pub use rules::RULES_MAX;
 pub use scram::{
     ScramClient, ScramConfirmation, ScramError, ScramServer, VerifiedLogin, check_plain,
     password_edits,

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Asker, UserName};
+use crate::{Principal, UserName};
 
 /// Something to be done with a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -138,26 +138,26 @@ impl fmt::Display for Resource<'_> {
 
 /// What a request needs to be carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need<'a> {
+pub enum RequiredPermission<'a> {
     /// To do this with one resource.
-    With(Operation, Resource<'a>),
+    On(Operation, Resource<'a>),
     /// To do this with one resource, or with the cluster.
-    WithOrOnCluster(Operation, Resource<'a>),
+    OnResourceOrCluster(Operation, Resource<'a>),
     /// To delete a topic. As in Kafka, that requires Delete on the cluster, or Delete and Describe on the topic.
-    ToDeleteTopic(&'a str),
+    DeleteTopic(&'a str),
     /// To do this with some resource of a kind, whichever.
-    WithAny(Operation, ResourceKind),
+    OnAny(Operation, ResourceKind),
 }
 
-impl Need<'_> {
+impl RequiredPermission<'_> {
     /// What is to be done.
     #[must_use]
     pub fn operation(&self) -> Operation {
         match self {
-            Self::With(operation, _)
-            | Self::WithOrOnCluster(operation, _)
-            | Self::WithAny(operation, _) => *operation,
-            Self::ToDeleteTopic(_) => Operation::Delete,
+            Self::On(operation, _)
+            | Self::OnResourceOrCluster(operation, _)
+            | Self::OnAny(operation, _) => *operation,
+            Self::DeleteTopic(_) => Operation::Delete,
         }
     }
 
@@ -165,14 +165,14 @@ impl Need<'_> {
     #[must_use]
     pub fn resource(&self) -> String {
         match self {
-            Self::With(_, resource) | Self::WithOrOnCluster(_, resource) => resource.to_string(),
-            Self::ToDeleteTopic(name) => Resource::Topic(name).to_string(),
-            Self::WithAny(_, kind) => format!("any {kind:?}").to_lowercase(),
+            Self::On(_, resource) | Self::OnResourceOrCluster(_, resource) => resource.to_string(),
+            Self::DeleteTopic(name) => Resource::Topic(name).to_string(),
+            Self::OnAny(_, kind) => format!("any {kind:?}").to_lowercase(),
         }
     }
 }
 
-impl fmt::Display for Need<'_> {
+impl fmt::Display for RequiredPermission<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} on {}", self.operation(), self.resource())
     }
@@ -265,8 +265,11 @@ pub struct Grant {
 impl Grant {
     /// What it says about an operation, if anything. Whoever may change something may see it; whoever may not
     /// change it may still see it.
-    pub(crate) fn judge(&self, asker: &Asker, wanted: Operation) -> Option<Permission> {
-        if self.address.is_some_and(|address| address != asker.address) {
+    pub(crate) fn judge(&self, principal: &Principal, wanted: Operation) -> Option<Permission> {
+        if self
+            .address
+            .is_some_and(|address| address != principal.address)
+        {
             return None;
         }
         let is_about = match (self.operation, self.permission) {

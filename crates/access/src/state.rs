@@ -11,14 +11,14 @@ use hmac::{Hmac, Mac as _};
 use serde::{Deserialize, Serialize};
 use sha2::Sha512;
 
+use crate::acl_index::{RULES_MAX, Rules, Verdict};
 use crate::edit::TooMany;
 use crate::quota::Quotas;
-use crate::rules::{RULES_MAX, Rules, Verdict};
 use crate::users::Users;
 use crate::{
-    AccessEdit, Asker, ClientQuota, EditRefusal, FoundRecord, Mechanism, NamePattern, Need,
-    Operation, QuotaEntity, QuotaKey, QuotaName, QuotaRate, Resource, ResourceKind, Rule,
-    ScramRecord, UserName,
+    AccessEdit, ClientQuota, EditRefusal, FoundRecord, Mechanism, NamePattern, Operation,
+    Principal, QuotaEntity, QuotaKey, QuotaName, QuotaRate, RequiredPermission, Resource,
+    ResourceKind, Rule, ScramRecord, UserName,
 };
 
 /// Most users of a cluster.
@@ -138,52 +138,66 @@ impl Access {
 
     /// Whether somebody may do everything.
     #[must_use]
-    pub fn is_superuser(&self, asker: &Asker) -> bool {
-        let user = asker.user.as_ref().and_then(|name| self.users.get(name));
-        asker.is_local_administrator || user.is_some_and(|user| user.is_superuser)
+    pub fn is_superuser(&self, principal: &Principal) -> bool {
+        let user = principal
+            .user
+            .as_ref()
+            .and_then(|name| self.users.get(name));
+        principal.is_local_administrator || user.is_some_and(|user| user.is_superuser)
     }
 
     /// Whether a rule denies somebody anything because of the address that he comes from.
     #[must_use]
-    pub fn denies_by_address(&self, asker: &Asker) -> bool {
-        !self.is_superuser(asker) && self.rules.denies_by_address(asker)
+    pub fn denies_by_address(&self, principal: &Principal) -> bool {
+        !self.is_superuser(principal) && self.rules.denies_by_address(principal)
     }
 
     /// What the rules say about a need, however far the cluster has come. A stranger may do nothing.
     #[must_use]
-    pub fn meets(&self, asker: &Asker, need: Need<'_>) -> bool {
+    pub fn meets(&self, principal: &Principal, need: RequiredPermission<'_>) -> bool {
         match need {
-            Need::With(operation, resource) => self.may(asker, operation, resource),
-            Need::WithOrOnCluster(operation, resource) => {
-                self.may(asker, operation, resource)
-                    || self.may(asker, operation, Resource::Cluster)
+            RequiredPermission::On(operation, resource) => self.may(principal, operation, resource),
+            RequiredPermission::OnResourceOrCluster(operation, resource) => {
+                self.may(principal, operation, resource)
+                    || self.may(principal, operation, Resource::Cluster)
             }
-            Need::ToDeleteTopic(name) => {
-                let on_topic = |operation| self.may(asker, operation, Resource::Topic(name));
+            RequiredPermission::DeleteTopic(name) => {
+                let on_topic = |operation| self.may(principal, operation, Resource::Topic(name));
                 (on_topic(Operation::Delete) && on_topic(Operation::Describe))
-                    || self.may(asker, Operation::Delete, Resource::Cluster)
+                    || self.may(principal, Operation::Delete, Resource::Cluster)
             }
-            Need::WithAny(operation, kind) => self.may_with_any(asker, operation, kind),
+            RequiredPermission::OnAny(operation, kind) => {
+                self.may_with_any(principal, operation, kind)
+            }
         }
     }
 
     /// The same about one operation.
     #[must_use]
-    pub fn may(&self, asker: &Asker, operation: Operation, resource: Resource<'_>) -> bool {
-        self.judge(asker, || self.rules.judge(asker, operation, resource))
+    pub fn may(&self, principal: &Principal, operation: Operation, resource: Resource<'_>) -> bool {
+        self.judge(principal, || {
+            self.rules.judge(principal, operation, resource)
+        })
     }
 
     /// The same about some resource of a kind, whichever.
     #[must_use]
-    pub fn may_with_any(&self, asker: &Asker, operation: Operation, kind: ResourceKind) -> bool {
-        self.judge(asker, || self.rules.judge_any(asker, operation, kind))
+    pub fn may_with_any(
+        &self,
+        principal: &Principal,
+        operation: Operation,
+        kind: ResourceKind,
+    ) -> bool {
+        self.judge(principal, || {
+            self.rules.judge_any(principal, operation, kind)
+        })
     }
 
-    fn judge(&self, asker: &Asker, rules: impl FnOnce() -> Verdict) -> bool {
-        if self.is_superuser(asker) {
+    fn judge(&self, principal: &Principal, rules: impl FnOnce() -> Verdict) -> bool {
+        if self.is_superuser(principal) {
             return true;
         }
-        asker.user.is_some()
+        principal.user.is_some()
             && match rules() {
                 Verdict::Allowed => true,
                 Verdict::Denied => false,
@@ -195,16 +209,16 @@ impl Access {
     /// rules, so that no stranger leaves a back door. In a closed one whoever may alter the cluster changes the
     /// rules and users that are no superusers. Anonymous clients can change quotas only until a superuser exists.
     #[must_use]
-    pub fn may_edit(&self, asker: &Asker, edit: &AccessEdit) -> bool {
-        if self.is_superuser(asker) {
+    pub fn may_edit(&self, principal: &Principal, edit: &AccessEdit) -> bool {
+        if self.is_superuser(principal) {
             return true;
         }
         let is_of_superuser = |name| self.users.get(name).is_some_and(|user| user.is_superuser);
         let is_closed = self.is_closed;
-        let may = |operation| self.may(asker, operation, Resource::Cluster);
+        let may = |operation| self.may(principal, operation, Resource::Cluster);
         match edit {
             AccessEdit::SetQuota { .. } if is_closed => may(Operation::AlterConfigs),
-            AccessEdit::SetQuota { .. } => asker.user.is_some() || self.phase() == Phase::Open,
+            AccessEdit::SetQuota { .. } => principal.user.is_some() || self.phase() == Phase::Open,
             AccessEdit::AddRule(_) | AccessEdit::RemoveRule(_) => {
                 is_closed && may(Operation::Alter)
             }

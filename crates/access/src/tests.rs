@@ -11,8 +11,8 @@ fn user(name: &str) -> UserName {
     UserName::new(name).unwrap()
 }
 
-fn asker(name: &str) -> Asker {
-    Asker::user(user(name), IpAddr::from([10, 0, 0, 1]))
+fn principal(name: &str) -> Principal {
+    Principal::user(user(name), IpAddr::from([10, 0, 0, 1]))
 }
 
 fn record(mechanism: Mechanism) -> ScramRecord {
@@ -56,12 +56,14 @@ fn rule(name: NamePattern, user: Option<&str>, permission: Permission, what: Ope
 }
 
 /// The rules as section 4 of Kafka's documentation has them, one after the other.
-fn plainly(rules: &BTreeSet<Rule>, asker: &Asker, wanted: Operation, topic: &str) -> bool {
+fn plainly(rules: &BTreeSet<Rule>, principal: &Principal, wanted: Operation, topic: &str) -> bool {
     let about = |rule: &&Rule| rule.kind == ResourceKind::Topic && rule.name.fits(topic);
     let is_for = |rule: &&Rule| {
         let Rule { user, grant, .. } = rule;
-        (user.is_none() || *user == asker.user)
-            && grant.address.is_none_or(|address| address == asker.address)
+        (user.is_none() || *user == principal.user)
+            && grant
+                .address
+                .is_none_or(|address| address == principal.address)
     };
     let says = |permission| {
         let mut rules = rules.iter().filter(about).filter(is_for);
@@ -135,12 +137,12 @@ proptest! {
             for operation in Operation::ALL {
                 let mut some = false;
                 for topic in &topics {
-                    let expected = plainly(&plain, &asker(name), operation, topic);
-                    let may = access.may(&asker(name), operation, Resource::Topic(topic));
+                    let expected = plainly(&plain, &principal(name), operation, topic);
+                    let may = access.may(&principal(name), operation, Resource::Topic(topic));
                     prop_assert_eq!(may, expected, "{} {} {}", name, operation, topic);
                     some |= expected;
                 }
-                let any = access.may_with_any(&asker(name), operation, ResourceKind::Topic);
+                let any = access.may_with_any(&principal(name), operation, ResourceKind::Topic);
                 prop_assert!(any || !some, "{} {}", name, operation);
             }
         }
@@ -166,7 +168,7 @@ fn a_question_about_many_topics_costs_no_more_where_there_are_many_rules() {
     let topics = (0..10_000).map(|number| format!("team-{number}.orders"));
     let seen = topics.filter(|topic| {
         access.may(
-            &asker("user-2"),
+            &principal("user-2"),
             Operation::Describe,
             Resource::Topic(topic),
         )
@@ -187,13 +189,13 @@ fn without_rules_counts_only_where_no_rule_is_about_the_resource() {
     );
     let access = edited(&Access::default(), [AccessEdit::AddRule(others)]);
     let may = |access: &Access, topic| {
-        access.may(&asker("alice"), Operation::Read, Resource::Topic(topic))
+        access.may(&principal("alice"), Operation::Read, Resource::Topic(topic))
     };
     assert!(!may(&access, "orders") && !may(&access, "other"));
     let is_allowed = true;
     let access = edited(&access, [AccessEdit::SetWithoutRules { is_allowed }]);
     assert!(!may(&access, "orders") && may(&access, "other"));
-    let stranger = Asker::stranger([10, 0, 0, 1].into());
+    let stranger = Principal::anonymous([10, 0, 0, 1].into());
     assert!(!access.may(&stranger, Operation::Read, Resource::Topic("other")));
 }
 
@@ -229,7 +231,10 @@ fn a_cluster_is_prepared_by_its_first_superuser_and_never_left_without_one() {
         superuser("alice", false),
     ];
     let handed_over = edited(&closed, handed_over);
-    assert!(handed_over.is_superuser(&asker("bob")) && !handed_over.is_superuser(&asker("alice")));
+    assert!(
+        handed_over.is_superuser(&principal("bob"))
+            && !handed_over.is_superuser(&principal("alice"))
+    );
     let refused = handed_over.edited(vec![AccessEdit::OnlyFirst, password("eve")], [0; 32]);
     assert_eq!(refused, Err(EditRefusal::HadUsers));
 }
@@ -254,15 +259,15 @@ fn whoever_may_alter_a_closed_cluster_changes_rules_and_users_but_no_superuser()
         key: QuotaKey::ConnectionCreationRate,
         rate: None,
     };
-    let may = |access: &Access, edit: &AccessEdit| access.may_edit(&asker("bob"), edit);
+    let may = |access: &Access, edit: &AccessEdit| access.may_edit(&principal("bob"), edit);
     for access in [&open, &prepared] {
         assert!(may(access, &quota) && !may(access, &add) && !may(access, &password("eve")));
     }
     assert!(may(&closed, &add) && may(&closed, &password("eve")));
     assert!(!may(&closed, &quota), "that takes AlterConfigs");
     assert!(!may(&closed, &password("admin")) && !may(&closed, &superuser("bob", true)));
-    assert!(closed.may_edit(&asker("admin"), &superuser("bob", true)));
-    let anonymous = Asker::stranger(IpAddr::from([10, 0, 0, 1]));
+    assert!(closed.may_edit(&principal("admin"), &superuser("bob", true)));
+    let anonymous = Principal::anonymous(IpAddr::from([10, 0, 0, 1]));
     assert!(open.may_edit(&anonymous, &quota));
     assert!(!prepared.may_edit(&anonymous, &quota) && !closed.may_edit(&anonymous, &quota));
 }
@@ -290,7 +295,8 @@ fn deleting_a_user_removes_its_grants_and_widens_no_access() {
         ];
         let before = edited(&Access::default(), edits);
         let after = with_implied(&before, AccessEdit::RemoveUser { user: user("app") });
-        let reads = |name, topic| after.may(&asker(name), Operation::Read, Resource::Topic(topic));
+        let reads =
+            |name, topic| after.may(&principal(name), Operation::Read, Resource::Topic(topic));
         for topic in ["private", "shared", "denied"] {
             assert!(!reads("app", topic), "{topic}");
             assert_eq!(reads("bob", topic), topic == "shared", "{topic}");
@@ -305,7 +311,12 @@ fn deleting_a_topic_requires_describe_too() {
     let allowed = edited(&Access::default(), [delete]);
     let deny = on_topic("t", "app", Permission::Deny, Operation::Describe);
     let hidden = edited(&allowed, [deny]);
-    let may = |access: &Access| access.meets(&asker("app"), crate::Need::ToDeleteTopic("t"));
+    let may = |access: &Access| {
+        access.meets(
+            &principal("app"),
+            crate::RequiredPermission::DeleteTopic("t"),
+        )
+    };
     assert!(may(&allowed) && !may(&hidden));
 }
 

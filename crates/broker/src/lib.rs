@@ -46,5 +46,5 @@ pub use partition::ProducerAccount;
 pub use produce::ProduceAdmission;
 pub use security::audit::AuditedChange;
 pub use security::authentication::LoginRefusal;
-pub use security::authorization::{Denial, Judgement};
+pub use security::authorization::{Authorization, Denial};
 pub use security::sessions::{OpenSession, SESSION_END_GRACE, SESSION_ENDED};

@@ -3,7 +3,7 @@
 //! The console carries out a request as a native client, so the node that serves it logs the console's address.
 //! The line written here adds the address of the browser or program that sent the request.
 
-use floe_access::{Asker, Resource};
+use floe_access::{Principal, Resource};
 use floe_broker::{AuditedChange, Broker};
 use floe_web::{Answer, Method, Request, StatusCode};
 use serde_json::Value;
@@ -14,7 +14,11 @@ use crate::error::ApiError;
 const LOGGED_FIELDS: [&str; 5] = ["topic", "partition", "partitions", "replication", "to"];
 
 /// Starts the audit record of a request, if it is an administrative change.
-pub(crate) fn begin(asker: &Asker, request: &Request, path: &[&str]) -> Option<AuditedChange> {
+pub(crate) fn begin(
+    principal: &Principal,
+    request: &Request,
+    path: &[&str],
+) -> Option<AuditedChange> {
     if request.is_read_only() {
         return None;
     }
@@ -33,7 +37,7 @@ pub(crate) fn begin(asker: &Asker, request: &Request, path: &[&str]) -> Option<A
     };
     // Only these actions support `preview`. Setting it on another request must not suppress the audit record.
     let has_preview = matches!(action, "delete_records" | "reset_offsets");
-    let mut change = AuditedChange::begin(asker, action, resource);
+    let mut change = AuditedChange::begin(principal, action, resource);
     for name in LOGGED_FIELDS {
         if let Some(value) = body.get(name) {
             change = change.with(name, format_args!("{value}"));
@@ -45,7 +49,7 @@ pub(crate) fn begin(asker: &Asker, request: &Request, path: &[&str]) -> Option<A
 /// Logs the outcome of a change, and the denial of any request.
 pub(crate) fn finish(
     broker: &Broker,
-    asker: &Asker,
+    principal: &Principal,
     request: &Request,
     change: Option<AuditedChange>,
     result: &Result<Answer, ApiError>,
@@ -54,7 +58,7 @@ pub(crate) fn finish(
     let denial = refusal.filter(|refusal| refusal.status() == StatusCode::FORBIDDEN);
     if let Some(denial) = denial {
         let (method, path) = (request.method().as_str(), request.path());
-        broker.audit_denial(asker, method, path, &denial.to_string());
+        broker.audit_denial(principal, method, path, &denial.to_string());
     }
     let Some(change) = change else {
         return;

@@ -1,6 +1,6 @@
 //! This node's health endpoints for probes, service managers and Prometheus.
 
-use floe_access::Asker;
+use floe_access::Principal;
 use floe_broker::{AuditedChange, Broker};
 use floe_web::{Document, Method, StatusCode};
 use serde_json::json;
@@ -14,7 +14,7 @@ pub(crate) async fn answer(
     path: &str,
     broker: &Broker,
     tells_reasons: bool,
-    asker: Option<&Asker>,
+    principal: Option<&Principal>,
 ) -> Document {
     let is_read_only = method == Method::GET || method == Method::HEAD;
     match path {
@@ -23,7 +23,7 @@ pub(crate) async fn answer(
         "/readyz" => readyz(broker, tells_reasons),
         "/metrics" => metrics(broker),
         "/stopz" if is_read_only => stopz(broker, None).await,
-        "/stopz" if method == Method::POST => stopz(broker, asker).await,
+        "/stopz" if method == Method::POST => stopz(broker, principal).await,
         "/stopz" => Document::not_allowed("GET, HEAD, POST"),
         _ => {
             let pages = ["/livez", "/readyz", "/stopz", "/metrics"];
@@ -64,9 +64,9 @@ fn readyz(broker: &Broker, tells_reasons: bool) -> Document {
 
 /// Returns 200 if the node can stop safely now, and otherwise 503 with the reasons. With `claimed_by`, the
 /// node also reserves its turn, so that no other node gets a 200 in the meantime.
-async fn stopz(broker: &Broker, claimed_by: Option<&Asker>) -> Document {
+async fn stopz(broker: &Broker, claimed_by: Option<&Principal>) -> Document {
     let node = format!("node {}", broker.node_id());
-    let claim = claimed_by.map(|asker| AuditedChange::begin(asker, "stop_node", node));
+    let claim = claimed_by.map(|principal| AuditedChange::begin(principal, "stop_node", node));
     let verdict = broker.may_stop(claim.is_some()).await;
     match (claim, &verdict) {
         (None, _) => {}

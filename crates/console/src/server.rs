@@ -108,24 +108,31 @@ impl Pages {
         };
         let may = self.viewers.authorize(request, operation);
         // A probe must not wait for this node to receive the cluster's metadata.
-        let (tells_reasons, asker) = match path {
+        let (tells_reasons, principal) = match path {
             "/livez" => (true, None),
             "/readyz" if self.broker.access().phase() != Phase::Closed => (true, None),
             // A probe without credentials is served, so it is not a failed authentication.
             "/readyz" => (has_credentials(request) && may.await.is_ok(), None),
             _ => (true, Some(may.await?)),
         };
-        Ok(health::answer(method, path, &self.broker, tells_reasons, asker.as_ref()).await)
+        Ok(health::answer(
+            method,
+            path,
+            &self.broker,
+            tells_reasons,
+            principal.as_ref(),
+        )
+        .await)
     }
 
     async fn page(&self, request: &Request) -> Result<Answer, Document> {
         let parts = request.parts();
         match parts.as_slice() {
             ["api", "v1", path @ ..] => {
-                let (asker, api) = self.viewers.api(request).await?;
-                let change = audit::begin(&asker, request, path);
+                let (principal, api) = self.viewers.api(request).await?;
+                let change = audit::begin(&principal, request, path);
                 let answer = Box::pin(api.answer(request, path)).await;
-                audit::finish(&self.broker, &asker, request, change, &answer);
+                audit::finish(&self.broker, &principal, request, change, &answer);
                 Ok(answer.unwrap_or_else(Answer::from))
             }
             // These routes serve index.html, which then calls the API. Authenticating here makes the browser

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use floe_access::{Asker, Credential, Operation, Phase, Protocol, Resource, Secret, UserName};
+use floe_access::{Credential, Operation, Phase, Principal, Protocol, Resource, Secret, UserName};
 use floe_broker::{Broker, LoginRefusal, OpenSession};
 use floe_client::Client;
 use floe_env::{Env, Port};
@@ -103,9 +103,9 @@ impl Viewers {
     }
 
     /// The principal of a request, and the API as that principal may use it.
-    pub(crate) async fn api(&self, request: &Request) -> Result<(Asker, Arc<Api>), Document> {
+    pub(crate) async fn api(&self, request: &Request) -> Result<(Principal, Arc<Api>), Document> {
         if !self.is_closed().await {
-            return Ok((principal(request, None), Arc::clone(&self.anonymous_api)));
+            return Ok((principal_of(request, None), Arc::clone(&self.anonymous_api)));
         }
         let (user, api) = match certified_user(request) {
             Some(user) if request.header("authorization").is_none() => {
@@ -115,18 +115,18 @@ impl Viewers {
         };
         // The console's client connects from this node's address, so the cluster cannot apply ACLs that deny
         // the viewer's address.
-        let asker = principal(request, Some(user));
-        if self.broker.access().denies_by_address(&asker) {
+        let principal = principal_of(request, Some(user));
+        if self.broker.access().denies_by_address(&principal) {
             let error = format!(
-                "an ACL denies {asker} access from {}, and the console cannot enforce ACLs by \
+                "an ACL denies {principal} access from {}, and the console cannot enforce ACLs by \
                  address; use the floe command instead",
-                asker.address
+                principal.address
             );
             let (method, path) = (request.method().as_str(), request.path());
-            self.broker.audit_denial(&asker, method, path, &error);
+            self.broker.audit_denial(&principal, method, path, &error);
             return Err(refused(StatusCode::FORBIDDEN, "denied", &error));
         }
-        Ok((asker, api))
+        Ok((principal, api))
     }
 
     /// The principal of a request, if it is authorized for an operation on the cluster.
@@ -134,17 +134,19 @@ impl Viewers {
         &self,
         request: &Request,
         operation: Operation,
-    ) -> Result<Asker, Document> {
+    ) -> Result<Principal, Document> {
         let user = match certified_user(request) {
             _ if !self.is_closed().await => None,
             Some(user) => Some(user),
             None => Some(self.log_in(request).await?.0),
         };
-        let asker = principal(request, user);
-        let may = self.broker.authorize(&asker, operation, Resource::Cluster);
+        let principal = principal_of(request, user);
+        let may = self
+            .broker
+            .authorize(&principal, operation, Resource::Cluster);
         may.await
             .map_err(|denial| refused(StatusCode::FORBIDDEN, "denied", &denial.to_string()))?;
-        Ok(asker)
+        Ok(principal)
     }
 
     /// Whether viewers must log in. Otherwise passwords are ignored, because they may be meant for a proxy.
@@ -152,7 +154,7 @@ impl Viewers {
         let phase = tokio::time::timeout(PHASE_LIMIT, self.broker.known_access_phase());
         match phase.await {
             Ok(phase) => phase == Phase::Closed,
-            Err(_) => !self.broker.is_open_to_looks(),
+            Err(_) => !self.broker.allows_anonymous_describe(),
         }
     }
 
@@ -240,7 +242,7 @@ impl Viewers {
         password: Option<&Secret>,
     ) -> Option<Arc<Api>> {
         let known = users.get_mut(&(user.clone(), password.is_some()))?;
-        let session = known.session.asker().session.as_ref()?;
+        let session = known.session.principal().session.as_ref()?;
         let (credential, passwords) = (session.credential(), known.password.as_ref().zip(password));
         let holds = !session.has_ended()
             && credential.is_none_or(|one| one.is_current(&self.broker.access(), user))
@@ -272,8 +274,8 @@ impl Viewers {
             }
         };
         let (stop, ended) = (self.stop.child_token(), CancellationToken::new());
-        let asker = principal(request, Some(user.clone()));
-        let session = broker.open_session(asker, credential, None, ended.clone());
+        let principal = principal_of(request, Some(user.clone()));
+        let session = broker.open_session(principal, credential, None, ended.clone());
         let options = self.options.clone();
         let api = Api::start(broker, options, &self.env, login, ended, &stop, &self.tasks);
         let api = Arc::new(api);
@@ -304,9 +306,9 @@ fn certified_user(request: &Request) -> Option<UserName> {
     UserName::new(request.peer().user.as_deref()?).ok()
 }
 
-fn principal(request: &Request, user: Option<UserName>) -> Asker {
-    let anonymous = Asker::stranger(request.peer().address).via(Protocol::Http);
-    Asker { user, ..anonymous }
+fn principal_of(request: &Request, user: Option<UserName>) -> Principal {
+    let anonymous = Principal::anonymous(request.peer().address).via(Protocol::Http);
+    Principal { user, ..anonymous }
 }
 
 /// The names and passwords that an HTTP Basic header can mean. A colon separates the two, but both may contain

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use floe_access::{Asker, Credential, Mechanism, Protocol, UserName};
+use floe_access::{Credential, Mechanism, Principal, Protocol, UserName};
 use floe_broker::{AuditedChange, Broker, OpenSession, WarningPace};
 use floe_env::{Env, Strangers};
 use tokio_util::sync::CancellationToken;
@@ -46,7 +46,7 @@ pub(crate) struct RequestContext {
     /// Where it connects from.
     pub(crate) peer_addr: SocketAddr,
     /// Who it is.
-    pub(crate) asker: Arc<Asker>,
+    pub(crate) principal: Arc<Principal>,
     pub(crate) connection: Arc<ConnectionMemory>,
     /// Keeps the session tracked for as long as any request of it is in progress.
     session: Option<Arc<OpenSession>>,
@@ -70,7 +70,7 @@ impl RequestContext {
             shared,
             client_id: None,
             peer_addr,
-            asker: Arc::new(Asker::stranger(peer_addr.ip()).via(Protocol::Kafka)),
+            principal: Arc::new(Principal::anonymous(peer_addr.ip()).via(Protocol::Kafka)),
             connection: Arc::default(),
             session: None,
         }
@@ -83,18 +83,18 @@ impl RequestContext {
         credential: Option<Credential>,
         mechanism: Option<Mechanism>,
     ) {
-        let asker = Asker::user(user, self.peer_addr.ip()).via(Protocol::Kafka);
+        let principal = Principal::user(user, self.peer_addr.ip()).via(Protocol::Kafka);
         let ended = self.connection.session_ended.clone();
         let session = self
             .broker()
-            .open_session(asker, credential, mechanism, ended);
-        self.asker = Arc::new(session.asker().clone());
+            .open_session(principal, credential, mechanism, ended);
+        self.principal = Arc::new(session.principal().clone());
         self.session = Some(Arc::new(session));
     }
 
     /// Starts the audit record of a change that this client is authorized to make.
     pub(crate) fn audit(&self, action: &'static str, resource: impl Display) -> AuditedChange {
-        AuditedChange::begin(&self.asker, action, resource)
+        AuditedChange::begin(&self.principal, action, resource)
     }
 
     /// Logs that this client failed to authenticate.

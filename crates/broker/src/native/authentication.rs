@@ -102,7 +102,7 @@ impl ClientGate for ConnectionGate {
             match phase.await {
                 Ok(phase) => Some(phase != Phase::Closed),
                 // Until the phase is known, the client may only describe the cluster.
-                Err(_) => self.broker.is_open_to_looks().then_some(true),
+                Err(_) => self.broker.allows_anonymous_describe().then_some(true),
             }
         })
     }

@@ -10,7 +10,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Asker, Credential, Need, Operation, Phase, Resource, ResourceKind};
+use floe_access::{
+    Credential, Operation, Phase, Principal, RequiredPermission, Resource, ResourceKind,
+};
 use floe_env::Tls;
 use floe_metadata::State;
 use floe_model::{GroupName, TopicId, TopicName};
@@ -22,13 +24,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
-use crate::{AuditedChange, Broker, Judgement, OpenSession, ProducerAccount, SESSION_ENDED};
+use crate::{AuditedChange, Authorization, Broker, OpenSession, ProducerAccount, SESSION_ENDED};
 
 /// A node as one client may use it.
 #[derive(Clone)]
 pub(crate) struct ClientService {
     broker: Broker,
-    asker: Asker,
+    principal: Principal,
     /// Whether the user must still exist in the metadata. A user identified by a certificate need not.
     must_exist: bool,
     /// When the client must log in anew, if ever.
@@ -47,17 +49,17 @@ impl ClientService {
         let ends_at = lifetime
             .filter(|_| must_exist)
             .map(|lifetime| now + lifetime);
-        let asker = match caller {
-            Caller::Stranger => Asker::stranger(address),
-            Caller::User(user) | Caller::Certified(user) => Asker::user(user, address),
-            Caller::LocalAdministrator => Asker {
+        let principal = match caller {
+            Caller::Stranger => Principal::anonymous(address),
+            Caller::User(user) | Caller::Certified(user) => Principal::user(user, address),
+            Caller::LocalAdministrator => Principal {
                 is_local_administrator: true,
-                ..Asker::stranger(address)
+                ..Principal::anonymous(address)
             },
         };
         Self {
             broker,
-            asker,
+            principal,
             must_exist,
             ends_at,
             producer: Arc::default(),
@@ -78,23 +80,23 @@ impl ClientService {
         unused_tls: Option<Arc<dyn Tls>>,
         ended: CancellationToken,
     ) -> Self {
-        if self.asker.user.is_none() {
+        if self.principal.user.is_none() {
             return self;
         }
         if let Some(tls) = &unused_tls {
-            self.broker.note_plaintext_login(&self.asker, &**tls);
+            self.broker.note_plaintext_login(&self.principal, &**tls);
         }
         let session = self
             .broker
-            .open_session(self.asker, credential, None, ended);
-        self.asker = session.asker().clone();
+            .open_session(self.principal, credential, None, ended);
+        self.principal = session.principal().clone();
         self.session = Some(Arc::new(session));
         Self { unused_tls, ..self }
     }
 
     /// Starts the audit record of a change that this client is authorized to make.
     pub(crate) fn audit(&self, action: &'static str, resource: impl Display) -> AuditedChange {
-        AuditedChange::begin(&self.asker, action, resource)
+        AuditedChange::begin(&self.principal, action, resource)
     }
 
     /// A topic as the audit log names it.
@@ -117,7 +119,7 @@ impl ClientService {
             Some(session) => session.ended().run_until_cancelled(fetch).await,
             None => Some(fetch.await),
         };
-        let Some(replies) = replies.filter(|_| !self.asker.has_session_ended()) else {
+        let Some(replies) = replies.filter(|_| !self.principal.has_session_ended()) else {
             let ended = |key| refuse(key, Error::Denied(SESSION_ENDED.to_owned()).into());
             return Ok(keys.into_iter().map(ended).collect());
         };
@@ -137,7 +139,7 @@ impl ClientService {
 
     /// Whose quotas count.
     pub(crate) fn user_name(&self) -> &str {
-        self.asker.name()
+        self.principal.name()
     }
 
     /// For what everybody may do who is let in.
@@ -151,23 +153,30 @@ impl ClientService {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<&Broker, Error> {
-        self.with_one(&[Need::With(operation, resource)]).await
+        self.with_one(&[RequiredPermission::On(operation, resource)])
+            .await
     }
 
     /// For what needs one of these rights.
-    pub(crate) async fn with_one(&self, needs: &[Need<'_>]) -> Result<&Broker, Error> {
+    pub(crate) async fn with_one(
+        &self,
+        needs: &[RequiredPermission<'_>],
+    ) -> Result<&Broker, Error> {
         if !self.is_free() {
-            self.broker.authorize_one(&self.asker, needs).await?;
+            self.broker.authorize_one(&self.principal, needs).await?;
         }
         Ok(&self.broker)
     }
 
     /// For what needs all of these rights.
-    pub(crate) async fn with_all(&self, needs: &[Need<'_>]) -> Result<&Broker, Error> {
+    pub(crate) async fn with_all(
+        &self,
+        needs: &[RequiredPermission<'_>],
+    ) -> Result<&Broker, Error> {
         if !self.is_free() {
             for need in needs {
                 let need = std::slice::from_ref(need);
-                self.broker.authorize_one(&self.asker, need).await?;
+                self.broker.authorize_one(&self.principal, need).await?;
             }
         }
         Ok(&self.broker)
@@ -176,18 +185,18 @@ impl ClientService {
     /// For what breaks nodes: only superusers, once the cluster is closed.
     pub(crate) fn as_superuser(&self) -> Result<&Broker, Error> {
         let is_closed = !self.is_free() && self.broker.access_phase() != Some(Phase::Prepared);
-        if is_closed && !self.broker.access().is_superuser(&self.asker) {
-            let reason = format!("{} is no superuser", self.asker);
+        if is_closed && !self.broker.access().is_superuser(&self.principal) {
+            let reason = format!("{} is no superuser", self.principal);
             let broker = &self.broker;
-            broker.audit_denial(&self.asker, "inject_fault", "the cluster", &reason);
+            broker.audit_denial(&self.principal, "inject_fault", "the cluster", &reason);
             return Err(Error::Denied(reason));
         }
         Ok(&self.broker)
     }
 
     /// For changes of users and rules, which are judged one by one.
-    pub(crate) fn for_edits(&self) -> (&Broker, &Asker) {
-        (&self.broker, &self.asker)
+    pub(crate) fn for_edits(&self) -> (&Broker, &Principal) {
+        (&self.broker, &self.principal)
     }
 
     /// Whether the client may stay connected: since it connected, the cluster may have been closed, its user
@@ -195,7 +204,7 @@ impl ClientService {
     pub(crate) fn is_admitted(&self) -> bool {
         let core = &self.broker.core;
         if self.ends_at.is_some_and(|end| core.env.clock.now() >= end)
-            || self.asker.has_session_ended()
+            || self.principal.has_session_ended()
             || self
                 .unused_tls
                 .as_ref()
@@ -203,8 +212,8 @@ impl ClientService {
         {
             return false;
         }
-        match &self.asker.user {
-            _ if self.asker.is_local_administrator => true,
+        match &self.principal.user {
+            _ if self.principal.is_local_administrator => true,
             Some(user) if self.must_exist => core.metadata.state().access().user(user).is_some(),
             Some(_) => true,
             None => self.broker.access_phase() != Some(Phase::Closed),
@@ -238,7 +247,8 @@ impl ClientService {
             return Ok(&self.broker);
         }
         let name = self.broker.known_topic_name(&id).await?;
-        self.with_one(&[Need::ToDeleteTopic(name.as_str())]).await
+        self.with_one(&[RequiredPermission::DeleteTopic(name.as_str())])
+            .await
     }
 
     /// Starts the audit records of the topics that this request creates automatically.
@@ -267,7 +277,7 @@ impl ClientService {
         }
         let needs: Vec<_> = names
             .iter()
-            .map(|name| Need::With(Operation::Describe, Resource::Topic(name.as_str())))
+            .map(|name| RequiredPermission::On(Operation::Describe, Resource::Topic(name.as_str())))
             .collect();
         self.with_all(&needs).await?;
         if request.auto_create && self.broker.core.config.auto_create_topics == Some(true) {
@@ -344,12 +354,12 @@ impl ClientService {
         }
         let needs: Vec<_> = known
             .iter()
-            .map(|(_, name)| Need::With(operation, Resource::Topic(name.as_str())))
+            .map(|(_, name)| RequiredPermission::On(operation, Resource::Topic(name.as_str())))
             .collect();
-        if let Judgement::Some {
+        if let Authorization::Some {
             are_met,
             is_certain,
-        } = self.broker.judge(&self.asker, &needs).await
+        } = self.broker.authorize_each(&self.principal, &needs).await
         {
             let judged = known.into_iter().zip(are_met);
             let denied = judged.filter(|&(_, is_met)| !is_met);
@@ -362,7 +372,7 @@ impl ClientService {
 
     fn denied(&self, operation: Operation, topic: &TopicName, is_certain: bool) -> Error {
         crate::Denial {
-            asker: self.asker.to_string(),
+            principal: self.principal.to_string(),
             operation,
             resource: Resource::Topic(topic.as_str()).to_string(),
             is_certain,
@@ -371,7 +381,7 @@ impl ClientService {
     }
 
     fn sees(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.is_free() || self.broker.sees(&self.asker, operation, resource)
+        self.is_free() || self.broker.sees(&self.principal, operation, resource)
     }
 
     pub(crate) fn sees_topic(&self, name: &TopicName) -> bool {
@@ -434,17 +444,17 @@ impl ClientService {
 }
 
 /// What making a topic takes.
-pub(crate) fn to_create(name: &TopicName) -> [Need<'_>; 2] {
+pub(crate) fn to_create(name: &TopicName) -> [RequiredPermission<'_>; 2] {
     [
-        Need::With(Operation::Create, Resource::Topic(name.as_str())),
-        Need::With(Operation::Create, Resource::Cluster),
+        RequiredPermission::On(Operation::Create, Resource::Topic(name.as_str())),
+        RequiredPermission::On(Operation::Create, Resource::Cluster),
     ]
 }
 
 /// What an identity for a producer takes. The first is what a refusal names.
-pub(crate) const TO_PRODUCE: [Need<'static>; 2] = [
-    Need::WithAny(Operation::Write, ResourceKind::Topic),
-    Need::With(Operation::IdempotentWrite, Resource::Cluster),
+pub(crate) const TO_PRODUCE: [RequiredPermission<'static>; 2] = [
+    RequiredPermission::OnAny(Operation::Write, ResourceKind::Topic),
+    RequiredPermission::On(Operation::IdempotentWrite, Resource::Cluster),
 ];
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 
 use std::pin::pin;
 
-use floe_access::{Need, Operation, Resource, UserName};
+use floe_access::{Operation, RequiredPermission, Resource, UserName};
 use floe_model::{GroupName, LeaderEpoch, NodeAddress, Offset, TopicId, TopicName};
 use floe_rpc::{
     AccessEdits, AccessQuestion, AccessReport, AlterTopic, ChaosRequest, ChaosState, ClientApi,
@@ -58,8 +58,8 @@ impl ClientApi for ClientService {
 
     async fn alter_topic(self, _: Context, request: AlterTopic) -> Result<TopicInfo, Failure> {
         let topic = Resource::Topic(request.name.as_str());
-        let configs = Need::With(Operation::AlterConfigs, topic);
-        let partitions = Need::With(Operation::Alter, topic);
+        let configs = RequiredPermission::On(Operation::AlterConfigs, topic);
+        let partitions = RequiredPermission::On(Operation::Alter, topic);
         let needs: &[_] = match (&request.configs.is_empty(), request.partitions) {
             (false, Some(_)) => &[configs, partitions],
             (false, None) => &[configs],
@@ -221,7 +221,7 @@ impl ClientApi for ClientService {
         let group = (Operation::Read, Resource::Group(request.group.as_str()));
         let needs = std::iter::once(group).chain(topics);
         let needs: Vec<_> = needs
-            .map(|(operation, on)| Need::With(operation, on))
+            .map(|(operation, on)| RequiredPermission::On(operation, on))
             .collect();
         let broker = self.with_all(&needs).await?;
         Ok(broker.join_group(request.clone()).await?)
@@ -417,8 +417,8 @@ impl ClientApi for ClientService {
     }
 
     async fn alter_access(self, _: Context, request: AccessEdits) -> Result<(), Failure> {
-        let (broker, asker) = self.for_edits();
-        Ok(broker.alter_or_close(asker, request.edits).await?)
+        let (broker, principal) = self.for_edits();
+        Ok(broker.alter_or_close(principal, request.edits).await?)
     }
 }
 

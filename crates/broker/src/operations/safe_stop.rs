@@ -57,7 +57,7 @@ impl Core {
     /// Answers a node that wants to stop. Only the controller does.
     pub(crate) async fn judge_stop(
         &self,
-        asker: &PeerIdentity,
+        principal: &PeerIdentity,
         takes_turn: bool,
     ) -> Result<StopVerdict, Error> {
         if !self.controller.is_here() {
@@ -72,20 +72,20 @@ impl Core {
         if let Some(other) = self
             .cluster
             .stop_turn
-            .of_another(asker.node_id, now, still_runs)
+            .of_another(principal.node_id, now, still_runs)
         {
             return Ok(of_another(other));
         }
         let turn = Turn {
-            node: asker.node_id,
-            incarnation: asker.incarnation,
+            node: principal.node_id,
+            incarnation: principal.incarnation,
             since: now,
         };
         // Before the others are asked: of all who ask at once only one goes on.
         if takes_turn && let Err(other) = self.cluster.stop_turn.take(turn) {
             return Ok(of_another(other));
         }
-        let verdict = self.look_at_others(asker.node_id).await;
+        let verdict = self.look_at_others(principal.node_id).await;
         if takes_turn && !verdict.is_yes() {
             self.cluster.stop_turn.give_back(turn);
         }

@@ -42,7 +42,7 @@ pub(crate) struct BatchPlace {
     pub(crate) epoch: LeaderEpoch,
 }
 
-/// Told once, when the batch is where the asker wanted it.
+/// Told once, when the batch is where the principal wanted it.
 pub(crate) type Answer = oneshot::Receiver<Result<BatchPlace, Error>>;
 
 /// What came of offering a batch.

@@ -7,7 +7,7 @@ use std::fmt::{Debug, Display};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use floe_access::{Asker, Protocol};
+use floe_access::{Principal, Protocol};
 
 use crate::Broker;
 use crate::core::{AuditLine, Core, Origin, Rejection};
@@ -32,9 +32,9 @@ pub struct AuditedChange {
 
 impl AuditedChange {
     /// Starts the record of a change.
-    pub fn begin(asker: &Asker, action: &'static str, resource: impl Display) -> Self {
+    pub fn begin(principal: &Principal, action: &'static str, resource: impl Display) -> Self {
         Self {
-            origin: Some(asker.into()),
+            origin: Some(principal.into()),
             action,
             resource: resource.to_string(),
             details: String::new(),
@@ -137,9 +137,9 @@ impl Drop for AuditedChange {
 
 impl Broker {
     /// Logs that a principal was denied an action.
-    pub fn audit_denial(&self, asker: &Asker, action: &str, resource: &str, reason: &str) {
+    pub fn audit_denial(&self, principal: &Principal, action: &str, resource: &str, reason: &str) {
         let line = AuditLine {
-            origin: &asker.into(),
+            origin: &principal.into(),
             action,
             resource,
             details: "",
@@ -160,7 +160,7 @@ impl Broker {
         claimed_user: Option<&str>,
         reason: &str,
     ) {
-        let mut origin = Origin::from(&Asker::stranger(address).via(protocol));
+        let mut origin = Origin::from(&Principal::anonymous(address).via(protocol));
         if let Some(user) = claimed_user {
             origin.principal = format!("User:{user}");
         }

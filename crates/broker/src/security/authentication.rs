@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{
-    Access, Asker, Credential, FoundRecord, Mechanism, Phase, ScramRecord, Secret, UserName,
+    Access, Credential, FoundRecord, Mechanism, Phase, Principal, ScramRecord, Secret, UserName,
     check_plain,
 };
 use floe_env::Tls;
@@ -54,10 +54,13 @@ impl Broker {
 
     /// Notes that a user authenticated without TLS on a port that has it. `floe access status` lists the user if
     /// closing the cluster makes the port require TLS.
-    pub fn note_plaintext_login(&self, asker: &Asker, port: &dyn Tls) {
+    pub fn note_plaintext_login(&self, principal: &Principal, port: &dyn Tls) {
         if port.is_required_when_closed() && self.access_phase() != Some(Phase::Closed) {
             let wall_ms = self.core.env.clock.wall_ms();
-            self.core.security.access_log.note_plaintext(asker, wall_ms);
+            self.core
+                .security
+                .access_log
+                .note_plaintext(principal, wall_ms);
         }
     }
 

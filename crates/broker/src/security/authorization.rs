@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Access, Asker, Need, Operation, Phase, Resource};
+use floe_access::{Access, Operation, Phase, Principal, RequiredPermission, Resource};
 
 use crate::Broker;
 use crate::core::LetThroughRequest;
@@ -18,10 +18,10 @@ pub(crate) const CONFIRM_LIMIT: Duration = Duration::from_millis(2_500);
 
 /// Why somebody may not do something.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{asker} is not allowed: {operation} on {resource}")]
+#[error("{principal} is not allowed: {operation} on {resource}")]
 pub struct Denial {
     /// Who asked.
-    pub asker: String,
+    pub principal: String,
     /// What he wanted to do.
     pub operation: Operation,
     /// With what.
@@ -41,7 +41,7 @@ impl From<Denial> for Error {
 
 /// Which of several needs are met.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Judgement {
+pub enum Authorization {
     /// All.
     All,
     /// Those that are true here, in the order of the needs.
@@ -89,32 +89,36 @@ impl Broker {
         Ok(Arc::clone(state.access()))
     }
 
-    /// Whether the asker may do this. What an open or prepared cluster lets through is allowed.
+    /// Whether the principal may do this. What an open or prepared cluster lets through is allowed.
     ///
     /// # Errors
-    /// The asker lacks the right.
+    /// The principal lacks the right.
     pub async fn authorize(
         &self,
-        asker: &Asker,
+        principal: &Principal,
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), Denial> {
-        self.authorize_one(asker, &[Need::With(operation, resource)])
+        self.authorize_one(principal, &[RequiredPermission::On(operation, resource)])
             .await
     }
 
-    /// Whether the asker has at least one of these rights.
+    /// Whether the principal has at least one of these rights.
     ///
     /// # Errors
-    /// The asker has none of them; the denial names the first.
-    pub async fn authorize_one(&self, asker: &Asker, needs: &[Need<'_>]) -> Result<(), Denial> {
-        let allows = |access: &Access| needs.iter().any(|&need| meets(access, asker, need));
+    /// The principal has none of them; the denial names the first.
+    pub async fn authorize_one(
+        &self,
+        principal: &Principal,
+        needs: &[RequiredPermission<'_>],
+    ) -> Result<(), Denial> {
+        let allows = |access: &Access| needs.iter().any(|&need| meets(access, principal, need));
         let Some((access, is_closed)) = self.rules_in_force() else {
             return Ok(());
         };
         if needs
             .iter()
-            .any(|&need| self.holds_for_now(&access, asker, need))
+            .any(|&need| self.holds_for_now(&access, principal, need))
         {
             return Ok(());
         }
@@ -129,9 +133,9 @@ impl Broker {
         let Some(&need) = needs.first() else {
             return Ok(());
         };
-        self.note_denied(asker, need, is_closed);
+        self.note_denied(principal, need, is_closed);
         let denial = Denial {
-            asker: asker.to_string(),
+            principal: principal.to_string(),
             operation: need.operation(),
             resource: need.resource(),
             is_certain,
@@ -139,49 +143,53 @@ impl Broker {
         if is_closed { Err(denial) } else { Ok(()) }
     }
 
-    /// Which of these the asker may do, each by itself.
-    pub async fn judge(&self, asker: &Asker, needs: &[Need<'_>]) -> Judgement {
+    /// Which of these the principal may do, each by itself.
+    pub async fn authorize_each(
+        &self,
+        principal: &Principal,
+        needs: &[RequiredPermission<'_>],
+    ) -> Authorization {
         let Some((access, is_closed)) = self.rules_in_force() else {
-            return Judgement::All;
+            return Authorization::All;
         };
         let known = needs.iter();
-        let known = known.map(|&need| self.holds_for_now(&access, asker, need));
+        let known = known.map(|&need| self.holds_for_now(&access, principal, need));
         let (mut are_met, mut is_certain) = (known.collect::<Vec<_>>(), true);
         if are_met.iter().all(|&is_met| is_met) {
-            return Judgement::All;
+            return Authorization::All;
         }
         if is_closed {
             match self.newest_access().await {
-                Ok(newest) if newest.phase() != Phase::Closed => return Judgement::All,
+                Ok(newest) if newest.phase() != Phase::Closed => return Authorization::All,
                 Ok(newest) => {
                     let needs = needs.iter();
-                    are_met = needs.map(|&need| meets(&newest, asker, need)).collect();
+                    are_met = needs.map(|&need| meets(&newest, principal, need)).collect();
                 }
                 Err(_) => is_certain = false,
             }
         }
         let denied = needs.iter().zip(&are_met).filter(|&(_, &is_met)| !is_met);
         for (&need, _) in denied {
-            self.note_denied(asker, need, is_closed);
+            self.note_denied(principal, need, is_closed);
         }
         match is_closed {
-            true => Judgement::Some {
+            true => Authorization::Some {
                 are_met,
                 is_certain,
             },
-            false => Judgement::All,
+            false => Authorization::All,
         }
     }
 
-    /// Whether the asker may do this according to the local metadata, for callers that cannot wait. It counts
+    /// Whether the principal may do this according to the local metadata, for callers that cannot wait. It counts
     /// what a prepared cluster would refuse. The caller must confirm a refusal with
     /// [`authorize`](Self::authorize).
     #[must_use]
-    pub fn allows_for_now(&self, asker: &Asker, need: Need<'_>) -> bool {
+    pub fn allows_for_now(&self, principal: &Principal, need: RequiredPermission<'_>) -> bool {
         match self.rules_in_force() {
-            Some((access, is_closed)) if !self.holds_for_now(&access, asker, need) => {
+            Some((access, is_closed)) if !self.holds_for_now(&access, principal, need) => {
                 if !is_closed {
-                    self.note_denied(asker, need, false);
+                    self.note_denied(principal, need, false);
                 }
                 !is_closed
             }
@@ -189,13 +197,20 @@ impl Broker {
         }
     }
 
-    /// Whether a listing shows this to the asker. It neither asks the controller nor counts a denial.
+    /// Whether a listing shows this to the principal. It neither asks the controller nor counts a denial.
     #[must_use]
-    pub fn sees(&self, asker: &Asker, operation: Operation, resource: Resource<'_>) -> bool {
+    pub fn sees(
+        &self,
+        principal: &Principal,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
         match self.rules_in_force() {
-            Some((access, true)) => {
-                self.holds_for_now(&access, asker, Need::With(operation, resource))
-            }
+            Some((access, true)) => self.holds_for_now(
+                &access,
+                principal,
+                RequiredPermission::On(operation, resource),
+            ),
             Some((_, false)) | None => true,
         }
     }
@@ -213,7 +228,7 @@ impl Broker {
     /// Whether anybody may describe the cluster while this node does not know yet if it is closed. The last
     /// known phase decides, because operators need the status most when there is no controller.
     #[must_use]
-    pub fn is_open_to_looks(&self) -> bool {
+    pub fn allows_anonymous_describe(&self) -> bool {
         self.access_phase().is_none() && !self.was_closed()
     }
 
@@ -230,25 +245,34 @@ impl Broker {
 
     /// Whether the local metadata allows this. Until the node hears from the controller, a user may have been
     /// deleted or a rule removed without its knowledge, so it allows only describe operations.
-    fn holds_for_now(&self, access: &Access, asker: &Asker, need: Need<'_>) -> bool {
+    fn holds_for_now(
+        &self,
+        access: &Access,
+        principal: &Principal,
+        need: RequiredPermission<'_>,
+    ) -> bool {
         let only_looks = matches!(
             need.operation(),
             Operation::Describe | Operation::DescribeConfigs
         );
         match self.access_phase() {
-            Some(_) => meets(access, asker, need),
-            None => only_looks && (meets(access, asker, need) || self.is_open_to_looks()),
+            Some(_) => meets(access, principal, need),
+            None => {
+                only_looks && (meets(access, principal, need) || self.allows_anonymous_describe())
+            }
         }
     }
 
-    fn note_denied(&self, asker: &Asker, need: Need<'_>, is_refused: bool) {
+    fn note_denied(&self, principal: &Principal, need: RequiredPermission<'_>, is_refused: bool) {
         let core = &self.core;
         core.metrics.not_allowed(need.operation(), is_refused);
         if is_refused {
-            self.audit_denial(asker, need.operation().name(), &need.resource(), "");
+            self.audit_denial(principal, need.operation().name(), &need.resource(), "");
         } else {
             let (now, wall_ms) = (core.env.clock.now(), core.env.clock.wall_ms());
-            core.security.access_log.let_pass(asker, need, now, wall_ms);
+            core.security
+                .access_log
+                .let_pass(principal, need, now, wall_ms);
         }
     }
 
@@ -260,6 +284,6 @@ impl Broker {
 }
 
 /// Whether the ACLs allow this. A connection whose user was deleted has no rights, whoever has the name now.
-fn meets(access: &Access, asker: &Asker, need: Need<'_>) -> bool {
-    !asker.has_session_ended() && access.meets(asker, need)
+fn meets(access: &Access, principal: &Principal, need: RequiredPermission<'_>) -> bool {
+    !principal.has_session_ended() && access.meets(principal, need)
 }

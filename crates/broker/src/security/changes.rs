@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{
-    Access, AccessEdit, Asker, Credential, NamePattern, Operation, Phase, QuotaEntity, QuotaName,
-    Resource, Rule, UserName,
+    Access, AccessEdit, Credential, NamePattern, Operation, Phase, Principal, QuotaEntity,
+    QuotaName, Resource, Rule, UserName,
 };
 use floe_metadata::Command;
 use floe_model::Level;
@@ -31,21 +31,21 @@ impl Broker {
     /// The principal is not authorized, an edit is refused, or the controller did not answer.
     pub async fn alter_access(
         &self,
-        asker: &Asker,
+        principal: &Principal,
         mut edits: Vec<AccessEdit>,
     ) -> Result<(), Error> {
         self.check_serving()?;
         self.await_level(Level::ACCESS).await;
-        let confirmed = self.confirmed_for(asker, &edits).await;
+        let confirmed = self.confirmed_for(principal, &edits).await;
         let access = confirmed.inspect_err(|failure| {
             // Anybody can cause these failures, so only those of a principal that appears authorized are logged.
             let local = self.access();
-            let allowed = edits.iter().filter(|edit| local.may_edit(asker, edit));
-            for change in allowed.filter_map(|edit| audited(&local, asker, edit)) {
+            let allowed = edits.iter().filter(|edit| local.may_edit(principal, edit));
+            for change in allowed.filter_map(|edit| audited(&local, principal, edit)) {
                 change.failed(failure);
             }
         })?;
-        let own_password = self.authorize_edits(&access, asker, &edits)?;
+        let own_password = self.authorize_edits(&access, principal, &edits)?;
         // An empty list of edits passes the check without any right, so it must not reach the metadata log.
         if edits.is_empty() {
             return Ok(());
@@ -53,7 +53,7 @@ impl Broker {
         edits.extend(access.implied_edits(&edits));
         let changes = edits
             .iter()
-            .filter_map(|edit| audited(&access, asker, edit));
+            .filter_map(|edit| audited(&access, principal, edit));
         let changes: Vec<_> = changes.collect();
         let result = self.propose_edits(edits, own_password).await;
         for change in changes {
@@ -66,11 +66,11 @@ impl Broker {
     /// principal that appears to be authorized gets its own, so that it can make changes one after the other quickly.
     async fn confirmed_for(
         &self,
-        asker: &Asker,
+        principal: &Principal,
         edits: &[AccessEdit],
     ) -> Result<Arc<Access>, Error> {
         let local = self.access();
-        if !edits.is_empty() && edits.iter().all(|edit| local.may_edit(asker, edit)) {
+        if !edits.is_empty() && edits.iter().all(|edit| local.may_edit(principal, edit)) {
             let view = self.core.controller.confirm(CONFIRM_LIMIT).await;
             let view = view.map_err(|_| Error::NotController(None))?;
             return Ok(Arc::clone(view.state.access()));
@@ -83,21 +83,21 @@ impl Broker {
     fn authorize_edits(
         &self,
         access: &Access,
-        asker: &Asker,
+        principal: &Principal,
         edits: &[AccessEdit],
     ) -> Result<Option<(UserName, Credential)>, Error> {
-        let has_ended = asker.has_session_ended();
-        let is_denied = |edit: &&AccessEdit| has_ended || !access.may_edit(asker, edit);
+        let has_ended = principal.has_session_ended();
+        let is_denied = |edit: &&AccessEdit| has_ended || !access.may_edit(principal, edit);
         let Some(denied) = edits.iter().find(is_denied) else {
             return Ok(None);
         };
-        let reason = match own_password_change(asker, edits) {
+        let reason = match own_password_change(principal, edits) {
             _ if has_ended => SESSION_ENDED.to_owned(),
             Some(own) => return Ok(Some(own)),
-            None => denial_reason(access, asker, denied),
+            None => denial_reason(access, principal, denied),
         };
         let (action, resource) = action_and_resource(access, denied);
-        self.audit_denial(asker, action, &resource, &reason);
+        self.audit_denial(principal, action, &resource, &reason);
         Err(Error::Denied(reason))
     }
 
@@ -148,15 +148,21 @@ impl Broker {
 }
 
 /// The principal and its credential, if it was authenticated by a password and the edits only replace that.
-fn own_password_change(asker: &Asker, edits: &[AccessEdit]) -> Option<(UserName, Credential)> {
-    let (own, credential) = (asker.user.as_ref()?, asker.session.as_ref()?.credential()?);
+fn own_password_change(
+    principal: &Principal,
+    edits: &[AccessEdit],
+) -> Option<(UserName, Credential)> {
+    let (own, credential) = (
+        principal.user.as_ref()?,
+        principal.session.as_ref()?.credential()?,
+    );
     let is_own =
         |edit: &AccessEdit| matches!(edit, AccessEdit::SetPassword { user, .. } if user == own);
     let are_own = edits.iter().all(is_own);
     are_own.then(|| (own.clone(), credential.clone()))
 }
 
-fn denial_reason(access: &Access, asker: &Asker, edit: &AccessEdit) -> String {
+fn denial_reason(access: &Access, principal: &Principal, edit: &AccessEdit) -> String {
     let is_quota = matches!(edit, AccessEdit::SetQuota { .. });
     match access.phase() {
         Phase::Open => {
@@ -168,18 +174,20 @@ fn denial_reason(access: &Access, asker: &Asker, edit: &AccessEdit) -> String {
             "an anonymous client cannot change quotas once a superuser exists: authenticate first"
                 .to_owned()
         }
-        Phase::Prepared => format!("{asker} is no superuser; only they change users and rules"),
-        Phase::Closed if is_quota => format!("{asker} is not allowed: AlterConfigs on the cluster"),
+        Phase::Prepared => format!("{principal} is no superuser; only they change users and rules"),
+        Phase::Closed if is_quota => {
+            format!("{principal} is not allowed: AlterConfigs on the cluster")
+        }
         Phase::Closed => format!(
-            "{asker} is not allowed: rules and users take Alter on the cluster, superusers a superuser"
+            "{principal} is not allowed: rules and users take Alter on the cluster, superusers a superuser"
         ),
     }
 }
 
 /// Starts the audit record of an edit, unless the edit is known to change nothing.
-fn audited(access: &Access, asker: &Asker, edit: &AccessEdit) -> Option<AuditedChange> {
+fn audited(access: &Access, principal: &Principal, edit: &AccessEdit) -> Option<AuditedChange> {
     let (action, resource) = action_and_resource(access, edit);
-    let change = || AuditedChange::begin(asker, action, &resource);
+    let change = || AuditedChange::begin(principal, action, &resource);
     Some(match edit {
         AccessEdit::OnlyFirst => return None,
         AccessEdit::SetPassword { mechanism, .. } => change().with("mechanism", mechanism.name()),

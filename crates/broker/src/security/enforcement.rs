@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{AccessEdit, Asker, Phase, UserName};
+use floe_access::{AccessEdit, Phase, Principal, UserName};
 use floe_env::Port;
 use floe_model::{Level, NodeId};
 use floe_rpc::{AccessQuestion, AccessReport, LetThroughInfo, PeerGuard, QuotaInfo, UserInfo};
@@ -101,10 +101,10 @@ async fn set_up(broker: &Broker, closes: bool) {
 }
 
 /// Whoever configures this node.
-fn owner() -> Asker {
-    Asker {
+fn owner() -> Principal {
+    Principal {
         is_local_administrator: true,
-        ..Asker::stranger(Ipv4Addr::LOCALHOST.into())
+        ..Principal::anonymous(Ipv4Addr::LOCALHOST.into())
     }
 }
 
@@ -160,7 +160,7 @@ impl Broker {
             })
         });
         let let_through = self.let_through().into_iter().map(|one| LetThroughInfo {
-            asker: one.asker,
+            asker: one.principal,
             operation: one.operation,
             resource: one.resource,
             count: one.count,
@@ -189,18 +189,18 @@ impl Broker {
     /// Those of [`Broker::alter_access`]; a node's peer port is unguarded.
     pub(crate) async fn alter_or_close(
         &self,
-        asker: &Asker,
+        principal: &Principal,
         edits: Vec<AccessEdit>,
     ) -> Result<(), Error> {
         if edits.contains(&AccessEdit::SetClosed { is_closed: true }) {
-            if asker.user.is_none() {
+            if principal.user.is_none() {
                 let reason = "who closes a cluster logs in as a superuser, or would be locked out";
-                self.audit_denial(asker, "close_cluster", "the cluster", reason);
+                self.audit_denial(principal, "close_cluster", "the cluster", reason);
                 return Err(refused(reason));
             }
             self.core.check_guards().map_err(refused)?;
         }
-        self.alter_access(asker, edits).await
+        self.alter_access(principal, edits).await
     }
 }
 

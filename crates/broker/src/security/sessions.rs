@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{Asker, Credential, Mechanism, Session};
+use floe_access::{Credential, Mechanism, Principal, Session};
 use tokio_util::sync::CancellationToken;
 
 use crate::Broker;
@@ -21,7 +21,7 @@ pub const SESSION_END_GRACE: Duration = Duration::from_millis(500);
 
 /// A session that this node tracks until the value is dropped.
 pub struct OpenSession {
-    asker: Asker,
+    principal: Principal,
     ended: CancellationToken,
     id: Option<u64>,
     metadata: MetadataWatch,
@@ -30,8 +30,8 @@ pub struct OpenSession {
 impl OpenSession {
     /// The principal, bound to this session.
     #[must_use]
-    pub fn asker(&self) -> &Asker {
-        &self.asker
+    pub fn principal(&self) -> &Principal {
+        &self.principal
     }
 
     /// The token that is cancelled when the session ends.
@@ -43,7 +43,7 @@ impl OpenSession {
 
 impl Drop for OpenSession {
     fn drop(&mut self) {
-        if let (Some(user), Some(id)) = (&self.asker.user, self.id) {
+        if let (Some(user), Some(id)) = (&self.principal.user, self.id) {
             self.metadata.sessions().close(user, id);
         }
     }
@@ -56,14 +56,14 @@ impl Broker {
     #[must_use]
     pub fn open_session(
         &self,
-        mut asker: Asker,
+        mut principal: Principal,
         credential: Option<Credential>,
         mechanism: Option<Mechanism>,
         ended: CancellationToken,
     ) -> OpenSession {
         let metadata = self.core.metadata.clone();
         let session = Arc::new(Session::new(credential));
-        let id = asker.user.as_ref().map(|user| {
+        let id = principal.user.as_ref().map(|user| {
             let tracked = TrackedSession {
                 session: Arc::clone(&session),
                 mechanism,
@@ -74,9 +74,9 @@ impl Broker {
                 credential.is_none_or(|credential| credential.is_current(&self.access(), user))
             })
         });
-        asker.session = Some(session);
+        principal.session = Some(session);
         OpenSession {
-            asker,
+            principal,
             ended,
             id,
             metadata,

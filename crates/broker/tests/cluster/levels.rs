@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_access::{AccessEdit, Asker, Phase, UserName};
+use floe_access::{AccessEdit, Phase, Principal, UserName};
 use floe_broker::api::{ConfigEdit, Error, Intent};
 use floe_broker::{NodeConfig, NodeFailure, NotReadyReason};
 use floe_model::{ErrorCode, Level, NodeId, Offset};
@@ -149,9 +149,9 @@ async fn directories_of_level_3_open_and_take_users_once_the_level_rises() {
         cluster.start_node(NodeId(id)).await;
         cluster.ready().await;
     }
-    let administrator = Asker {
+    let administrator = Principal {
         is_local_administrator: true,
-        ..Asker::stranger([127, 0, 0, 1].into())
+        ..Principal::anonymous([127, 0, 0, 1].into())
     };
     let edits = || {
         let user = UserName::new("admin").unwrap();
@@ -166,7 +166,7 @@ async fn directories_of_level_3_open_and_take_users_once_the_level_rises() {
         "{refused}"
     );
     upgrade(&cluster, 1, &[]).await.unwrap();
-    let stranger = Asker::stranger([127, 0, 0, 1].into());
+    let stranger = Principal::anonymous([127, 0, 0, 1].into());
     let refused = cluster.broker(2).alter_access(&stranger, edits()).await;
     assert!(matches!(refused, Err(Error::Denied(_))));
     broker.alter_access(&administrator, edits()).await.unwrap();

@@ -1,6 +1,6 @@
 //! What a node that lacks its majority tells people who look for the reason.
 
-use floe_access::{AccessEdit, Asker, Operation, Phase, Resource, UserName};
+use floe_access::{AccessEdit, Operation, Phase, Principal, Resource, UserName};
 use floe_broker::NodeConfig;
 use floe_model::NodeId;
 
@@ -13,8 +13,8 @@ fn begins_closed(config: &mut NodeConfig) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_restarted_alone_tells_everybody_how_the_cluster_is_and_serves_nothing() {
     let mut cluster = Cluster::start(3).await;
-    let stranger = Asker::stranger([127, 0, 0, 1].into());
-    let owner = Asker {
+    let stranger = Principal::anonymous([127, 0, 0, 1].into());
+    let owner = Principal {
         is_local_administrator: true,
         ..stranger.clone()
     };

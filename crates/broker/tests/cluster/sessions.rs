@@ -1,6 +1,6 @@
 //! Authenticated native connections across several nodes.
 
-use floe_access::{AccessEdit, Asker, Secret, UserName, password_edits};
+use floe_access::{AccessEdit, Principal, Secret, UserName, password_edits};
 use floe_env::Env;
 use floe_model::{NodeId, Offset};
 use floe_rpc::{ClientConnection, ClientLogin, ConnectError, LoginClaim, connect_client_as};
@@ -8,9 +8,9 @@ use floe_rpc::{ClientConnection, ClientLogin, ConnectError, LoginClaim, connect_
 use crate::harness::{Cluster, PATIENCE, batch, create_topic, eventually, fetch_request, key_of};
 
 async fn alter(cluster: &Cluster, edits: Vec<AccessEdit>) {
-    let owner = Asker {
+    let owner = Principal {
         is_local_administrator: true,
-        ..Asker::stranger([127, 0, 0, 1].into())
+        ..Principal::anonymous([127, 0, 0, 1].into())
     };
     eventually("the change to be committed", || async {
         let broker = cluster.broker(1);

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use floe_access::{
-    AccessEdit, Asker, Grant, NamePattern, Operation, Permission, ResourceKind, Rule, Secret,
+    AccessEdit, Grant, NamePattern, Operation, Permission, Principal, ResourceKind, Rule, Secret,
     UserName, password_edits,
 };
 use floe_env::Port;
@@ -77,9 +77,9 @@ async fn a_closed_cluster_shows_each_user_what_he_may_see_and_strangers_nothing(
         client.admin().create_topic(topic).send().await.unwrap();
     }
 
-    let owner = Asker {
+    let owner = Principal {
         is_local_administrator: true,
-        ..Asker::stranger(Ipv4Addr::LOCALHOST.into())
+        ..Principal::anonymous(Ipv4Addr::LOCALHOST.into())
     };
     let [admin, ann] = ["admin", "ann"].map(|name| UserName::new(name).unwrap());
     let mut edits = Vec::new();

@@ -29,7 +29,7 @@ pub(crate) async fn handle(
     let good: Vec<_> = edits.iter().flatten().flatten().cloned().collect();
     let altered = match good.is_empty() || request.validate_only {
         true => Ok(()),
-        false => cx.broker().alter_access(&cx.asker, good).await,
+        false => cx.broker().alter_access(&cx.principal, good).await,
     };
     let altered = altered.map_err(AdminError::from);
     let result = |(entry, edits): (AlteredClientQuota, Result<Vec<_>, _>)| {

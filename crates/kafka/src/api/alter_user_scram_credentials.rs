@@ -90,7 +90,7 @@ async fn alter(
     }
     let edits: Vec<_> = outcomes.values().flatten().flatten().cloned().collect();
     if !edits.is_empty() {
-        cx.broker().alter_access(&cx.asker, edits).await?;
+        cx.broker().alter_access(&cx.principal, edits).await?;
     }
     Ok(outcomes)
 }
@@ -98,7 +98,7 @@ async fn alter(
 /// Whether the request only sets the password of its own principal. The broker decides whether that is allowed.
 fn is_own_password(cx: &RequestContext, request: &AlterUserScramCredentialsRequest) -> bool {
     let mut names = request.upsertions.iter().map(|one| one.name.as_str());
-    let own = cx.asker.user.as_ref();
+    let own = cx.principal.user.as_ref();
     request.deletions.is_empty() && own.is_some_and(|own| names.all(|name| name == own.as_str()))
 }
 

@@ -47,7 +47,7 @@ async fn create(cx: &RequestContext, request: &CreateAclsRequest) -> Vec<Result<
     let edits: Vec<_> = good.map(AccessEdit::AddRule).collect();
     let added = match edits.is_empty() {
         true => Ok(()),
-        false => cx.broker().alter_access(&cx.asker, edits).await,
+        false => cx.broker().alter_access(&cx.principal, edits).await,
     };
     let added = added.map_err(AdminError::from);
     let outcomes = rules.into_iter();

@@ -182,7 +182,7 @@ fn result(
     let made = Resource::Topic(name);
     if !cx
         .broker()
-        .sees(&cx.asker, Operation::DescribeConfigs, made)
+        .sees(&cx.principal, Operation::DescribeConfigs, made)
     {
         return CreatableTopicResult {
             topic_id,

@@ -49,7 +49,7 @@ async fn delete(
     let rules: BTreeSet<Rule> = matching.iter().flatten().flatten().cloned().collect();
     if !rules.is_empty() {
         let edits = rules.into_iter().map(AccessEdit::RemoveRule).collect();
-        cx.broker().alter_access(&cx.asker, edits).await?;
+        cx.broker().alter_access(&cx.principal, edits).await?;
     }
     let result = |matching: Result<Vec<Rule>, AdminError>| match matching {
         Ok(rules) => DeleteAclsFilterResult {

@@ -121,7 +121,7 @@ async fn read_while_allowed(
     let reading = pin!(read(cx, request, wanted, keys));
     let session_ended = &cx.connection.session_ended;
     let replies = session_ended.run_until_cancelled(reading).await;
-    let Some(mut replies) = replies.filter(|_| !cx.asker.has_session_ended()) else {
+    let Some(mut replies) = replies.filter(|_| !cx.principal.has_session_ended()) else {
         return vec![Err(Fault::Here(KafkaError::TOPIC_AUTHORIZATION_FAILED)); wanted.len()];
     };
     if cx.broker().access().version() != version && cx.broker().seems_closed() {
@@ -259,7 +259,10 @@ async fn read(
         .collect();
     // Answer at once if a partition has already failed, or if there is no partition to wait for.
     let at_once = parts.len() < wanted.len() || parts.is_empty();
-    let (user, client_id) = (cx.asker.name(), cx.client_id.as_deref().unwrap_or_default());
+    let (user, client_id) = (
+        cx.principal.name(),
+        cx.client_id.as_deref().unwrap_or_default(),
+    );
     let bytes_max = unsigned(request.max_bytes);
     let fetch = Fetch {
         wait_ms_max: if at_once {

@@ -22,7 +22,10 @@ pub(crate) async fn handle(
             };
         }
     };
-    let sees = |resource: Resource<'_>| cx.broker().sees(&cx.asker, Operation::Describe, resource);
+    let sees = |resource: Resource<'_>| {
+        cx.broker()
+            .sees(&cx.principal, Operation::Describe, resource)
+    };
     let sees_all = sees(Resource::Cluster);
     let groups = groups.into_iter().map(listed).filter(|group| {
         (sees_all || sees(Resource::Group(&group.group_id)))

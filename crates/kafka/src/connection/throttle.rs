@@ -35,7 +35,7 @@ impl RequestContext {
         let client_id = self.client_id.as_deref().unwrap_or_default();
         let wait = self
             .broker()
-            .charge(key, self.asker.name(), client_id, amount);
+            .charge(key, self.principal.name(), client_id, amount);
         if !wait.is_zero() {
             self.connection.pause.extend(self.env().clock.now() + wait);
         }

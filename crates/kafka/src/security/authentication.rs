@@ -138,7 +138,7 @@ impl Login {
         end: &CancellationToken,
         limit: Duration,
     ) {
-        if cx.asker.user.is_some() || !cx.broker().seems_closed() {
+        if cx.principal.user.is_some() || !cx.broker().seems_closed() {
             self.place = None;
         } else if self.place.is_none() {
             self.place = Some(cx.shared.strangers.enter(end.clone()));
@@ -172,7 +172,7 @@ impl Login {
         cx.note_client_id(received.header.client_id.as_deref());
         match (&self.stage, received.header.api()) {
             (Stage::Over, _) => Admission::Answered(Answer::Close),
-            _ if cx.asker.has_session_ended() => self.turn_away(cx, SESSION_ENDED),
+            _ if cx.principal.has_session_ended() => self.turn_away(cx, SESSION_ENDED),
             (Stage::User, _) => self.admit_user(cx, received),
             (Stage::Stranger, Some(ApiKey::SaslHandshake)) => {
                 Admission::Answered(self.agree(cx, &received))
@@ -180,7 +180,7 @@ impl Login {
             // It tells nothing but what is served, and every client begins with it.
             (Stage::Stranger, Some(ApiKey::ApiVersions)) => Admission::Request(received),
             // A connection that has a user before any login got it from its certificate.
-            (Stage::Stranger, _) if cx.is_open() || cx.asker.user.is_some() => {
+            (Stage::Stranger, _) if cx.is_open() || cx.principal.user.is_some() => {
                 Admission::Request(received)
             }
             (Stage::Stranger, _) => match cx.admits_strangers(self.deadline).await {
@@ -233,7 +233,7 @@ impl Login {
     }
 
     fn turn_away(&mut self, cx: &RequestContext, why: &str) -> Admission {
-        cx.audit_failed_authentication(cx.asker.user.as_ref().map(UserName::as_str), why);
+        cx.audit_failed_authentication(cx.principal.user.as_ref().map(UserName::as_str), why);
         self.stage = Stage::Over;
         Admission::Answered(Answer::Close)
     }
@@ -241,7 +241,7 @@ impl Login {
     /// Whether this user may log in on this connection: a repeated login must keep the user and the mechanism.
     fn may_become(&self, cx: &RequestContext, user: &UserName, mechanism: SaslMechanism) -> bool {
         let is_same = |session: &Session| {
-            session.mechanism == mechanism && cx.asker.user.as_ref() == Some(user)
+            session.mechanism == mechanism && cx.principal.user.as_ref() == Some(user)
         };
         self.session.as_ref().is_none_or(is_same)
     }
@@ -379,12 +379,12 @@ impl Login {
                 let is_scram = exchange.mechanism != SaslMechanism::Plain;
                 let mechanism = is_scram.then_some(credential.mechanism);
                 cx.open_session(user, Some(credential), mechanism);
-                if cx.asker.has_session_ended() {
+                if cx.principal.has_session_ended() {
                     return LoginReply::Nothing;
                 }
                 self.unused_tls = cx.env().net.tls(Port::Kafka).filter(|_| !self.is_encrypted);
                 if let Some(tls) = &self.unused_tls {
-                    cx.broker().note_plaintext_login(&cx.asker, &**tls);
+                    cx.broker().note_plaintext_login(&cx.principal, &**tls);
                 }
                 let now = cx.env().clock.now();
                 self.session = Some(Session {

@@ -65,7 +65,7 @@ pub(crate) fn on_group(cx: &RequestContext, name: &str, asked: bool) -> i32 {
 }
 
 fn allowed(cx: &RequestContext, operations: &[Operation], resource: Resource<'_>) -> i32 {
-    let sees = |&&one: &&Operation| cx.broker().sees(&cx.asker, one, resource);
+    let sees = |&&one: &&Operation| cx.broker().sees(&cx.principal, one, resource);
     let allowed = operations.iter().filter(sees);
     allowed.map(|&one| operation_bit(one)).sum()
 }

@@ -58,7 +58,8 @@ impl RequestContext {
         let state = self.broker().metadata_state();
         let sees = |name: &&TopicName| {
             let topic = Resource::Topic(name.as_str());
-            self.broker().sees(&self.asker, Operation::Describe, topic)
+            self.broker()
+                .sees(&self.principal, Operation::Describe, topic)
         };
         let names = state.topics_by_name().map(|topic| &topic.name);
         let found = names.filter(|name| subscription.pattern.matches(name.as_str()));

@@ -6,9 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use floe_access::{Need, Operation, Phase, Resource, ResourceKind};
+use floe_access::{Operation, Phase, RequiredPermission, Resource, ResourceKind};
 use floe_broker::api::Error;
-use floe_broker::{Denial, Judgement};
+use floe_broker::{Authorization, Denial};
 use floe_kafka_codec::{ApiKey, KafkaError};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -240,14 +240,14 @@ impl RequestContext {
         let needs = of(api);
         let asked = match (needs.cluster, api) {
             _ if self.is_open() => return Ok(()),
-            (Some(operation), _) => vec![Need::With(operation, Resource::Cluster)],
+            (Some(operation), _) => vec![RequiredPermission::On(operation, Resource::Cluster)],
             (None, ApiKey::InitProducerId) => vec![
-                Need::With(Operation::IdempotentWrite, Resource::Cluster),
-                Need::WithAny(Operation::Write, ResourceKind::Topic),
+                RequiredPermission::On(Operation::IdempotentWrite, Resource::Cluster),
+                RequiredPermission::OnAny(Operation::Write, ResourceKind::Topic),
             ],
             (None, _) => return Ok(()),
         };
-        let authorized = self.broker().authorize_one(&self.asker, &asked).await;
+        let authorized = self.broker().authorize_one(&self.principal, &asked).await;
         authorized.map_err(|denial| refusal(&denial, ResourceKind::Cluster, needs.asked))
     }
 
@@ -258,7 +258,10 @@ impl RequestContext {
             return Ok(());
         };
         let group = Resource::Group(group);
-        let authorized = self.broker().authorize(&self.asker, operation, group).await;
+        let authorized = self
+            .broker()
+            .authorize(&self.principal, operation, group)
+            .await;
         authorized.map_err(|denial| refusal(&denial, ResourceKind::Group, needs.asked))
     }
 
@@ -278,8 +281,8 @@ impl RequestContext {
     /// Whether a topic may be written by what this node knows now. What it says no to is yet to be asked with
     /// [`may_use_topics`](Self::may_use_topics).
     pub(crate) fn may_write_for_now(&self, topic: &str) -> bool {
-        let need = Need::With(Operation::Write, Resource::Topic(topic));
-        self.is_open() || self.broker().allows_for_now(&self.asker, need)
+        let need = RequiredPermission::On(Operation::Write, Resource::Topic(topic));
+        self.is_open() || self.broker().allows_for_now(&self.principal, need)
     }
 
     /// What an API needs on something that has settings.
@@ -303,7 +306,7 @@ impl RequestContext {
         };
         let authorized = self
             .broker()
-            .authorize(&self.asker, operation, resource)
+            .authorize(&self.principal, operation, resource)
             .await;
         authorized.map_err(|denial| denied(refusal(&denial, resource.kind(), RequestFamily::Admin)))
     }
@@ -327,16 +330,18 @@ impl RequestContext {
         let need = needs.topic;
         let need = need.unwrap_or(TopicNeed::OnTopic(Operation::ClusterAction));
         let asked = names.iter().map(|&name| match need {
-            TopicNeed::OnTopic(operation) => Need::With(operation, Resource::Topic(name)),
-            TopicNeed::OnTopicOrCluster(operation) => {
-                Need::WithOrOnCluster(operation, Resource::Topic(name))
+            TopicNeed::OnTopic(operation) => {
+                RequiredPermission::On(operation, Resource::Topic(name))
             }
-            TopicNeed::ToDelete => Need::ToDeleteTopic(name),
+            TopicNeed::OnTopicOrCluster(operation) => {
+                RequiredPermission::OnResourceOrCluster(operation, Resource::Topic(name))
+            }
+            TopicNeed::ToDelete => RequiredPermission::DeleteTopic(name),
         });
         let asked: Vec<_> = asked.collect();
-        match self.broker().judge(&self.asker, &asked).await {
-            Judgement::All => AllowedTopics::all(),
-            Judgement::Some {
+        match self.broker().authorize_each(&self.principal, &asked).await {
+            Authorization::All => AllowedTopics::all(),
+            Authorization::Some {
                 are_met,
                 is_certain,
             } => {
@@ -356,7 +361,10 @@ impl RequestContext {
     /// Whether the client sees a topic in a list.
     pub(crate) fn sees_topic(&self, name: &str) -> bool {
         let topic = Resource::Topic(name);
-        self.is_open() || self.broker().sees(&self.asker, Operation::Describe, topic)
+        self.is_open()
+            || self
+                .broker()
+                .sees(&self.principal, Operation::Describe, topic)
     }
 }
 

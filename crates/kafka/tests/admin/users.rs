@@ -1,8 +1,8 @@
 //! Users and rules that were made a moment ago, at another node.
 
 use floe_access::{
-    AccessEdit, Asker, Grant, Mechanism, NamePattern, Operation, Permission, ResourceKind, Rule,
-    ScramClient, ScramRecord, Secret, UserName,
+    AccessEdit, Grant, Mechanism, NamePattern, Operation, Permission, Principal, ResourceKind,
+    Rule, ScramClient, ScramRecord, Secret, UserName,
 };
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
@@ -73,9 +73,9 @@ async fn a_user_who_was_just_made_is_refused_nowhere() {
         cluster.broker(1).metadata_state().level() >= Level::ACCESS
     })
     .await;
-    let administrator = Asker {
+    let administrator = Principal {
         is_local_administrator: true,
-        ..Asker::stranger([127, 0, 0, 1].into())
+        ..Principal::anonymous([127, 0, 0, 1].into())
     };
     let admin = UserName::new("admin").unwrap();
     let first = vec![

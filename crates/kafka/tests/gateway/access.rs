@@ -1,7 +1,7 @@
 //! Users of a node, and how a client logs in.
 
 use floe_access::{
-    AccessEdit, Asker, Grant, Mechanism, NamePattern, Operation, Permission, Resource,
+    AccessEdit, Grant, Mechanism, NamePattern, Operation, Permission, Principal, Resource,
     ResourceKind, Rule, ScramClient, ScramRecord, Secret, UserName,
 };
 use floe_kafka_codec::KafkaError;
@@ -54,9 +54,9 @@ pub(crate) fn allow(name: &str, operation: Operation, resource: Resource<'_>) ->
 impl Server {
     /// Changes users and rules as whoever owns the machine.
     pub(crate) async fn alter(&self, edits: Vec<AccessEdit>) {
-        let administrator = Asker {
+        let administrator = Principal {
             is_local_administrator: true,
-            ..Asker::stranger([127, 0, 0, 1].into())
+            ..Principal::anonymous([127, 0, 0, 1].into())
         };
         let risen = async {
             while self.broker().metadata_state().level() < Level::ACCESS {

@@ -453,11 +453,11 @@ async fn a_prepared_cluster_serves_everybody_and_lists_what_it_would_refuse() {
     let read = alice.call(12, &fetch_request("orders", 0)).await;
     assert_eq!(read.responses[0].partitions[0].error_code, KafkaError::NONE);
     let listed = server.broker().let_through();
-    let has = |asker: &str, operation| {
+    let has = |principal: &str, operation| {
         let mut listed = listed.iter();
         listed.any(|one| {
             let resource = one.resource == "topic 'orders'";
-            one.asker == asker && one.operation == operation && resource
+            one.asker == principal && one.operation == operation && resource
         })
     };
     assert!(has("User:ANONYMOUS", Operation::Write) && has("User:alice", Operation::Read));

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_access::{Asker, Need, Operation};
+use floe_access::{Operation, Principal, RequiredPermission};
 use parking_lot::Mutex;
 
 use super::super::WarningPace;
@@ -20,7 +20,7 @@ pub const WITHOUT_TLS: &str = " without TLS";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LetThroughRequest {
     /// Who did it, as rules name him.
-    pub asker: String,
+    pub principal: String,
     /// What he did.
     pub operation: Operation,
     /// With what.
@@ -31,7 +31,7 @@ pub struct LetThroughRequest {
     pub last_ms: i64,
 }
 
-/// By asker, operation and resource: how often, and when last.
+/// By principal, operation and resource: how often, and when last.
 type LetThroughCounts = BTreeMap<(String, Operation, String), (u64, i64)>;
 
 /// Remembers what was not allowed.
@@ -51,7 +51,7 @@ impl AccessLog {
         let entries = listed.iter().chain(plaintext.iter());
         let entry =
             |(key, &(count, last_ms)): (&(String, Operation, String), _)| LetThroughRequest {
-                asker: key.0.clone(),
+                principal: key.0.clone(),
                 operation: key.1,
                 resource: key.2.clone(),
                 count,
@@ -60,21 +60,27 @@ impl AccessLog {
         entries.map(entry).collect()
     }
 
-    pub(crate) fn let_pass(&self, asker: &Asker, need: Need<'_>, now: Duration, wall_ms: i64) {
-        let (name, resource) = (asker.to_string(), need.resource());
+    pub(crate) fn let_pass(
+        &self,
+        principal: &Principal,
+        need: RequiredPermission<'_>,
+        now: Duration,
+        wall_ms: i64,
+    ) {
+        let (name, resource) = (principal.to_string(), need.resource());
         let key = (name, need.operation(), resource);
         count(&mut self.let_through.lock(), key, wall_ms);
         if let Some(left_out) = self.pace.allow(now) {
-            let (user, address) = (asker.name(), asker.address);
+            let (user, address) = (principal.name(), principal.address);
             let need = need.to_string();
             tracing::warn!(?user, %address, ?need, left_out, "a closed cluster would refuse this");
         }
     }
 
     /// Notes a client that closing the cluster would lock out because it does not use TLS.
-    pub(crate) fn note_plaintext(&self, asker: &Asker, wall_ms: i64) {
-        let port = format!("the {} port{WITHOUT_TLS}", asker.protocol.name());
-        let key = (asker.to_string(), Operation::Describe, port);
+    pub(crate) fn note_plaintext(&self, principal: &Principal, wall_ms: i64) {
+        let port = format!("the {} port{WITHOUT_TLS}", principal.protocol.name());
+        let key = (principal.to_string(), Operation::Describe, port);
         count(&mut self.plaintext.lock(), key, wall_ms);
     }
 }
@@ -97,18 +103,18 @@ mod tests {
     #[test]
     fn what_was_let_through_is_listed_once_and_not_without_bound() {
         let log = AccessLog::default();
-        let asker = Asker::stranger([10, 0, 0, 1].into());
+        let principal = Principal::anonymous([10, 0, 0, 1].into());
         for number in 0..2 * LISTED_MAX {
             let topic = format!("t{number:03}");
-            let need = Need::With(Operation::Read, Resource::Topic(&topic));
+            let need = RequiredPermission::On(Operation::Read, Resource::Topic(&topic));
             for at_ms in 1..=2 {
-                log.let_pass(&asker, need, Duration::ZERO, at_ms);
+                log.let_pass(&principal, need, Duration::ZERO, at_ms);
             }
         }
         let listed = log.let_through();
         assert_eq!(listed.len(), LISTED_MAX);
         assert_eq!((listed[0].count, listed[0].last_ms), (2, 2));
-        assert_eq!(listed[0].asker, "User:ANONYMOUS");
+        assert_eq!(listed[0].principal, "User:ANONYMOUS");
         assert_eq!(listed[0].resource, "topic 't000'");
     }
 }

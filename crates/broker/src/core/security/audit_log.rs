@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use floe_access::{Asker, Protocol};
+use floe_access::{Principal, Protocol};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -29,12 +29,12 @@ pub(crate) struct Origin {
     pub(crate) protocol: Protocol,
 }
 
-impl From<&Asker> for Origin {
-    fn from(asker: &Asker) -> Self {
+impl From<&Principal> for Origin {
+    fn from(principal: &Principal) -> Self {
         Self {
-            principal: asker.to_string(),
-            address: asker.address,
-            protocol: asker.protocol,
+            principal: principal.to_string(),
+            address: principal.address,
+            protocol: principal.protocol,
         }
     }
 }

@@ -307,15 +307,15 @@ async fn node(dir: &std::path::Path) -> Node {
     node
 }
 
-fn owner() -> Asker {
-    Asker {
+fn owner() -> Principal {
+    Principal {
         is_local_administrator: true,
-        ..Asker::stranger(Ipv4Addr::LOCALHOST.into())
+        ..Principal::anonymous(Ipv4Addr::LOCALHOST.into())
     }
 }
 
-fn user(name: &str) -> Asker {
-    Asker::user(UserName::new(name).unwrap(), Ipv4Addr::LOCALHOST.into())
+fn user(name: &str) -> Principal {
+    Principal::user(UserName::new(name).unwrap(), Ipv4Addr::LOCALHOST.into())
 }
 
 fn client(broker: &Broker, caller: Caller) -> ClientService {
@@ -359,7 +359,7 @@ async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
         broker
             .let_through()
             .iter()
-            .any(|one| one.asker == "User:ANONYMOUS")
+            .any(|one| one.principal == "User:ANONYMOUS")
     );
 
     let close = vec![AccessEdit::SetClosed { is_closed: true }];

@@ -9,7 +9,9 @@ use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
 use crate::rule::Grant;
-use crate::{Asker, NamePattern, Operation, Permission, Resource, ResourceKind, Rule, UserName};
+use crate::{
+    NamePattern, Operation, Permission, Principal, Resource, ResourceKind, Rule, UserName,
+};
 
 /// Most rules of a cluster.
 pub const RULES_MAX: usize = 100_000;
@@ -104,22 +106,22 @@ impl Rules {
         })
     }
 
-    /// Whether a deny rule for the asker, on any resource, names the asker's address.
-    pub(crate) fn denies_by_address(&self, asker: &Asker) -> bool {
+    /// Whether a deny rule for the principal, on any resource, names the principal's address.
+    pub(crate) fn denies_by_address(&self, principal: &Principal) -> bool {
         let all = self.by_kind.values().flat_map(|of_kind| {
             let named = of_kind.exactly.values().chain(of_kind.prefixes.values());
             named.chain([&of_kind.any])
         });
-        let his = all.flat_map(|grants| [grants.get(&None), grants.get(&asker.user)]);
+        let his = all.flat_map(|grants| [grants.get(&None), grants.get(&principal.user)]);
         his.flatten().flatten().any(|grant| {
-            grant.permission == Permission::Deny && grant.address == Some(asker.address)
+            grant.permission == Permission::Deny && grant.address == Some(principal.address)
         })
     }
 
     /// A rule that denies counts before those that allow, whatever they are about.
     pub(crate) fn judge(
         &self,
-        asker: &Asker,
+        principal: &Principal,
         operation: Operation,
         resource: Resource<'_>,
     ) -> Verdict {
@@ -129,7 +131,7 @@ impl Rules {
         let (mut is_allowed, mut is_about) = (false, false);
         for grants in of_kind.about(resource.name()) {
             is_about = true;
-            match judge(grants, asker, operation) {
+            match judge(grants, principal, operation) {
                 Some(Permission::Deny) => return Verdict::Denied,
                 Some(Permission::Allow) => is_allowed = true,
                 None => {}
@@ -143,17 +145,17 @@ impl Rules {
     }
 
     /// What they say about some resource of a kind, whichever: allowed if there can be one with which the
-    /// asker may do this.
+    /// principal may do this.
     pub(crate) fn judge_any(
         &self,
-        asker: &Asker,
+        principal: &Principal,
         operation: Operation,
         kind: ResourceKind,
     ) -> Verdict {
         let Some(of_kind) = self.by_kind.get(&kind) else {
             return Verdict::NoRules;
         };
-        let says = |grants: &Grants| judge(grants, asker, operation);
+        let says = |grants: &Grants| judge(grants, principal, operation);
         match says(&of_kind.any) {
             Some(Permission::Deny) => return Verdict::Denied,
             // Deny rules for particular names still leave other names allowed.
@@ -210,13 +212,16 @@ fn shared_length(one: &str, other: &str) -> usize {
     shared.map(|(one, _)| one.len_utf8()).sum()
 }
 
-fn judge(grants: &Grants, asker: &Asker, operation: Operation) -> Option<Permission> {
+fn judge(grants: &Grants, principal: &Principal, operation: Operation) -> Option<Permission> {
     let for_all = grants.get(&None);
-    let own = asker.user.as_ref().and_then(|_| grants.get(&asker.user));
+    let own = principal
+        .user
+        .as_ref()
+        .and_then(|_| grants.get(&principal.user));
     let judged = for_all.into_iter().chain(own).flatten();
     // `Allow` sorts before `Deny`, so `max` lets a denial win.
     judged
-        .filter_map(|grant| grant.judge(asker, operation))
+        .filter_map(|grant| grant.judge(principal, operation))
         .max()
 }
 

@@ -31,7 +31,7 @@ impl Protocol {
 
 /// Whoever asks, as a listener knows him.
 #[derive(Clone, Debug)]
-pub struct Asker {
+pub struct Principal {
     /// The user; `None` is somebody who did not log in.
     pub user: Option<UserName>,
     /// Where he connects from.
@@ -44,10 +44,10 @@ pub struct Asker {
     pub session: Option<Arc<Session>>,
 }
 
-impl Asker {
+impl Principal {
     /// Somebody who did not log in.
     #[must_use]
-    pub fn stranger(address: IpAddr) -> Self {
+    pub fn anonymous(address: IpAddr) -> Self {
         Self {
             user: None,
             address: address.to_canonical(),
@@ -62,7 +62,7 @@ impl Asker {
     pub fn user(user: UserName, address: IpAddr) -> Self {
         Self {
             user: Some(user),
-            ..Self::stranger(address)
+            ..Self::anonymous(address)
         }
     }
 
@@ -87,7 +87,7 @@ impl Asker {
     }
 }
 
-impl fmt::Display for Asker {
+impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_local_administrator {
             return f.write_str("the local administrator");
