@@ -1,34 +1,47 @@
-//! All rules, by what they are about, so that a question costs no more where there are many.
+//! Indexes all ACLs by resource, so that the cost of authorizing a request barely depends on their number.
 //!
-//! Invariant: no empty list is kept, so that equal rules are equal bytes.
+//! Invariant: empty entries are removed, so equal sets of ACLs are encoded as equal bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::ops::Bound;
 
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
+use crate::acl::network_of;
 use crate::rule::Grant;
 use crate::{
-    NamePattern, Operation, Permission, Principal, Resource, ResourceKind, Rule, UserName,
+    Acl, NamePattern, Operation, Permission, Principal, Resource, ResourceKind, Rule, UserName,
 };
 
-/// Most rules of a cluster.
-pub const RULES_MAX: usize = 100_000;
+/// The maximum number of ACLs in a cluster.
+pub const ACLS_MAX: usize = 100_000;
 
-/// What is granted by user; `None` is every user.
+/// Grants by user. The key `None` means every user.
 type Grants = RedBlackTreeMapSync<Option<UserName>, BTreeSet<Grant>>;
 /// Grants by resource name or prefix. The maps are persistent, so a clone of all ACLs is cheap.
 type NamedGrants = RedBlackTreeMapSync<String, Grants>;
 
-/// The rules of a cluster.
+/// The ACLs of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Rules {
+pub(crate) struct AclIndex {
+    /// The ACLs for any host or for a single address.
+    plain: Table,
+    /// The ACLs for address ranges, by prefix length. Each is stored under its network address, so it matches a
+    /// client whose address is truncated to that length. They have their own section in the metadata snapshot.
+    #[serde(skip)]
+    ranges: BTreeMap<u8, Table>,
+}
+
+/// A set of ACLs whose hosts are compared for equality.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Table {
     count: usize,
     by_kind: BTreeMap<ResourceKind, ByName>,
 }
 
-/// Those about one kind of resources.
+/// The ACLs for one resource type.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ByName {
     any: Grants,
@@ -36,22 +49,17 @@ struct ByName {
     prefixes: NamedGrants,
 }
 
-/// What the rules say.
+/// The result of evaluating the ACLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Allowed,
     Denied,
-    /// There is no rule about the resource, whoever it is for.
-    NoRules,
+    /// No ACL of any user matches the resource.
+    NoAcls,
 }
 
-impl Rules {
-    pub(crate) fn len(&self) -> usize {
-        self.count
-    }
-
-    /// Adds a rule; tells whether it is new.
-    pub(crate) fn add(&mut self, rule: Rule) -> bool {
+impl Table {
+    fn add(&mut self, rule: Rule) {
         let of_kind = self.by_kind.entry(rule.kind).or_default();
         let add =
             |grants: &mut Grants| update(grants, rule.user, |of_user| of_user.insert(rule.grant));
@@ -61,13 +69,11 @@ impl Rules {
             NamePattern::Prefix(prefix) => update(&mut of_kind.prefixes, prefix, add),
         };
         self.count += usize::from(is_new);
-        is_new
     }
 
-    /// Takes a rule away; tells whether there was one.
-    pub(crate) fn remove(&mut self, rule: &Rule) -> bool {
+    fn remove(&mut self, rule: &Rule) {
         let Some(of_kind) = self.by_kind.get_mut(&rule.kind) else {
-            return false;
+            return;
         };
         let was_there = match &rule.name {
             NamePattern::Any => take(&mut of_kind.any, rule),
@@ -78,11 +84,10 @@ impl Rules {
             self.by_kind.remove(&rule.kind);
         }
         self.count -= usize::from(was_there);
-        was_there
     }
 
-    /// Every rule, by kind, then by name.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Rule> {
+    /// Every ACL, ordered by resource type and then by name.
+    fn iter(&self) -> impl Iterator<Item = Rule> {
         self.by_kind.iter().flat_map(|(&kind, of_kind)| {
             let any = std::iter::once((NamePattern::Any, &of_kind.any));
             let exactly = of_kind.exactly.iter();
@@ -105,87 +110,145 @@ impl Rules {
             })
         })
     }
+}
 
-    /// Whether a deny rule for the principal, on any resource, names the principal's address.
-    pub(crate) fn denies_by_address(&self, principal: &Principal) -> bool {
-        let all = self.by_kind.values().flat_map(|of_kind| {
-            let named = of_kind.exactly.values().chain(of_kind.prefixes.values());
-            named.chain([&of_kind.any])
-        });
-        let his = all.flat_map(|grants| [grants.get(&None), grants.get(&principal.user)]);
-        his.flatten().flatten().any(|grant| {
-            grant.permission == Permission::Deny && grant.address == Some(principal.address)
+impl AclIndex {
+    pub(crate) fn len(&self) -> usize {
+        let ranges = self.ranges.values().map(|table| table.count);
+        self.plain.count + ranges.sum::<usize>()
+    }
+
+    pub(crate) fn add(&mut self, acl: Acl) {
+        match acl.into_parts() {
+            (rule, None) => self.plain.add(rule),
+            (rule, Some(prefix_bits)) => self.ranges.entry(prefix_bits).or_default().add(rule),
+        }
+    }
+
+    pub(crate) fn remove(&mut self, acl: Acl) {
+        let (rule, prefix_bits) = acl.into_parts();
+        let Some(prefix_bits) = prefix_bits else {
+            self.plain.remove(&rule);
+            return;
+        };
+        if let Some(table) = self.ranges.get_mut(&prefix_bits) {
+            table.remove(&rule);
+            if table.count == 0 {
+                self.ranges.remove(&prefix_bits);
+            }
+        }
+    }
+
+    /// Every ACL. Those for address ranges come last.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Acl> {
+        self.plain.iter().map(Acl::from).chain(self.iter_ranges())
+    }
+
+    /// The ACLs for address ranges.
+    pub(crate) fn iter_ranges(&self) -> impl Iterator<Item = Acl> {
+        self.ranges.iter().flat_map(|(&prefix_bits, table)| {
+            let rules = table.iter();
+            rules.map(move |rule| Acl::from_parts(rule, Some(prefix_bits)))
         })
     }
 
-    /// A rule that denies counts before those that allow, whatever they are about.
-    pub(crate) fn judge(
+    /// Every table, with the client's address in the form in which that table stores hosts.
+    fn tables(&self, address: IpAddr) -> impl Iterator<Item = (&Table, IpAddr)> {
+        let ranges = self.ranges.iter();
+        let ranges = ranges.map(move |(&bits, table)| (table, network_of(address, bits)));
+        std::iter::once((&self.plain, address)).chain(ranges)
+    }
+
+    /// Like `tables`, restricted to the ACLs for one resource type.
+    fn of_kind(
+        &self,
+        kind: ResourceKind,
+        address: IpAddr,
+    ) -> impl Iterator<Item = (&ByName, IpAddr)> {
+        let tables = self.tables(address);
+        tables.filter_map(move |(table, host)| Some((table.by_kind.get(&kind)?, host)))
+    }
+
+    /// Whether a deny ACL for the principal, on any resource, names its address or a range that contains it.
+    pub(crate) fn denies_by_address(&self, principal: &Principal) -> bool {
+        self.tables(principal.address).any(|(table, host)| {
+            let all = table.by_kind.values().flat_map(|of_kind| {
+                let named = of_kind.exactly.values().chain(of_kind.prefixes.values());
+                named.chain([&of_kind.any])
+            });
+            let own = all.flat_map(|grants| [grants.get(&None), grants.get(&principal.user)]);
+            let mut own = own.flatten().flatten();
+            own.any(|grant| grant.permission == Permission::Deny && grant.address == Some(host))
+        })
+    }
+
+    /// Evaluates the ACLs for one resource. A matching deny ACL overrides every allow ACL.
+    pub(crate) fn authorize(
         &self,
         principal: &Principal,
         operation: Operation,
         resource: Resource<'_>,
     ) -> Verdict {
-        let Some(of_kind) = self.by_kind.get(&resource.kind()) else {
-            return Verdict::NoRules;
-        };
-        let (mut is_allowed, mut is_about) = (false, false);
-        for grants in of_kind.about(resource.name()) {
-            is_about = true;
-            match judge(grants, principal, operation) {
-                Some(Permission::Deny) => return Verdict::Denied,
-                Some(Permission::Allow) => is_allowed = true,
-                None => {}
+        let mut verdict = Verdict::NoAcls;
+        for (of_kind, host) in self.of_kind(resource.kind(), principal.address) {
+            for grants in of_kind.matching(resource.name()) {
+                match permission(grants, principal, host, operation) {
+                    Some(Permission::Deny) => return Verdict::Denied,
+                    Some(Permission::Allow) => verdict = Verdict::Allowed,
+                    None if verdict == Verdict::NoAcls => verdict = Verdict::Denied,
+                    None => {}
+                }
             }
         }
-        match (is_allowed, is_about) {
-            (true, _) => Verdict::Allowed,
-            (false, true) => Verdict::Denied,
-            (false, false) => Verdict::NoRules,
-        }
+        verdict
     }
 
-    /// What they say about some resource of a kind, whichever: allowed if there can be one with which the
-    /// principal may do this.
-    pub(crate) fn judge_any(
+    /// Evaluates whether the operation is allowed on at least one possible resource of a type.
+    pub(crate) fn authorize_any(
         &self,
         principal: &Principal,
         operation: Operation,
         kind: ResourceKind,
     ) -> Verdict {
-        let Some(of_kind) = self.by_kind.get(&kind) else {
-            return Verdict::NoRules;
-        };
-        let says = |grants: &Grants| judge(grants, principal, operation);
-        match says(&of_kind.any) {
+        let tables = || self.of_kind(kind, principal.address);
+        let evaluate = |grants: &Grants, host| permission(grants, principal, host, operation);
+        let wildcards = tables().filter_map(|(of_kind, host)| evaluate(&of_kind.any, host));
+        match wildcards.max() {
             Some(Permission::Deny) => return Verdict::Denied,
-            // Deny rules for particular names still leave other names allowed.
+            // Deny ACLs for particular names still leave other names allowed.
             Some(Permission::Allow) => return Verdict::Allowed,
             None => {}
         }
         let is_denied = |name: &str| {
-            let mut about = of_kind.prefixes_of(name);
-            about.any(|grants| says(grants) == Some(Permission::Deny))
+            tables().any(|(of_kind, host)| {
+                let mut prefixes = of_kind.prefixes_of(name);
+                prefixes.any(|grants| evaluate(grants, host) == Some(Permission::Deny))
+            })
         };
-        let mut named = of_kind.exactly.iter().chain(&of_kind.prefixes);
-        let is_allowed =
-            named.any(|(name, grants)| says(grants) == Some(Permission::Allow) && !is_denied(name));
+        let is_allowed = tables().any(|(of_kind, host)| {
+            let mut named = of_kind.exactly.iter().chain(&of_kind.prefixes);
+            named.any(|(name, grants)| {
+                evaluate(grants, host) == Some(Permission::Allow) && !is_denied(name)
+            })
+        });
         match is_allowed {
             true => Verdict::Allowed,
-            false => Verdict::NoRules,
+            false => Verdict::NoAcls,
         }
     }
 }
 
 impl ByName {
-    /// What is granted about a name, for whomever.
-    fn about<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Grants> {
+    /// The grants, for all users, of every pattern that matches a resource name.
+    fn matching<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Grants> {
         let any = Some(&self.any).filter(|grants| !grants.is_empty());
         let exactly = self.exactly.get(name);
         any.into_iter().chain(exactly).chain(self.prefixes_of(name))
     }
 
-    /// The grants of every prefix of a name. Each step looks for the last entry that is no larger than what is
-    /// left of the name: it is a prefix, or shares a shorter one with every prefix that remains.
+    /// The grants of every prefix pattern that matches a name, longest first. Each step finds the last entry that
+    /// sorts at or before the name. If that entry is not a prefix, the search continues with the part that both
+    /// have in common.
     fn prefixes_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Grants> {
         let mut left = Some(name);
         std::iter::from_fn(move || {
@@ -205,23 +268,28 @@ impl ByName {
     }
 }
 
-/// Bytes of the longest beginning that two texts share.
+/// The length in bytes of the longest common prefix of two strings.
 fn shared_length(one: &str, other: &str) -> usize {
     let pairs = one.chars().zip(other.chars());
     let shared = pairs.take_while(|(one, other)| one == other);
     shared.map(|(one, _)| one.len_utf8()).sum()
 }
 
-fn judge(grants: &Grants, principal: &Principal, operation: Operation) -> Option<Permission> {
+fn permission(
+    grants: &Grants,
+    principal: &Principal,
+    host: IpAddr,
+    operation: Operation,
+) -> Option<Permission> {
     let for_all = grants.get(&None);
     let own = principal
         .user
         .as_ref()
         .and_then(|_| grants.get(&principal.user));
-    let judged = for_all.into_iter().chain(own).flatten();
+    let applicable = for_all.into_iter().chain(own).flatten();
     // `Allow` sorts before `Deny`, so `max` lets a denial win.
-    judged
-        .filter_map(|grant| grant.judge(principal, operation))
+    applicable
+        .filter_map(|grant| grant.permission_for(host, operation))
         .max()
 }
 

@@ -1,121 +1,124 @@
-//! Changes of users, rules and quotas, and why one is refused.
+//! Changes of users, ACLs and quotas, and the reasons for refusing them.
 
 use serde::{Deserialize, Serialize};
 
 use crate::quota::QuotaKey;
 use crate::{Mechanism, QuotaEntity, QuotaRate, Rule, ScramRecord, UserName};
 
-/// One change. What is so already stays so: an edit that comes twice is no error. Append-only: it stands in
-/// the log of the metadata.
+/// One change of users, ACLs or quotas. Edits are idempotent, so repeating one is not an error. The enum is stored
+/// in the metadata log, so the order of its variants must not change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessEdit {
-    /// Sets a user's password, and creates the user if necessary. The node that proposes this edit removes the
-    /// credentials of mechanisms that the same request does not set, because they may be of an earlier password.
+    /// Sets a user's password, and creates the user if necessary. The user's credentials for mechanisms that the
+    /// same request does not set are deleted, because they may belong to an earlier password.
     SetPassword {
         /// The user.
         user: UserName,
-        /// For which way to log in.
+        /// The SCRAM mechanism.
         mechanism: Mechanism,
-        /// What the password is checked against.
+        /// The credential that verifies the password.
         record: ScramRecord,
     },
-    /// Takes one away. A user without any, who is no superuser, is gone.
+    /// Deletes a user's credential for one mechanism. A user who has no credential left is deleted, unless it is a
+    /// superuser.
     RemovePassword {
         /// The user.
         user: UserName,
-        /// For which way to log in.
+        /// The SCRAM mechanism.
         mechanism: Mechanism,
     },
-    /// Deletes a user. The node that proposes this edit also removes the ACLs that allow the user something.
+    /// Deletes a user and that user's allow ACLs.
     RemoveUser {
         /// The user.
         user: UserName,
     },
-    /// Says whether a user may do everything.
+    /// Grants or revokes superuser status. A superuser is not subject to ACLs.
     SetSuperuser {
-        /// The user; made if there is none.
+        /// The user, who is created if necessary.
         user: UserName,
-        /// Whether he may.
+        /// Whether the user is a superuser.
         is_superuser: bool,
     },
-    /// Adds a rule.
+    /// Adds an ACL.
     AddRule(Rule),
-    /// Takes a rule away.
+    /// Removes an ACL.
     RemoveRule(Rule),
-    /// Closes the cluster to everybody who does not log in and to whom no rule allows what he wants, or
-    /// takes that back.
+    /// Starts or stops requiring authentication and enforcing ACLs.
     SetClosed {
-        /// Whether it is closed.
+        /// Whether authentication is required and ACLs are enforced.
         is_closed: bool,
     },
-    /// Says what counts where no rule is about a resource.
+    /// Sets the default for resources that no ACL matches, like Kafka's `allow.everyone.if.no.acl.found`.
     SetWithoutRules {
-        /// Whether every user may do everything with it.
+        /// Whether every authenticated user has full access to such resources.
         is_allowed: bool,
     },
-    /// Limits a client.
+    /// Sets or removes a quota.
     SetQuota {
-        /// Whom.
+        /// The user, client id or address to which the quota applies.
         entity: QuotaEntity,
-        /// What.
+        /// The type of quota.
         key: QuotaKey,
-        /// How much; `None` takes the quota away.
+        /// The limit, or `None` to remove the quota.
         rate: Option<QuotaRate>,
     },
-    /// Refuses the other edits if the cluster ever had a user.
+    /// Makes the whole request fail if the cluster has ever had a user.
     OnlyFirst,
 }
 
-/// Why edits were refused; nothing of them happened. Append-only: it travels to the proposer.
+/// Why a list of edits was refused. None of the edits was applied. The enum is sent between nodes, so variants can
+/// only be appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum EditRefusal {
-    /// Too many users, rules or quotas.
-    #[error("there can be {max} {what} at most")]
+    /// Too many users, ACLs or quotas.
+    #[error("a cluster can have at most {max} {what}")]
     TooMany {
-        /// Of what.
+        /// The kind of item.
         what: TooMany,
-        /// Most.
+        /// The maximum.
         max: usize,
     },
-    /// Nobody would be left who may change users and rules.
-    #[error("no superuser with a password would be left: make another one first")]
+    /// The change would leave no superuser who can authenticate with a password.
+    #[error("no superuser with a password would be left: create another one first")]
     LastSuperuser,
-    /// A cluster without a superuser cannot be closed.
-    #[error("there is no superuser yet: make one first")]
+    /// Authentication cannot be required before a superuser exists.
+    #[error("there is no superuser yet: create one first")]
     NoSuperuser,
-    /// A record that no login can be checked with.
+    /// A SCRAM credential has invalid parameters.
     #[error(
-        "the password of '{user}' is hashed in a way that cannot be checked: {} to {} iterations, \
-         a salt, and keys of {mechanism}",
+        "the credential of user '{user}' is invalid: it must have {} to {} iterations, \
+         a salt, and keys of the length that {mechanism} uses",
         ScramRecord::ITERATIONS_MIN,
         ScramRecord::ITERATIONS_MAX
     )]
     UnsoundRecord {
         /// The user.
         user: UserName,
-        /// For which way to log in.
+        /// The SCRAM mechanism.
         mechanism: Mechanism,
     },
-    /// A name in a rule is empty or too long.
-    #[error("a name in a rule has 1 to {max} bytes")]
+    /// The resource name of an ACL is empty or too long.
+    #[error("the resource name of an ACL must have 1 to {max} bytes")]
     RuleName {
-        /// Most.
+        /// The maximum.
         max: usize,
     },
-    /// The quota is none that this entity can have.
+    /// The type of quota does not apply to this type of entity.
     #[error("{} cannot be limited for this entity", key.name())]
     QuotaOfOthers {
         /// The quota.
         key: QuotaKey,
     },
-    /// A quota for nobody, or for a name that is too long.
-    #[error("a quota is for a user, a client id or an address, with a name of at most {max} bytes")]
+    /// The quota has no entity, or the entity's name is too long.
+    #[error(
+        "a quota must apply to a user, a client id or an address, with a name of at most {max} bytes"
+    )]
     QuotaEntity {
-        /// Most.
+        /// The maximum.
         max: usize,
     },
     /// [`AccessEdit::OnlyFirst`] was not met.
-    #[error("the cluster has had users")]
+    #[error("the cluster already has or once had users")]
     HadUsers,
     /// A user tried to change their own password on a connection that was authenticated with an earlier one.
     #[error(
@@ -124,9 +127,9 @@ pub enum EditRefusal {
     StaleCredential,
 }
 
-/// What there is too much of.
+/// The kind of item whose limit was exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the words say it")]
+#[expect(missing_docs, reason = "the names are self-explanatory")]
 pub enum TooMany {
     Users,
     Rules,
@@ -137,7 +140,7 @@ impl std::fmt::Display for TooMany {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Users => "users",
-            Self::Rules => "rules",
+            Self::Rules => "ACLs",
             Self::Quotas => "quotas",
         })
     }

@@ -1,69 +1,70 @@
-//! Computes the edits that a requested change of users implies.
+//! Computes the additional changes that a change of users implies.
 //!
-//! The proposing node appends them to the same command. They are ordinary edits, so nodes of earlier releases
-//! apply them too.
+//! The node that receives a request appends these changes to the same metadata command. They are ordinary edits, so
+//! nodes of earlier releases apply them too.
 //!
 //! Invariants:
-//! - After a password change, no earlier password of the user is valid.
+//! - After a password change, no credential that the user had before the request is valid.
 //! - Deleting a user never widens the access of any principal.
 
 use std::collections::BTreeSet;
 
-use crate::{Access, AccessEdit, Mechanism, Permission, Rule, UserName};
+use crate::{Access, AccessChange, AccessEdit, Acl, AclEdit, Mechanism, Permission, UserName};
 
 impl Access {
-    /// The edits that must be applied together with `edits`, after them.
+    /// The edits that must be applied in the same command as `changes`, after them.
     #[must_use]
-    pub fn implied_edits(&self, edits: &[AccessEdit]) -> Vec<AccessEdit> {
-        let mut implied = stale_credentials(edits);
-        implied.extend(self.rules_of_deleted_users(edits));
+    pub fn implied_edits(&self, changes: &[AccessChange]) -> Vec<AccessChange> {
+        let mut implied = stale_credentials(changes);
+        implied.extend(
+            self.acls_of_deleted_users(changes)
+                .into_iter()
+                .map(Into::into),
+        );
         implied
     }
 
-    /// Removes the allow rules of deleted users, so that a new user of the same name does not inherit them. Deny
-    /// rules stay, because a certificate can authenticate the same principal.
-    fn rules_of_deleted_users(&self, edits: &[AccessEdit]) -> Vec<AccessEdit> {
-        let (mut deleted, mut added) = (BTreeSet::<&UserName>::new(), BTreeSet::new());
-        for edit in edits {
-            match edit {
-                AccessEdit::RemoveUser { user } => drop(deleted.insert(user)),
-                AccessEdit::AddRule(rule) => drop(added.insert(rule)),
-                _ => {}
-            }
-        }
+    /// Removes the allow ACLs of deleted users, so that a new user of the same name does not inherit them. Deny
+    /// ACLs are kept, because a certificate can still authenticate the same principal.
+    fn acls_of_deleted_users(&self, changes: &[AccessChange]) -> Vec<AclEdit> {
+        let deleted = changes.iter().filter_map(|change| match change.plain()? {
+            AccessEdit::RemoveUser { user } => Some(user),
+            _ => None,
+        });
+        let deleted: BTreeSet<&UserName> = deleted.collect();
         if deleted.is_empty() {
             return Vec::new();
         }
-        let (removed, kept): (Vec<Rule>, Vec<Rule>) = self.rules().partition(|rule| {
-            rule.grant.permission == Permission::Allow
-                && rule
-                    .user
-                    .as_ref()
-                    .is_some_and(|user| deleted.contains(user))
-                && !added.contains(rule)
+        let added: BTreeSet<Acl> = changes.iter().filter_map(AccessChange::added_acl).collect();
+        let (removed, kept): (Vec<Acl>, Vec<Acl>) = self.acls().partition(|acl| {
+            acl.permission == Permission::Allow
+                && acl.user.as_ref().is_some_and(|user| deleted.contains(user))
+                && !added.contains(acl)
         });
         let mut implied = Vec::new();
-        // In this mode a resource without ACLs is open to every user, so its last ACL must leave one behind.
+        // In this mode a resource without ACLs is open to every user. Removing its last ACL would open it, so that
+        // ACL is replaced by a deny ACL.
         if self.allows_without_rules() {
             let mut covered: BTreeSet<_> = kept.iter().map(|one| (one.kind, &one.name)).collect();
-            for rule in &removed {
-                if covered.insert((rule.kind, &rule.name)) {
-                    let mut denial = rule.clone();
-                    denial.grant.permission = Permission::Deny;
-                    implied.push(AccessEdit::AddRule(denial));
+            for acl in &removed {
+                if covered.insert((acl.kind, &acl.name)) {
+                    let mut denial = acl.clone();
+                    denial.permission = Permission::Deny;
+                    implied.push(AclEdit::Add(denial));
                 }
             }
         }
-        implied.extend(removed.into_iter().map(AccessEdit::RemoveRule));
+        implied.extend(removed.into_iter().map(AclEdit::Remove));
         implied
     }
 }
 
 /// Removes the credentials that a password change does not replace. A node receives only salted hashes, so it
-/// cannot tell whether they belong to the new password. They are removed whether or not they exist now, which
-/// keeps the result right if another change is committed first.
-fn stale_credentials(edits: &[AccessEdit]) -> Vec<AccessEdit> {
-    let set = edits.iter().filter_map(|edit| match edit {
+/// cannot tell whether two credentials belong to the same password. For the same reason it accepts both credentials
+/// if one request sets both. The removal is added even if the credential does not exist now, because a concurrent
+/// change could create it first.
+fn stale_credentials(changes: &[AccessChange]) -> Vec<AccessChange> {
+    let set = changes.iter().filter_map(|change| match change.plain()? {
         AccessEdit::SetPassword {
             user, mechanism, ..
         } => Some((user, *mechanism)),
@@ -79,5 +80,6 @@ fn stale_credentials(edits: &[AccessEdit]) -> Vec<AccessEdit> {
             user: user.clone(),
             mechanism,
         })
+        .map(AccessChange::Plain)
         .collect()
 }

@@ -1,8 +1,11 @@
-//! Who may do what in a cluster: users, rules and quotas, as every node keeps them in the metadata.
+//! Users, ACLs and quotas as every node stores them in the cluster metadata, and SCRAM authentication.
 //!
-//! Invariant: everything is a pure function of its arguments. No clock, no randomness, no I/O; random
-//! bytes arrive in the edits. A password never gets here: only what it is checked against.
+//! Invariants:
+//! - Everything is a pure function of its arguments. The crate uses no clock, randomness or I/O; random bytes are
+//!   passed in.
+//! - No password is ever stored. The state contains only the SCRAM credentials that verify passwords.
 
+mod acl;
 mod acl_index;
 mod edit;
 mod implied_edits;
@@ -20,7 +23,8 @@ mod users;
 #[cfg(test)]
 mod tests;
 
-pub use acl_index::RULES_MAX;
+pub use acl::{AccessChange, Acl, AclEdit, AclHost, AddressRange, InvalidHost};
+pub use acl_index::ACLS_MAX;
 pub use edit::{AccessEdit, EditRefusal, TooMany};
 pub use principal::{Principal, Protocol};
 pub use quota::{ClientQuota, QuotaEntity, QuotaKey, QuotaName, QuotaRate, QuotaShare};

@@ -1,4 +1,4 @@
-//! Who asks for something.
+//! The identity on whose behalf a request is authorized.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -29,14 +29,14 @@ impl Protocol {
     }
 }
 
-/// Whoever asks, as a listener knows him.
+/// The client of a request: its user, its address and how it authenticated.
 #[derive(Clone, Debug)]
 pub struct Principal {
-    /// The user; `None` is somebody who did not log in.
+    /// The user, or `None` for an anonymous client.
     pub user: Option<UserName>,
-    /// Where he connects from.
+    /// The client's IP address.
     pub address: IpAddr,
-    /// Whether he has shown that the machine of a node is his: he may do everything.
+    /// Whether the client authenticated with the key in a node's data directory, which grants every permission.
     pub is_local_administrator: bool,
     /// The protocol of the connection.
     pub protocol: Protocol,
@@ -45,7 +45,7 @@ pub struct Principal {
 }
 
 impl Principal {
-    /// Somebody who did not log in.
+    /// An anonymous client.
     #[must_use]
     pub fn anonymous(address: IpAddr) -> Self {
         Self {
@@ -57,7 +57,7 @@ impl Principal {
         }
     }
 
-    /// A user who logged in.
+    /// An authenticated user.
     #[must_use]
     pub fn user(user: UserName, address: IpAddr) -> Self {
         Self {
@@ -78,7 +78,7 @@ impl Principal {
         self.session.as_deref().is_some_and(Session::has_ended)
     }
 
-    /// His name, with Kafka's word for a stranger.
+    /// The user name, or `ANONYMOUS` for an anonymous client, as in Kafka.
     #[must_use]
     pub fn name(&self) -> &str {
         self.user

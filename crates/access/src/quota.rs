@@ -1,4 +1,4 @@
-//! How much clients may take of a node: which limit counts for whom, with Kafka's eight levels.
+//! Client quotas, and the choice of the quota that applies to a client by Kafka's eight levels of precedence.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,21 +6,21 @@ use std::net::IpAddr;
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
-/// What is limited.
+/// The type of a quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum QuotaKey {
-    /// Bytes of records a second that are written.
+    /// Produced bytes per second.
     ProducerByteRate,
-    /// Bytes of records a second that are read.
+    /// Fetched bytes per second.
     ConsumerByteRate,
-    /// Time that requests take on a processor, in percent of one.
+    /// The CPU time that requests may use, as a percentage of one core.
     RequestPercentage,
-    /// New connections a second.
+    /// New connections per second.
     ConnectionCreationRate,
 }
 
 impl QuotaKey {
-    /// All of them.
+    /// Every type of quota.
     pub const ALL: [Self; 4] = [
         Self::ProducerByteRate,
         Self::ConsumerByteRate,
@@ -28,7 +28,7 @@ impl QuotaKey {
         Self::ConnectionCreationRate,
     ];
 
-    /// Kafka's name.
+    /// The name of the quota in Kafka.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -40,12 +40,12 @@ impl QuotaKey {
     }
 }
 
-/// A limit, more than 0. Kept as the bits of a number, so that it can be compared.
+/// A positive limit. It is stored as the bits of an `f64`, so that it can implement `Eq` and `Hash`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct QuotaRate(u64);
 
 impl QuotaRate {
-    /// A limit, if the number is one.
+    /// Returns `None` unless the rate is finite and positive.
     #[must_use]
     pub fn new(rate: f64) -> Option<Self> {
         (rate.is_finite() && rate > 0.0).then_some(Self(rate.to_bits()))
@@ -64,31 +64,31 @@ impl std::fmt::Debug for QuotaRate {
     }
 }
 
-/// One, or all that have no quota of their own.
+/// The user or client id of a quota: a specific name or the default.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum QuotaName {
-    /// The one of this name.
+    /// A specific user or client id.
     Named(String),
-    /// Every other, each by itself.
+    /// The default, which applies separately to each name that has no quota of its own.
     Default,
 }
 
-/// Whose quota it is.
+/// The entity to which a quota applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum QuotaEntity {
-    /// A user, a client id, or a client id of a user; at least one of them.
+    /// A user, a client id, or a combination of both. At least one of the two must be set.
     Client {
         /// The user.
         user: Option<QuotaName>,
-        /// What the client calls itself.
+        /// The client id.
         client_id: Option<QuotaName>,
     },
-    /// An address that connects; `None` is every other.
+    /// A client IP address, or `None` for the default of all addresses.
     Address(Option<IpAddr>),
 }
 
 impl QuotaEntity {
-    /// Whether this can be limited for it.
+    /// Whether this type of entity can have this type of quota.
     #[must_use]
     pub fn takes(&self, key: QuotaKey) -> bool {
         let is_address = matches!(self, Self::Address(_));
@@ -96,21 +96,21 @@ impl QuotaEntity {
     }
 }
 
-/// Who counts together: everybody with the same user and client id, as far as they are named.
+/// Identifies the clients that share one quota: those with the same values in the fields that are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct QuotaShare {
-    /// The user, if it is told apart.
+    /// The user, if the quota is tracked per user.
     pub user: Option<String>,
-    /// The client id, if it is told apart.
+    /// The client id, if the quota is tracked per client id.
     pub client_id: Option<String>,
 }
 
-/// The limit that counts for a client.
+/// The quota that applies to a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientQuota {
     /// The limit.
     pub rate: QuotaRate,
-    /// With whom the client shares it.
+    /// The clients that share the limit.
     pub share: QuotaShare,
 }
 
@@ -123,7 +123,7 @@ impl Quotas {
         self.0.size()
     }
 
-    /// Sets a quota or takes it away; tells whether that changed anything.
+    /// Sets or removes a quota. Returns whether anything changed.
     pub(crate) fn set(
         &mut self,
         entity: &QuotaEntity,
@@ -149,8 +149,8 @@ impl Quotas {
         self.0.iter()
     }
 
-    /// The first of the eight levels that says something: the user counts before the client id, a name
-    /// before the default.
+    /// Finds the most specific quota for a client. A user quota takes precedence over a client id quota, and a
+    /// specific name over the default.
     pub(crate) fn of_client(
         &self,
         key: QuotaKey,

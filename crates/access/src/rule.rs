@@ -1,15 +1,15 @@
-//! One rule: who may do, or may not do, what with which resource. The words are Kafka's.
+//! Kafka's ACL model: operations, resources, name patterns, and the permission that a request requires.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Principal, UserName};
+use crate::UserName;
 
-/// Something to be done with a resource.
+/// An operation that an ACL allows or denies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the words say it")]
+#[expect(missing_docs, reason = "the names are those of Kafka")]
 pub enum Operation {
     Read,
     Write,
@@ -24,7 +24,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// All of them.
+    /// Every operation.
     pub const ALL: [Self; 10] = [
         Self::Read,
         Self::Write,
@@ -38,7 +38,7 @@ impl Operation {
         Self::IdempotentWrite,
     ];
 
-    /// Kafka's name.
+    /// The name of the operation in Kafka.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -55,7 +55,7 @@ impl Operation {
         }
     }
 
-    /// Whether a rule that allows this allows `wanted`, too.
+    /// Whether an ACL that allows this operation also allows `wanted`.
     fn includes(self, wanted: Self) -> bool {
         match wanted {
             _ if self == wanted => true,
@@ -74,7 +74,7 @@ impl fmt::Display for Operation {
     }
 }
 
-/// What rules are about.
+/// The type of resource to which an ACL applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ResourceKind {
     /// Topics.
@@ -83,11 +83,11 @@ pub enum ResourceKind {
     Group,
     /// The cluster as a whole.
     Cluster,
-    /// Producers with transactions.
+    /// Transactional ids.
     TransactionalId,
 }
 
-/// One thing that somebody wants to do something with. Nobody has to know whether it exists.
+/// The resource that a request accesses. It does not have to exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resource<'a> {
     /// A topic by name.
@@ -101,10 +101,10 @@ pub enum Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
-    /// The name of the cluster in rules, Kafka's.
+    /// The resource name of the cluster in ACLs, as in Kafka.
     pub const CLUSTER_NAME: &'static str = "kafka-cluster";
 
-    /// Its kind.
+    /// The resource type.
     #[must_use]
     pub fn kind(self) -> ResourceKind {
         match self {
@@ -115,7 +115,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// Its name in rules.
+    /// The resource name that ACLs are matched against.
     #[must_use]
     pub fn name(self) -> &'a str {
         match self {
@@ -136,21 +136,21 @@ impl fmt::Display for Resource<'_> {
     }
 }
 
-/// What a request needs to be carried out.
+/// The permission that a request requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequiredPermission<'a> {
-    /// To do this with one resource.
+    /// The operation on the resource.
     On(Operation, Resource<'a>),
-    /// To do this with one resource, or with the cluster.
+    /// The operation on either the resource or the cluster.
     OnResourceOrCluster(Operation, Resource<'a>),
     /// To delete a topic. As in Kafka, that requires Delete on the cluster, or Delete and Describe on the topic.
     DeleteTopic(&'a str),
-    /// To do this with some resource of a kind, whichever.
+    /// The operation on at least one resource of a type.
     OnAny(Operation, ResourceKind),
 }
 
 impl RequiredPermission<'_> {
-    /// What is to be done.
+    /// The required operation.
     #[must_use]
     pub fn operation(&self) -> Operation {
         match self {
@@ -161,7 +161,7 @@ impl RequiredPermission<'_> {
         }
     }
 
-    /// With what, for people.
+    /// The resource, as it is named in error messages and in the audit log.
     #[must_use]
     pub fn resource(&self) -> String {
         match self {
@@ -178,19 +178,19 @@ impl fmt::Display for RequiredPermission<'_> {
     }
 }
 
-/// Which resources of a kind a rule is about.
+/// The resource names to which an ACL applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum NamePattern {
-    /// All.
+    /// Every name.
     Any,
-    /// The one with this name.
+    /// Exactly this name.
     Exactly(String),
-    /// Those whose names begin so.
+    /// Every name that starts with this prefix.
     Prefix(String),
 }
 
 impl NamePattern {
-    /// Whether a name fits.
+    /// Whether the pattern matches a resource name.
     #[must_use]
     pub fn fits(&self, name: &str) -> bool {
         match self {
@@ -199,26 +199,37 @@ impl NamePattern {
             Self::Prefix(prefix) => name.starts_with(prefix.as_str()),
         }
     }
+
+    pub(crate) fn check_wildcard(&self, kind: ResourceKind) -> Result<(), ImpossibleTopic> {
+        match self {
+            Self::Exactly(name) | Self::Prefix(name)
+                if kind == ResourceKind::Topic && name.contains('*') =>
+            {
+                Err(ImpossibleTopic { name: name.clone() })
+            }
+            Self::Any | Self::Exactly(_) | Self::Prefix(_) => Ok(()),
+        }
+    }
 }
 
-/// What a rule says.
+/// Whether an ACL allows or denies access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the words say it")]
+#[expect(missing_docs, reason = "the names are those of Kafka")]
 pub enum Permission {
     Allow,
     Deny,
 }
 
-/// One rule.
+/// An ACL for any host or for a single address. See [`Acl`](crate::Acl) for address ranges.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Rule {
-    /// The kind of resources.
+    /// The resource type.
     pub kind: ResourceKind,
-    /// Which of them.
+    /// The resource names.
     pub name: NamePattern,
-    /// For whom; `None` is every user.
+    /// The user, or `None` for every user.
     pub user: Option<UserName>,
-    /// What it says about whom and from where.
+    /// The permission, the operation and the host.
     pub grant: Grant,
 }
 
@@ -226,7 +237,7 @@ pub struct Rule {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "no topic can match '{name}': '*' is a wildcard only as the whole name of a literal pattern; for names that \
-     begin alike, use a prefix without '*'"
+     share a prefix, use a prefix without '*'"
 )]
 pub struct ImpossibleTopic {
     /// The name or prefix.
@@ -240,43 +251,33 @@ impl Rule {
     /// # Errors
     /// The pattern contains `*`.
     pub fn check_wildcard(&self) -> Result<(), ImpossibleTopic> {
-        match &self.name {
-            NamePattern::Exactly(name) | NamePattern::Prefix(name)
-                if self.kind == ResourceKind::Topic && name.contains('*') =>
-            {
-                Err(ImpossibleTopic { name: name.clone() })
-            }
-            NamePattern::Any | NamePattern::Exactly(_) | NamePattern::Prefix(_) => Ok(()),
-        }
+        self.name.check_wildcard(self.kind)
     }
 }
 
-/// What a rule says to those it is for.
+/// The permission, operation and host of an ACL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Grant {
-    /// Whether it allows.
+    /// Whether the ACL allows or denies the operation.
     pub permission: Permission,
-    /// What; `None` is everything.
+    /// The operation, or `None` for every operation.
     pub operation: Option<Operation>,
-    /// For connections from where; `None` is from everywhere.
+    /// The client address, or `None` for every address.
     pub address: Option<IpAddr>,
 }
 
 impl Grant {
-    /// What it says about an operation, if anything. Whoever may change something may see it; whoever may not
-    /// change it may still see it.
-    pub(crate) fn judge(&self, principal: &Principal, wanted: Operation) -> Option<Permission> {
-        if self
-            .address
-            .is_some_and(|address| address != principal.address)
-        {
+    /// The permission that this grant gives a client at `host`, or `None` if the grant does not apply. Allowing an
+    /// operation such as Write also allows Describe, but denying Write does not deny Describe.
+    pub(crate) fn permission_for(&self, host: IpAddr, wanted: Operation) -> Option<Permission> {
+        if self.address.is_some_and(|address| address != host) {
             return None;
         }
-        let is_about = match (self.operation, self.permission) {
+        let applies = match (self.operation, self.permission) {
             (None, _) => true,
             (Some(operation), Permission::Allow) => operation.includes(wanted),
             (Some(operation), Permission::Deny) => operation == wanted,
         };
-        is_about.then_some(self.permission)
+        applies.then_some(self.permission)
     }
 }

@@ -1,9 +1,11 @@
-//! Logging in by SCRAM (RFC 5802, RFC 7677): the record that a server keeps of a password, and both ends of
-//! the exchange.
+//! The client and server sides of SCRAM authentication (RFC 5802, RFC 7677).
 //!
-//! Invariant: no I/O, clock or randomness; whatever bytes arrive make an error. A name that does not exist
-//! takes the same steps as one that does and gets answers of the same form. Names and passwords are bytes
-//! as in Kafka, without SASLprep, and there is no channel binding.
+//! As in Kafka, names and passwords are used as raw bytes without SASLprep, and channel binding is not supported.
+//!
+//! Invariants:
+//! - Malformed input results in an error and never in a panic.
+//! - An unknown user goes through the same steps as a known one and receives responses of the same form, so clients
+//!   cannot discover user names.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use hmac::{Hmac, Mac};
@@ -13,20 +15,20 @@ use zeroize::Zeroizing;
 
 use crate::{AccessEdit, FoundRecord, Mechanism, ScramRecord, Secret, UserName};
 
-/// What a server may ask of a client: more would only keep it busy.
+/// The maximum number of iterations that a client accepts, so that a server cannot keep it busy.
 const ASKED_ITERATIONS_MAX: u32 = 1 << 20;
-/// Size limit of a SCRAM message: no real login needs more.
+/// The maximum size of a SCRAM message. Legitimate messages are far smaller.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
 impl ScramRecord {
-    /// The record of a password. It takes milliseconds: run it beside the event loop.
+    /// Derives the credential for a password. This takes milliseconds, so call it on a blocking thread.
     #[must_use]
     pub fn derive(mechanism: Mechanism, password: &Secret, salt: &[u8], iterations: u32) -> Self {
         let salted = salted_password(mechanism, password, salt, iterations);
         Self::from_salted(mechanism, &salted, salt, iterations)
     }
 
-    /// The record of a password that was salted elsewhere, as Kafka's clients do.
+    /// Derives the credential from a salted password, which is what Kafka's admin clients send.
     #[must_use]
     pub fn from_salted(
         mechanism: Mechanism,
@@ -44,8 +46,8 @@ impl ScramRecord {
     }
 }
 
-/// Gives a user a password, for every way to log in: clients differ in which one they know. The salts are random.
-/// It takes milliseconds.
+/// Returns the edits that set a user's password for every mechanism, because clients differ in which ones they
+/// support. The salts must be random. This takes milliseconds.
 #[must_use]
 pub fn password_edits(
     user: &UserName,
@@ -61,64 +63,67 @@ pub fn password_edits(
     each.map(set).collect()
 }
 
-/// Why a login failed. Strangers get one text for all of them; these are for the log, and for clients about
-/// their server.
+/// Why authentication failed. A server sends unauthenticated clients the same message for all of these. The details
+/// appear in its log, and in a client's errors about the server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
-    /// The message is not one of SCRAM's.
+    /// The message is not valid SCRAM.
     #[error("not a SCRAM message: {0}")]
     Malformed(&'static str),
     /// The client insists on channel binding.
-    #[error("channel binding is not offered")]
+    #[error("channel binding is not supported")]
     ChannelBinding,
-    /// The answer belongs to another login.
-    #[error("the nonce or the header is that of another login")]
+    /// The message belongs to a different authentication exchange.
+    #[error("the nonce or the header belongs to a different authentication exchange")]
     OtherLogin,
-    /// The client wants to act for another user.
-    #[error("the login is for another user than the one whose password it proves")]
+    /// The authorization identity differs from the authenticated user.
+    #[error("the authorization identity differs from the authenticated user")]
     OtherUser,
-    /// There is no such user, or the password is another.
+    /// The user does not exist, or the password is wrong.
     #[error("user name or password is wrong")]
     WrongPassword,
-    /// A server asks for so few rounds that the answer would give the password away, or for too many.
-    #[error("the server asks for {0} rounds of PBKDF2")]
+    /// The server's iteration count is too low to protect the password, or unreasonably high.
+    #[error("the server requested an unacceptable number of PBKDF2 iterations: {0}")]
     Iterations(u32),
-    /// A server lets the client in without knowing the password.
-    #[error("the server did not prove that it knows this user: it may be a false one")]
+    /// The server accepted the client without proving that it has the user's credential.
+    #[error(
+        "the server did not prove that it has this user's credential, so it may be an impostor"
+    )]
     FalseServer,
 }
 
-/// The server's end after the client's first message.
+/// The server's state after the client-first message.
 pub struct ScramServer {
     mechanism: Mechanism,
     user: String,
     found: FoundRecord,
-    /// What the client said about channel binding, word for word.
+    /// The client's GS2 header, verbatim.
     header: String,
-    /// The client's part and the server's.
+    /// The client's nonce followed by the server's.
     nonce: String,
-    /// The nonce with the client's part twice, as librdkafka before 2.6.1 sends it. It is just as fresh.
+    /// The nonce with the client's part repeated, as librdkafka before 2.6.1 sends it. It is equally safe against
+    /// replay, because it contains the server's part.
     doubled_nonce: String,
-    /// Both first messages, as they are signed.
-    spoken: String,
+    /// The client-first and server-first messages, which both sides sign.
+    transcript: String,
 }
 
-/// Who logged in.
+/// The result of a successful authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedLogin {
     /// The user.
     pub user: UserName,
-    /// The last message, by which the server proves itself.
+    /// The server-final message, with which the server proves its identity.
     pub server_final: Vec<u8>,
 }
 
 impl ScramServer {
-    /// Reads the client's first message and answers it. `nonce` is new for each login: at least 128
-    /// random bits in printable characters without a comma. The message is the same for all mechanisms, so
-    /// that `find` may choose one that the user has.
+    /// Parses the client-first message and returns the server-first message. `nonce` must be new for each exchange
+    /// and contain at least 128 random bits as printable characters other than a comma. The client-first message is
+    /// the same for all mechanisms, so `find` can choose one that the user has.
     ///
     /// # Errors
-    /// The message is none, or wants what is not offered.
+    /// The message is malformed or requests an unsupported feature.
     pub fn first(
         client_first: &[u8],
         nonce: &str,
@@ -156,24 +161,25 @@ impl ScramServer {
             header: format!("{binding},{authorization},"),
             doubled_nonce: format!("{theirs}{nonce}"),
             nonce,
-            spoken: format!("{bare},{answer}"),
+            transcript: format!("{bare},{answer}"),
         };
         Ok((server, answer.into_bytes()))
     }
 
-    /// How the client is to prove its password.
+    /// The mechanism that the client must use for its proof.
     #[must_use]
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
     }
 
-    /// Whom the client calls itself, not yet proven.
+    /// The user name that the client sent. It is not verified yet.
     #[must_use]
     pub fn claimed_user(&self) -> &str {
         &self.user
     }
 
-    /// What the proof is checked against: if there is a newer one, a failed login may be tried again.
+    /// The credential against which the proof is verified. If the metadata has a newer one, a failed authentication
+    /// can be retried.
     #[must_use]
     pub fn found(&self) -> &FoundRecord {
         &self.found
@@ -182,7 +188,7 @@ impl ScramServer {
     /// Checks the client's proof.
     ///
     /// # Errors
-    /// The message is none, belongs to another login or proves nothing.
+    /// The message is malformed, belongs to another exchange, or contains a wrong proof.
     pub fn last(&self, client_final: &[u8]) -> Result<VerifiedLogin, ScramError> {
         let text = message_text(client_final)?;
         let (unproven, proof) = text
@@ -197,14 +203,14 @@ impl ScramServer {
         }
         let mut key = decoded(proof)?;
         let record = &self.found.record;
-        let spoken = format!("{},{unproven}", self.spoken);
-        let signature = hmac(self.mechanism, &record.stored_key, spoken.as_bytes());
+        let transcript = format!("{},{unproven}", self.transcript);
+        let signature = hmac(self.mechanism, &record.stored_key, transcript.as_bytes());
         if key.len() != signature.len() {
-            return Err(ScramError::Malformed("the proof has another length"));
+            return Err(ScramError::Malformed("the proof has the wrong length"));
         }
         xor(&mut key, &signature);
         let is_right: bool = hash(self.mechanism, &key).ct_eq(&record.stored_key).into();
-        let signature = hmac(self.mechanism, &record.server_key, spoken.as_bytes());
+        let signature = hmac(self.mechanism, &record.server_key, transcript.as_bytes());
         match UserName::new(self.user.as_str()) {
             Ok(user) if is_right && self.found.is_known => Ok(VerifiedLogin {
                 user,
@@ -215,20 +221,20 @@ impl ScramServer {
     }
 }
 
-/// The client's end before the server's first answer.
+/// The client's state before the server-first message.
 pub struct ScramClient {
     nonce: String,
     bare: String,
 }
 
-/// The client's end after its proof: it waits for that of the server.
+/// The client's state after it has sent its proof, while it waits for the server's signature.
 pub struct ScramConfirmation {
     signature: Vec<u8>,
 }
 
 impl ScramClient {
-    /// Begins a login. `nonce` is new for each: at least 128 random bits in printable characters without a
-    /// comma.
+    /// Starts an exchange. `nonce` must be new for each exchange and contain at least 128 random bits as printable
+    /// characters other than a comma.
     #[must_use]
     pub fn new(user: &str, nonce: &str) -> Self {
         let name = user.replace('=', "=3D").replace(',', "=2C");
@@ -244,11 +250,11 @@ impl ScramClient {
         format!("n,,{}", self.bare).into_bytes()
     }
 
-    /// Answers the server's first message with the proof. The mechanism is the one that both agreed on. It
-    /// takes milliseconds.
+    /// Computes the client-final message, which contains the proof, for the negotiated mechanism. This takes
+    /// milliseconds.
     ///
     /// # Errors
-    /// The message is none, or would give the password away.
+    /// The server's message is malformed, or its parameters are unsafe.
     pub fn answer(
         self,
         mechanism: Mechanism,
@@ -261,7 +267,7 @@ impl ScramClient {
         let salt = decoded(attribute(attributes.next(), "s=")?)?;
         let iterations = attribute(attributes.next(), "i=")?
             .parse()
-            .map_err(|_| ScramError::Malformed("the iterations are no number"))?;
+            .map_err(|_| ScramError::Malformed("the iteration count is not a number"))?;
         if nonce.len() <= self.nonce.len() || !nonce.starts_with(&self.nonce) {
             return Err(ScramError::OtherLogin);
         }
@@ -272,11 +278,14 @@ impl ScramClient {
         let mut proof = hmac(mechanism, salted.expose(), b"Client Key");
         let stored_key = hash(mechanism, &proof);
         let unproven = format!("c={},r={nonce}", BASE64_STANDARD.encode("n,,"));
-        let spoken = format!("{},{text},{unproven}", self.bare);
-        xor(&mut proof, &hmac(mechanism, &stored_key, spoken.as_bytes()));
+        let transcript = format!("{},{text},{unproven}", self.bare);
+        xor(
+            &mut proof,
+            &hmac(mechanism, &stored_key, transcript.as_bytes()),
+        );
         let server_key = Zeroizing::new(hmac(mechanism, salted.expose(), b"Server Key"));
         let confirmation = ScramConfirmation {
-            signature: hmac(mechanism, &server_key, spoken.as_bytes()),
+            signature: hmac(mechanism, &server_key, transcript.as_bytes()),
         };
         let message = format!("{unproven},p={}", BASE64_STANDARD.encode(proof));
         Ok((message.into_bytes(), confirmation))
@@ -284,10 +293,10 @@ impl ScramClient {
 }
 
 impl ScramConfirmation {
-    /// Checks that the server knows the password's record.
+    /// Verifies that the server has the user's credential.
     ///
     /// # Errors
-    /// It does not, or refuses the login.
+    /// The server's signature is wrong, or the server rejected the authentication.
     pub fn finish(&self, server_final: &[u8]) -> Result<(), ScramError> {
         let text = message_text(server_final)?;
         if text.starts_with("e=") {
@@ -303,8 +312,8 @@ impl ScramConfirmation {
     }
 }
 
-/// Whether `password` is the one of the record, for logins that send it. It takes milliseconds, whether
-/// there is such a user or not.
+/// Verifies a plaintext password, as sent with SASL/PLAIN or HTTP Basic. This takes milliseconds whether or not the
+/// user exists.
 #[must_use]
 pub fn check_plain(found: &FoundRecord, mechanism: Mechanism, password: &Secret) -> bool {
     let record = &found.record;
@@ -331,7 +340,7 @@ fn decoded(text: &str) -> Result<Vec<u8>, ScramError> {
         .map_err(|_| ScramError::Malformed("it is not Base64"))
 }
 
-/// A name as it was before `,` and `=` were written as `=2C` and `=3D`.
+/// Decodes the escapes `=2C` and `=3D` in a user name to `,` and `=`.
 fn decoded_name(name: &str) -> Result<String, ScramError> {
     let mut parts = name.split('=');
     let mut decoded = parts.next().unwrap_or_default().to_owned();
@@ -339,7 +348,7 @@ fn decoded_name(name: &str) -> Result<String, ScramError> {
         let (character, rest) = match (part.strip_prefix("2C"), part.strip_prefix("3D")) {
             (Some(rest), _) => (',', rest),
             (_, Some(rest)) => ('=', rest),
-            _ => return Err(ScramError::Malformed("the name has a '=' alone")),
+            _ => return Err(ScramError::Malformed("the name contains an unescaped '='")),
         };
         decoded.push(character);
         decoded.push_str(rest);

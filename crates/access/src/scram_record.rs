@@ -1,10 +1,10 @@
-//! What passwords are checked against (RFC 5802).
+//! The SCRAM credential that a server stores instead of a password (RFC 5802).
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The ways to log in with a password that is never sent.
+/// The supported SCRAM mechanisms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Mechanism {
     /// SCRAM-SHA-256.
@@ -14,10 +14,10 @@ pub enum Mechanism {
 }
 
 impl Mechanism {
-    /// All of them.
+    /// Every mechanism.
     pub const ALL: [Self; 2] = [Self::ScramSha256, Self::ScramSha512];
 
-    /// The registered name.
+    /// The SASL name of the mechanism.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -26,7 +26,7 @@ impl Mechanism {
         }
     }
 
-    /// Bytes of its keys.
+    /// The length of the mechanism's keys in bytes.
     #[must_use]
     pub fn key_bytes(self) -> usize {
         match self {
@@ -42,29 +42,29 @@ impl fmt::Display for Mechanism {
     }
 }
 
-/// What proves a password without telling it. Neither its printed form nor a comparison of it is meant
-/// for the keys: proofs are compared in constant time.
+/// A SCRAM credential, which verifies a password without revealing it. `Debug` omits the keys. `==` is not
+/// constant-time and must not be used to verify a client's proof.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScramRecord {
-    /// Random bytes that make equal passwords differ.
+    /// Random bytes, so that equal passwords have different credentials.
     pub salt: Vec<u8>,
-    /// How often the password is hashed.
+    /// The number of PBKDF2 iterations.
     pub iterations: u32,
-    /// Checks the client's proof.
+    /// The key that verifies the client's proof.
     pub stored_key: Vec<u8>,
-    /// Signs for the server.
+    /// The key with which the server proves its identity to the client.
     pub server_key: Vec<u8>,
 }
 
 impl ScramRecord {
-    /// Fewest iterations, Kafka's rule.
+    /// The minimum number of iterations, as in Kafka.
     pub const ITERATIONS_MIN: u32 = 4096;
-    /// Most iterations, Kafka's rule: each login costs them.
+    /// The maximum number of iterations, as in Kafka. It limits the CPU time of each authentication.
     pub const ITERATIONS_MAX: u32 = 16_384;
-    /// Longest salt, bytes.
+    /// The maximum length of the salt in bytes.
     pub const SALT_BYTES_MAX: usize = 256;
 
-    /// Whether a login can be checked with it.
+    /// Whether the iterations, the salt and the key lengths are valid for the mechanism.
     #[must_use]
     pub fn is_sound(&self, mechanism: Mechanism) -> bool {
         let keys = [&self.stored_key, &self.server_key];
@@ -82,11 +82,11 @@ impl fmt::Debug for ScramRecord {
     }
 }
 
-/// The record that a login is checked with.
+/// The credential against which an authentication attempt is verified.
 #[derive(Clone, Debug)]
 pub struct FoundRecord {
-    /// The user's, or one that looks the same.
+    /// The user's credential, or a decoy that is indistinguishable from a real one.
     pub record: ScramRecord,
-    /// Whether the user has it. Otherwise the login goes through the same steps and fails.
+    /// Whether the credential is real. With a decoy, authentication goes through the same steps and then fails.
     pub is_known: bool,
 }

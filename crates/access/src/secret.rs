@@ -1,18 +1,19 @@
-//! A password, a key or a token in memory.
+//! Holds a password, key or token in memory.
 //!
-//! Invariant: it is never printed, serialized or compared byte by byte, and its bytes are wiped when it is
-//! dropped. Whoever needs the bytes says so by [`Secret::expose`].
+//! Invariants:
+//! - A secret is never printed or serialized, and is compared only in constant time.
+//! - Its bytes are wiped when it is dropped, and can be read only through [`Secret::expose`].
 
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-/// Bytes that nobody else may learn. It has no `Debug`, `Serialize` and `==`, so that a struct with one in it
-/// cannot have them by accident.
+/// Confidential bytes. The type does not implement `Debug`, `Serialize` or `PartialEq`, so a struct that contains
+/// it cannot derive those traits by accident.
 #[derive(Clone)]
 pub struct Secret(Zeroizing<Vec<u8>>);
 
 impl Secret {
-    /// Takes the bytes over; the allocation that they came in is the one that is wiped.
+    /// Takes ownership of the bytes. Their allocation is wiped when the secret is dropped.
     #[must_use]
     pub fn new(bytes: impl Into<Vec<u8>>) -> Self {
         Self(Zeroizing::new(bytes.into()))
@@ -36,7 +37,7 @@ impl Secret {
         self.0.is_empty()
     }
 
-    /// Whether `other` has the same bytes, in a time that tells nothing but the lengths.
+    /// Compares two secrets in constant time. Only their lengths can be inferred from the timing.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         self.0.ct_eq(&other.0).into()

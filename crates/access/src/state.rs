@@ -1,8 +1,9 @@
-//! Users, rules and quotas of a cluster, and what follows from them.
+//! The users, ACLs and quotas of a cluster, and the authorization decisions based on them.
 //!
-//! A cluster is open until it has a superuser: clients may log in then, and nothing is refused yet.
-//! Closed, it serves nobody without a login, and the rules hold. Invariant: once there was a superuser with a
-//! password, there is one.
+//! A cluster is *open* until it has a superuser. It is then *prepared*: clients can authenticate, but ACLs are not
+//! enforced yet. A *closed* cluster requires authentication and enforces ACLs.
+//!
+//! Invariant: once a superuser with a password exists, at least one always exists.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,71 +12,73 @@ use hmac::{Hmac, Mac as _};
 use serde::{Deserialize, Serialize};
 use sha2::Sha512;
 
-use crate::acl_index::{RULES_MAX, Rules, Verdict};
+use crate::acl_index::{ACLS_MAX, AclIndex, Verdict};
 use crate::edit::TooMany;
 use crate::quota::Quotas;
 use crate::users::Users;
 use crate::{
-    AccessEdit, ClientQuota, EditRefusal, FoundRecord, Mechanism, NamePattern, Operation,
-    Principal, QuotaEntity, QuotaKey, QuotaName, QuotaRate, RequiredPermission, Resource,
-    ResourceKind, Rule, ScramRecord, UserName,
+    AccessChange, AccessEdit, Acl, AclEdit, ClientQuota, EditRefusal, FoundRecord, Mechanism,
+    NamePattern, Operation, Principal, QuotaEntity, QuotaKey, QuotaName, QuotaRate,
+    RequiredPermission, Resource, ResourceKind, ScramRecord, UserName,
 };
 
-/// Most users of a cluster.
+/// The maximum number of users in a cluster.
 pub const USERS_MAX: usize = 100_000;
-/// The same below feature level 5, where older builds must reach the same result.
+/// The maximum number of users below feature level 5, where older builds must compute the same result.
 pub const USERS_MAX_BEFORE_LEVEL_5: usize = 10_000;
-/// Most entities with quotas.
+/// The maximum number of entities with quotas.
 const QUOTAS_MAX: usize = 10_000;
-/// Longest name in a rule or of an entity with a quota, bytes.
+/// The maximum length in bytes of a resource name in an ACL, or of an entity name in a quota.
 const NAME_BYTES_MAX: usize = 1024;
-/// The salt of a made-up record, where nobody has one to copy.
+/// The salt length of a decoy credential if the cluster has no real credential to imitate.
 const SALT_BYTES: usize = 16;
 
-/// How far a cluster has come with users and rules.
+/// The stage of access control that a cluster has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// There is no superuser: everybody may do everything.
+    /// No superuser exists, and every client has full access.
     Open,
-    /// Nothing is refused; what would be is counted. Only superusers change users and rules.
+    /// ACLs are not enforced, but requests that they would deny are counted. Only superusers can change users and
+    /// ACLs.
     Prepared,
-    /// Nothing without a login, and the rules hold.
+    /// Clients must authenticate, and ACLs are enforced.
     Closed,
 }
 
 /// One user.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// What the password is checked against, by the way to log in. None, for one who has a certificate.
+    /// The SCRAM credentials by mechanism. Empty for a user who authenticates only with a certificate.
     pub records: BTreeMap<Mechanism, ScramRecord>,
-    /// Whether he may do everything.
+    /// Whether the user has full access regardless of ACLs.
     pub is_superuser: bool,
 }
 
-/// Who may do what.
+/// The access control state of a cluster.
 ///
-/// A section of the metadata's snapshot: its fields stay as they are, new ones get a section of their own.
+/// This struct is a section of the metadata snapshot, so its encoded fields must not change. New state needs a new
+/// section.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Access {
     version: u64,
     is_closed: bool,
     allows_without_rules: bool,
     had_users: bool,
-    /// For answers about users that do not exist; made once.
+    /// The secret from which decoy credentials for unknown users are derived. It is set once.
     seed: [u8; 32],
     users: Users,
-    rules: Rules,
+    acls: AclIndex,
     quotas: Quotas,
 }
 
 impl Access {
-    /// Grows with every change.
+    /// A counter that increases with every change.
     #[must_use]
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// How far the cluster has come.
+    /// Whether the cluster is open, prepared or closed.
     #[must_use]
     pub fn phase(&self) -> Phase {
         match () {
@@ -91,7 +94,7 @@ impl Access {
         self.had_users
     }
 
-    /// Whether every user may do everything with what no rule is about.
+    /// Whether every authenticated user has full access to resources that no ACL matches.
     #[must_use]
     pub fn allows_without_rules(&self) -> bool {
         self.allows_without_rules
@@ -108,12 +111,28 @@ impl Access {
         self.users.get(name)
     }
 
-    /// Every rule.
-    pub fn rules(&self) -> impl Iterator<Item = Rule> {
-        self.rules.iter()
+    /// Every ACL.
+    pub fn acls(&self) -> impl Iterator<Item = Acl> {
+        self.acls.iter()
     }
 
-    /// Whether anybody has a quota.
+    /// The ACLs for address ranges. The serialized form of this state omits them, so a snapshot must store them
+    /// separately.
+    #[must_use]
+    pub fn range_acls(&self) -> Vec<Acl> {
+        self.acls.iter_ranges().collect()
+    }
+
+    /// Restores the result of [`Self::range_acls`] after this state was deserialized.
+    #[must_use]
+    pub fn with_range_acls(mut self, acls: Vec<Acl>) -> Self {
+        for acl in acls {
+            self.acls.add(acl);
+        }
+        self
+    }
+
+    /// Whether any quota is set.
     #[must_use]
     pub fn has_quotas(&self) -> bool {
         self.quotas.len() > 0
@@ -124,19 +143,19 @@ impl Access {
         self.quotas.iter()
     }
 
-    /// The limit that counts for a client.
+    /// The quota that applies to a client.
     #[must_use]
     pub fn client_quota(&self, key: QuotaKey, user: &str, client_id: &str) -> Option<ClientQuota> {
         self.quotas.of_client(key, user, client_id)
     }
 
-    /// How many connections a second may come from an address.
+    /// The maximum number of new connections per second from an address.
     #[must_use]
     pub fn connection_rate(&self, address: IpAddr) -> Option<QuotaRate> {
         self.quotas.of_address(address.to_canonical())
     }
 
-    /// Whether somebody may do everything.
+    /// Whether the principal is a superuser or the local administrator.
     #[must_use]
     pub fn is_superuser(&self, principal: &Principal) -> bool {
         let user = principal
@@ -146,16 +165,17 @@ impl Access {
         principal.is_local_administrator || user.is_some_and(|user| user.is_superuser)
     }
 
-    /// Whether a rule denies somebody anything because of the address that he comes from.
+    /// Whether any ACL denies the principal an operation because of its address.
     #[must_use]
     pub fn denies_by_address(&self, principal: &Principal) -> bool {
-        !self.is_superuser(principal) && self.rules.denies_by_address(principal)
+        !self.is_superuser(principal) && self.acls.denies_by_address(principal)
     }
 
-    /// What the rules say about a need, however far the cluster has come. A stranger may do nothing.
+    /// Whether the ACLs grant the permission, regardless of whether they are enforced yet. An anonymous client has
+    /// no permissions.
     #[must_use]
-    pub fn meets(&self, principal: &Principal, need: RequiredPermission<'_>) -> bool {
-        match need {
+    pub fn grants(&self, principal: &Principal, required: RequiredPermission<'_>) -> bool {
+        match required {
             RequiredPermission::On(operation, resource) => self.may(principal, operation, resource),
             RequiredPermission::OnResourceOrCluster(operation, resource) => {
                 self.may(principal, operation, resource)
@@ -172,15 +192,15 @@ impl Access {
         }
     }
 
-    /// The same about one operation.
+    /// Whether the ACLs allow an operation on a resource.
     #[must_use]
     pub fn may(&self, principal: &Principal, operation: Operation, resource: Resource<'_>) -> bool {
-        self.judge(principal, || {
-            self.rules.judge(principal, operation, resource)
+        self.is_allowed(principal, || {
+            self.acls.authorize(principal, operation, resource)
         })
     }
 
-    /// The same about some resource of a kind, whichever.
+    /// Whether the ACLs allow an operation on at least one resource of a type.
     #[must_use]
     pub fn may_with_any(
         &self,
@@ -188,34 +208,37 @@ impl Access {
         operation: Operation,
         kind: ResourceKind,
     ) -> bool {
-        self.judge(principal, || {
-            self.rules.judge_any(principal, operation, kind)
+        self.is_allowed(principal, || {
+            self.acls.authorize_any(principal, operation, kind)
         })
     }
 
-    fn judge(&self, principal: &Principal, rules: impl FnOnce() -> Verdict) -> bool {
+    fn is_allowed(&self, principal: &Principal, verdict: impl FnOnce() -> Verdict) -> bool {
         if self.is_superuser(principal) {
             return true;
         }
         principal.user.is_some()
-            && match rules() {
+            && match verdict() {
                 Verdict::Allowed => true,
                 Verdict::Denied => false,
-                Verdict::NoRules => self.allows_without_rules,
+                Verdict::NoAcls => self.allows_without_rules,
             }
     }
 
-    /// Whether somebody may make a change. Until the cluster is closed only superusers change users and
-    /// rules, so that no stranger leaves a back door. In a closed one whoever may alter the cluster changes the
-    /// rules and users that are no superusers. Anonymous clients can change quotas only until a superuser exists.
+    /// Whether the principal may make a change. Until ACLs are enforced, only superusers can change users and ACLs,
+    /// so that an anonymous client cannot leave a back door. Afterwards, Alter on the cluster permits changing ACLs
+    /// and users other than superusers. Anonymous clients can change quotas only until a superuser exists.
     #[must_use]
-    pub fn may_edit(&self, principal: &Principal, edit: &AccessEdit) -> bool {
+    pub fn may_change(&self, principal: &Principal, change: &AccessChange) -> bool {
         if self.is_superuser(principal) {
             return true;
         }
         let is_of_superuser = |name| self.users.get(name).is_some_and(|user| user.is_superuser);
         let is_closed = self.is_closed;
         let may = |operation| self.may(principal, operation, Resource::Cluster);
+        let AccessChange::Plain(edit) = change else {
+            return is_closed && may(Operation::Alter);
+        };
         match edit {
             AccessEdit::SetQuota { .. } if is_closed => may(Operation::AlterConfigs),
             AccessEdit::SetQuota { .. } => principal.user.is_some() || self.phase() == Phase::Open,
@@ -234,8 +257,9 @@ impl Access {
         }
     }
 
-    /// What a login is checked against. For a user who does not exist, or has no such password, it is made
-    /// up: always the same for a name, and like those of most others.
+    /// The credential against which to verify a password. If the user or the credential does not exist, the result
+    /// is a decoy, so that clients cannot discover user names. A decoy is constant for a name and resembles the
+    /// real credentials.
     #[must_use]
     pub fn scram_record(&self, name: &str, mechanism: Mechanism) -> FoundRecord {
         let user = UserName::new(name).ok();
@@ -246,13 +270,13 @@ impl Access {
                 is_known: true,
             },
             None => FoundRecord {
-                record: self.made_up(name, mechanism),
+                record: self.decoy(name, mechanism),
                 is_known: false,
             },
         }
     }
 
-    fn made_up(&self, name: &str, mechanism: Mechanism) -> ScramRecord {
+    fn decoy(&self, name: &str, mechanism: Mechanism) -> ScramRecord {
         let usual = self.users.usual_salt(mechanism);
         let (iterations, salt_bytes, is_text) =
             usual.unwrap_or((ScramRecord::ITERATIONS_MIN, SALT_BYTES, false));
@@ -281,21 +305,26 @@ impl Access {
         }
     }
 
-    /// The state after all these edits. `seed` is random bytes; only the seed of the first change ever is kept.
+    /// The state after applying all the changes. `seed` is random bytes; only the seed of the cluster's first
+    /// change is kept.
     ///
     /// # Errors
     /// The first edit that is refused.
-    pub fn edited(&self, edits: Vec<AccessEdit>, seed: [u8; 32]) -> Result<Self, EditRefusal> {
+    pub fn edited<E: Into<AccessChange>>(
+        &self,
+        edits: Vec<E>,
+        seed: [u8; 32],
+    ) -> Result<Self, EditRefusal> {
         self.edited_within(edits, seed, USERS_MAX)
     }
 
-    /// The same with another limit on the number of users.
+    /// Like [`Self::edited`], with a different limit on the number of users.
     ///
     /// # Errors
     /// The first edit that is refused.
-    pub fn edited_within(
+    pub fn edited_within<E: Into<AccessChange>>(
         &self,
-        edits: Vec<AccessEdit>,
+        edits: Vec<E>,
         seed: [u8; 32],
         users_max: usize,
     ) -> Result<Self, EditRefusal> {
@@ -304,20 +333,28 @@ impl Access {
             next.seed = seed;
         }
         next.version += 1;
-        let is_founding = edits.contains(&AccessEdit::OnlyFirst);
+        let mut is_founding = false;
         for edit in edits {
-            next.apply(edit)?;
+            match edit.into() {
+                AccessChange::Plain(edit) => {
+                    is_founding |= edit == AccessEdit::OnlyFirst;
+                    next.apply(edit)?;
+                }
+                AccessChange::Range(AclEdit::Add(acl)) => next.add_acl(acl)?,
+                AccessChange::Range(AclEdit::Remove(acl)) => next.acls.remove(acl),
+            }
         }
         next.had_users |= !next.users.is_empty();
         let too_many = |what, max| Err(EditRefusal::TooMany { what, max });
         match () {
             () if next.users.len() > users_max => too_many(TooMany::Users, users_max),
-            () if next.rules.len() > RULES_MAX => too_many(TooMany::Rules, RULES_MAX),
+            () if next.acls.len() > ACLS_MAX => too_many(TooMany::Rules, ACLS_MAX),
             () if next.quotas.len() > QUOTAS_MAX => too_many(TooMany::Quotas, QUOTAS_MAX),
             () if self.has_administrator() && !next.has_administrator() => {
                 Err(EditRefusal::LastSuperuser)
             }
-            // A cluster may be founded closed, without a superuser: a local administrator then creates the first.
+            // A new cluster can start closed without a superuser. The local administrator then creates the first
+            // one.
             () if next.is_closed
                 && !(self.is_closed || is_founding || next.has_administrator()) =>
             {
@@ -329,6 +366,12 @@ impl Access {
 
     fn has_administrator(&self) -> bool {
         self.users.has_superuser_with_password()
+    }
+
+    fn add_acl(&mut self, acl: Acl) -> Result<(), EditRefusal> {
+        check_resource_name(&acl.name)?;
+        self.acls.add(acl);
+        Ok(())
     }
 
     fn apply(&mut self, edit: AccessEdit) -> Result<(), EditRefusal> {
@@ -353,13 +396,8 @@ impl Access {
                 self.users
                     .update(user, |user| user.is_superuser = is_superuser);
             }
-            AccessEdit::AddRule(rule) => {
-                check_rule_name(&rule.name)?;
-                self.rules.add(rule);
-            }
-            AccessEdit::RemoveRule(rule) => {
-                self.rules.remove(&rule);
-            }
+            AccessEdit::AddRule(rule) => self.add_acl(rule.into())?,
+            AccessEdit::RemoveRule(rule) => self.acls.remove(rule.into()),
             AccessEdit::SetClosed { is_closed } => self.is_closed = is_closed,
             AccessEdit::SetWithoutRules { is_allowed } => self.allows_without_rules = is_allowed,
             AccessEdit::SetQuota { entity, key, rate } => {
@@ -373,7 +411,7 @@ impl Access {
     }
 }
 
-fn check_rule_name(pattern: &NamePattern) -> Result<(), EditRefusal> {
+fn check_resource_name(pattern: &NamePattern) -> Result<(), EditRefusal> {
     match pattern {
         NamePattern::Exactly(name) | NamePattern::Prefix(name)
             if name.is_empty() || name.len() > NAME_BYTES_MAX =>

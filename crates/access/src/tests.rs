@@ -7,6 +7,24 @@ use proptest::prelude::*;
 
 use super::*;
 
+/// Hosts that match the address of the test principals, 10.0.0.1, and hosts that do not.
+const MATCHING_HOSTS: [&str; 6] = [
+    "*",
+    "10.0.0.1",
+    "10.0.0.1/32",
+    "10.0.0.0/31",
+    "10.0.0.0/8",
+    "0.0.0.0/0",
+];
+const OTHER_HOSTS: [&str; 6] = [
+    "10.0.0.0",
+    "10.0.0.0/32",
+    "10.0.0.2/31",
+    "11.0.0.0/8",
+    "::/0",
+    "a00:1::/64",
+];
+
 fn user(name: &str) -> UserName {
     UserName::new(name).unwrap()
 }
@@ -38,7 +56,7 @@ fn superuser(name: &str, is_superuser: bool) -> AccessEdit {
     AccessEdit::SetSuperuser { user, is_superuser }
 }
 
-fn edited(access: &Access, edits: impl IntoIterator<Item = AccessEdit>) -> Access {
+fn edited<E: Into<AccessChange>>(access: &Access, edits: impl IntoIterator<Item = E>) -> Access {
     access.edited(edits.into_iter().collect(), [7; 32]).unwrap()
 }
 
@@ -56,14 +74,12 @@ fn rule(name: NamePattern, user: Option<&str>, permission: Permission, what: Ope
 }
 
 /// The rules as section 4 of Kafka's documentation has them, one after the other.
-fn plainly(rules: &BTreeSet<Rule>, principal: &Principal, wanted: Operation, topic: &str) -> bool {
-    let about = |rule: &&Rule| rule.kind == ResourceKind::Topic && rule.name.fits(topic);
-    let is_for = |rule: &&Rule| {
-        let Rule { user, grant, .. } = rule;
-        (user.is_none() || *user == principal.user)
-            && grant
-                .address
-                .is_none_or(|address| address == principal.address)
+fn plainly(rules: &BTreeSet<Acl>, principal: &Principal, wanted: Operation, topic: &str) -> bool {
+    let about = |rule: &&Acl| rule.kind == ResourceKind::Topic && rule.name.fits(topic);
+    let is_for = |rule: &&Acl| {
+        let host = rule.host.to_string();
+        (rule.user.is_none() || rule.user == principal.user)
+            && MATCHING_HOSTS.contains(&host.as_str())
     };
     let says = |permission| {
         let mut rules = rules.iter().filter(about).filter(is_for);
@@ -78,9 +94,9 @@ fn plainly(rules: &BTreeSet<Rule>, principal: &Principal, wanted: Operation, top
                 (Permission::Allow, Operation::DescribeConfigs) => &[Operation::AlterConfigs],
                 _ => &[],
             };
-            let operation = rule.grant.operation;
+            let operation = rule.operation;
             let is_about = operation.is_none_or(|one| one == wanted || implied.contains(&one));
-            rule.grant.permission == permission && is_about
+            rule.permission == permission && is_about
         })
     };
     !says(Permission::Deny) && says(Permission::Allow)
@@ -98,21 +114,20 @@ fn patterns() -> impl Strategy<Value = NamePattern> {
     ]
 }
 
-fn rules() -> impl Strategy<Value = Rule> {
+fn rules() -> impl Strategy<Value = Acl> {
     let users = prop_oneof![Just(None), Just(Some(user("a"))), Just(Some(user("b")))];
     let permissions = prop_oneof![3 => Just(Permission::Allow), 1 => Just(Permission::Deny)];
     let operations = prop::option::of(prop::sample::select(Operation::ALL.to_vec()));
-    let addresses = prop::option::weighted(0.2, (1_u8..3).prop_map(|last| [10, 0, 0, last].into()));
-    (patterns(), users, permissions, operations, addresses).prop_map(
-        |(name, user, permission, operation, address)| Rule {
+    let hosts = prop::sample::select([MATCHING_HOSTS, OTHER_HOSTS].concat());
+    let hosts = prop_oneof![Just("*"), hosts];
+    (patterns(), users, permissions, operations, hosts).prop_map(
+        |(name, user, permission, operation, host)| Acl {
             kind: ResourceKind::Topic,
             name,
             user,
-            grant: Grant {
-                permission,
-                operation,
-                address,
-            },
+            permission,
+            operation,
+            host: host.parse().unwrap(),
         },
     )
 }
@@ -125,14 +140,14 @@ proptest! {
     ) {
         let (mut access, mut plain) = (Access::default(), BTreeSet::new());
         for (rule, is_removed_again) in rules {
-            access = edited(&access, [AccessEdit::AddRule(rule.clone())]);
+            access = edited(&access, [AclEdit::Add(rule.clone())]);
             plain.insert(rule.clone());
             if is_removed_again {
-                access = edited(&access, [AccessEdit::RemoveRule(rule.clone())]);
+                access = edited(&access, [AclEdit::Remove(rule.clone())]);
                 plain.remove(&rule);
             }
         }
-        prop_assert_eq!(&access.rules().collect::<BTreeSet<_>>(), &plain);
+        prop_assert_eq!(&access.acls().collect::<BTreeSet<_>>(), &plain);
         for name in ["a", "b", "c"] {
             for operation in Operation::ALL {
                 let mut some = false;
@@ -163,7 +178,7 @@ fn a_question_about_many_topics_costs_no_more_where_there_are_many_rules() {
         };
         AccessEdit::AddRule(rule(name, Some(&user), Permission::Allow, Operation::Read))
     };
-    let access = edited(&Access::default(), (0..RULES_MAX as u32).map(add));
+    let access = edited(&Access::default(), (0..ACLS_MAX as u32).map(add));
     // By rule and topic these would be a thousand million looks, and this test would not end.
     let topics = (0..10_000).map(|number| format!("team-{number}.orders"));
     let seen = topics.filter(|topic| {
@@ -174,7 +189,7 @@ fn a_question_about_many_topics_costs_no_more_where_there_are_many_rules() {
         )
     });
     assert_eq!(seen.count(), 2, "team-2. and team-9002.");
-    let one_more = add(RULES_MAX as u32 + 1);
+    let one_more = add(ACLS_MAX as u32 + 1);
     let refused = access.edited(vec![one_more], [0; 32]);
     assert!(matches!(refused, Err(EditRefusal::TooMany { .. })));
 }
@@ -259,20 +274,24 @@ fn whoever_may_alter_a_closed_cluster_changes_rules_and_users_but_no_superuser()
         key: QuotaKey::ConnectionCreationRate,
         rate: None,
     };
-    let may = |access: &Access, edit: &AccessEdit| access.may_edit(&principal("bob"), edit);
+    let may = |access: &Access, edit: &AccessEdit| {
+        access.may_change(&principal("bob"), &edit.clone().into())
+    };
     for access in [&open, &prepared] {
         assert!(may(access, &quota) && !may(access, &add) && !may(access, &password("eve")));
     }
     assert!(may(&closed, &add) && may(&closed, &password("eve")));
     assert!(!may(&closed, &quota), "that takes AlterConfigs");
     assert!(!may(&closed, &password("admin")) && !may(&closed, &superuser("bob", true)));
-    assert!(closed.may_edit(&principal("admin"), &superuser("bob", true)));
+    assert!(closed.may_change(&principal("admin"), &superuser("bob", true).into()));
     let anonymous = Principal::anonymous(IpAddr::from([10, 0, 0, 1]));
-    assert!(open.may_edit(&anonymous, &quota));
-    assert!(!prepared.may_edit(&anonymous, &quota) && !closed.may_edit(&anonymous, &quota));
+    let quota = quota.into();
+    assert!(open.may_change(&anonymous, &quota));
+    assert!(!prepared.may_change(&anonymous, &quota) && !closed.may_change(&anonymous, &quota));
 }
 
 fn with_implied(access: &Access, edit: AccessEdit) -> Access {
+    let edit = AccessChange::from(edit);
     let implied = access.implied_edits(std::slice::from_ref(&edit));
     edited(access, std::iter::once(edit).chain(implied))
 }
@@ -301,7 +320,7 @@ fn deleting_a_user_removes_its_grants_and_widens_no_access() {
             assert!(!reads("app", topic), "{topic}");
             assert_eq!(reads("bob", topic), topic == "shared", "{topic}");
         }
-        assert_eq!(after.rules().count(), 2 + usize::from(is_allowed));
+        assert_eq!(after.acls().count(), 2 + usize::from(is_allowed));
     }
 }
 
@@ -312,7 +331,7 @@ fn deleting_a_topic_requires_describe_too() {
     let deny = on_topic("t", "app", Permission::Deny, Operation::Describe);
     let hidden = edited(&allowed, [deny]);
     let may = |access: &Access| {
-        access.meets(
+        access.grants(
             &principal("app"),
             crate::RequiredPermission::DeleteTopic("t"),
         )
@@ -394,4 +413,33 @@ fn names_that_stand_for_others_are_no_users() {
     for good in ["a,b=c", "CN=Größe, O=x", "User:a", &"x".repeat(255)] {
         assert_eq!(user(good).principal(), format!("User:{good}"));
     }
+}
+
+#[test]
+fn range_acls_deny_by_address_and_are_removed_with_their_user() {
+    let acl = |permission, host: &str| {
+        let any = rule(NamePattern::Any, Some("app"), permission, Operation::Read);
+        let host = host.parse().unwrap();
+        Acl { host, ..any.into() }
+    };
+    let (allow, deny) = (
+        acl(Permission::Allow, "2001:db8::/32"),
+        acl(Permission::Deny, "2001:db8:1::/48"),
+    );
+    let access = edited(&Access::default(), [allow, deny.clone()].map(AclEdit::Add));
+    for (address, may_read, is_denied) in [
+        ("2001:db8:ffff::1", true, false),
+        ("2001:db8:1:2::1", false, true),
+        ("2001:db9::1", false, false),
+    ] {
+        let app = Principal::user(user("app"), address.parse().unwrap());
+        assert_eq!(
+            access.may(&app, Operation::Read, Resource::Topic("t")),
+            may_read
+        );
+        assert_eq!(access.denies_by_address(&app), is_denied, "{address}");
+    }
+    assert!(!access.may_change(&principal("app"), &AclEdit::Remove(deny.clone()).into()));
+    let after = with_implied(&access, AccessEdit::RemoveUser { user: user("app") });
+    assert_eq!(after.range_acls(), [deny]);
 }

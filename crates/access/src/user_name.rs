@@ -5,27 +5,27 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Longest name, bytes.
+/// The maximum length of a name in bytes.
 const BYTES_MAX: usize = 255;
-/// What Kafka calls a client that did not log in, and what stands for everybody in rules.
+/// Kafka's name for an anonymous client, and the ACL wildcard.
 const RESERVED: [&str; 2] = [UserName::ANONYMOUS, "*"];
 
 /// Why a name is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum InvalidUserName {
-    /// The empty name, or a longer one than 255 bytes.
-    #[error("a user's name has 1 to {BYTES_MAX} bytes, not {length}")]
+    /// The name is empty or longer than 255 bytes.
+    #[error("a user name must have 1 to {BYTES_MAX} bytes, not {length}")]
     Length {
-        /// Bytes given.
+        /// The length of the name in bytes.
         length: usize,
     },
-    /// Terminals and logs would show something else.
-    #[error("a user's name has no control characters")]
+    /// The name contains control characters, which could falsify terminal output and logs.
+    #[error("a user name must not contain control characters")]
     Control,
-    /// It stands for something else.
-    #[error("'{name}' cannot be a user's name: it stands for others")]
+    /// The name has a special meaning in ACLs.
+    #[error("'{name}' is reserved and cannot be a user name")]
     Reserved {
-        /// As given.
+        /// The rejected name.
         name: String,
     },
 }
@@ -36,13 +36,13 @@ pub enum InvalidUserName {
 pub struct UserName(Arc<str>);
 
 impl UserName {
-    /// What Kafka calls a client that did not log in. No user has this name.
+    /// Kafka's name for an anonymous client. No user can have this name.
     pub const ANONYMOUS: &str = "ANONYMOUS";
 
-    /// Checks `name` against the rules.
+    /// Validates a user name.
     ///
     /// # Errors
-    /// The first rule that `name` breaks.
+    /// The name is empty, too long or reserved, or contains control characters.
     pub fn new(name: impl Into<Arc<str>>) -> Result<Self, InvalidUserName> {
         let name = name.into();
         if name.is_empty() || name.len() > BYTES_MAX {
@@ -65,7 +65,7 @@ impl UserName {
         &self.0
     }
 
-    /// The user as Kafka's rules name it.
+    /// The principal name in Kafka's ACLs, such as `User:alice`.
     #[must_use]
     pub fn principal(&self) -> String {
         format!("User:{}", self.0)

@@ -74,7 +74,7 @@ impl Users {
         self.totals.superusers_with_password > 0
     }
 
-    /// The shape that most credentials of a mechanism have.
+    /// The most common salt shape among the credentials of a mechanism.
     pub(crate) fn usual_salt(&self, mechanism: Mechanism) -> Option<SaltShape> {
         let salts = self.totals.salts.iter();
         let of_mechanism = salts.filter(|((of, _), _)| *of == mechanism);

@@ -71,8 +71,9 @@ pub use producer::{Ack, Delivery, Producer, ProducerBuilder, Undelivered, Undeli
 pub use record::Record;
 
 pub use floe_access::{
-    AccessEdit, Grant, Mechanism, NamePattern, Operation, Permission, Phase, QuotaEntity, QuotaKey,
-    QuotaName, QuotaRate, ResourceKind, Rule, ScramRecord, UserName,
+    AccessEdit, Acl, AclEdit, AclHost, AddressRange, Grant, InvalidHost, Mechanism, NamePattern,
+    Operation, Permission, Phase, QuotaEntity, QuotaKey, QuotaName, QuotaRate, ResourceKind, Rule,
+    ScramRecord, UserName,
 };
 pub use floe_env::{CertificateFault, TlsError};
 pub use floe_model::{

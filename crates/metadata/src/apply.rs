@@ -188,6 +188,7 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
         Command::SetBalancing { is_on } => Ok(operations::set_balancing(state, is_on)),
         Command::SetMoveRate { node_id, rate } => operations::set_move_rate(state, node_id, rate),
         Command::AlterAccess { edits, seed } => access::alter(state, edits, seed),
+        Command::AlterAccessWithRanges { changes, seed } => access::alter(state, changes, seed),
         Command::ChangeOwnPassword {
             user,
             current,

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use floe_access::{AccessEdit, Credential, UserName};
+use floe_access::{AccessChange, AccessEdit, Credential, UserName};
 use floe_model::limits::ENTRY_BYTES_MAX;
 use floe_model::{
     ClusterId, Generation, GroupName, Incarnation, LeaderEpoch, Level, MemberId, MemberRecord,
@@ -271,6 +271,13 @@ pub enum Command {
         /// The edits that set the new password.
         edits: Vec<AccessEdit>,
     },
+    /// Like [`AlterAccess`](Self::AlterAccess), for changes that involve an ACL for an address range.
+    AlterAccessWithRanges {
+        /// The changes, which are applied in order and atomically.
+        changes: Vec<AccessChange>,
+        /// Random bytes. Only those of the cluster's first access change are kept.
+        seed: [u8; 32],
+    },
 }
 
 impl Command {
@@ -310,6 +317,7 @@ impl Command {
             | Self::SetMoveRate { .. } => Level::OPERATIONS,
             Self::AlterAccess { .. } => Level::ACCESS,
             Self::ChangeOwnPassword { .. } => Level::FIFTH,
+            Self::AlterAccessWithRanges { .. } => Level::SIXTH,
         }
     }
 }

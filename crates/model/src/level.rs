@@ -22,8 +22,10 @@ impl Level {
     pub const ACCESS: Self = Self(4);
     /// Users can change their own passwords.
     pub const FIFTH: Self = Self(5);
+    /// ACLs can apply to address ranges.
+    pub const SIXTH: Self = Self(6);
     /// The newest that this build reads and writes.
-    pub const NEWEST: Self = Self::FIFTH;
+    pub const NEWEST: Self = Self::SIXTH;
 }
 
 impl Default for Level {

@@ -17,7 +17,9 @@ mod positions;
 mod records;
 mod upgrade;
 
-pub use access::{AccessEdits, AccessQuestion, AccessReport, LetThroughInfo, QuotaInfo, UserInfo};
+pub use access::{
+    AccessEdits, AccessQuestion, AccessReport, AclListing, LetThroughInfo, QuotaInfo, UserInfo,
+};
 pub use admin::{
     AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, NodeInfo, NodeStats, PartitionInfo,
     SetReplication, StoreHealth, TopicInfo, Topics, TopicsRequest,
@@ -44,7 +46,7 @@ pub use upgrade::{ClusterLevel, NodeLevel, UpgradeCluster};
 
 use std::fmt;
 
-use floe_access::UserName;
+use floe_access::{AclEdit, UserName};
 use floe_model::{ErrorCode, GroupName, LeaderEpoch, NodeAddress, NodeId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
@@ -201,4 +203,8 @@ pub trait ClientApi {
     async fn alter_access(request: AccessEdits) -> Result<(), Failure>;
     /// Like `describe_access` without ACLs and quotas, but lists only this user, if it exists.
     async fn describe_user(name: UserName) -> Result<AccessReport, Failure>;
+    /// Lists all ACLs, including those for address ranges, and all quotas.
+    async fn list_acls() -> Result<AclListing, Failure>;
+    /// Adds and removes ACLs atomically. Unlike `alter_access`, it accepts address ranges.
+    async fn alter_acls(edits: Vec<AclEdit>) -> Result<(), Failure>;
 }

@@ -193,6 +193,10 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
         R::DescribeUser {
             name: UserName::new("alice").unwrap(),
         },
+        R::ListAcls {},
+        R::AlterAcls {
+            edits: vec![AclEdit::Remove(range_acl())],
+        },
         R::NodeStates {},
         R::OrderMoves {
             request: OrderMoves {
@@ -305,7 +309,22 @@ pub(crate) fn client_responses() -> Vec<ClientApiResponse> {
         ClientApiResponse::DescribeAccess(Ok(access_report())),
         ClientApiResponse::AlterAccess(Ok(())),
         ClientApiResponse::DescribeUser(Ok(access_report())),
+        ClientApiResponse::ListAcls(Ok(AclListing {
+            acls: vec![range_acl()],
+            quotas: Vec::new(),
+        })),
     ]
+}
+
+fn range_acl() -> Acl {
+    Acl {
+        kind: ResourceKind::Topic,
+        name: NamePattern::Any,
+        user: None,
+        permission: Permission::Allow,
+        operation: None,
+        host: "2001:db8::/32".parse().unwrap(),
+    }
 }
 
 fn access_report() -> AccessReport {

@@ -79,3 +79,19 @@ fn a_user_without_tls_is_named_before_the_cluster_closes_and_can_change_their_ow
     );
     refused(&closed.as_root("access close --yes", b""), 0, &["User:app"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_range_acl_is_listed_in_full_or_not_at_all() {
+    let closed = ClosedNode::start(&[]);
+    let acl = "--deny app --operation read --topic ledger --from 10.0.0.0/8";
+    closed.as_root(&format!("acl add {acl}"), b"");
+    assert!(stdout(&closed.as_root("acl list", b"")).contains("10.0.0.0/8"));
+    closed.as_root("quota list", b"");
+    // This is the request that released clients send.
+    let admin = closed.native_login().await.admin();
+    let with_rules = floe_client::AccessQuestion { wants_rules: true };
+    let refused = admin.access(with_rules).await.unwrap_err().to_string();
+    assert!(refused.contains("address ranges"), "{refused}");
+    closed.as_root(&format!("acl remove {acl}"), b"");
+    assert_eq!(admin.access(with_rules).await.unwrap().rules, []);
+}

@@ -65,6 +65,9 @@ impl StateMachine for MetadataMachine {
                 Ok((request, command)) => {
                     if let Command::AlterAccess { edits, .. } = &command {
                         revocations = requested_revocations(edits);
+                    } else if let Command::AlterAccessWithRanges { changes, .. } = &command {
+                        let edits = changes.iter().filter_map(|change| change.plain().cloned());
+                        revocations = requested_revocations(&edits.collect::<Vec<_>>());
                     }
                     let state = Arc::make_mut(&mut self.state);
                     let outcome = match request {

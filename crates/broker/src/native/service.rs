@@ -4,16 +4,16 @@
 
 use std::pin::pin;
 
-use floe_access::{Operation, RequiredPermission, Resource, UserName};
+use floe_access::{AclEdit, Operation, RequiredPermission, Resource, UserName};
 use floe_model::{GroupName, LeaderEpoch, NodeAddress, Offset, TopicId, TopicName};
 use floe_rpc::{
-    AccessEdits, AccessQuestion, AccessReport, AlterTopic, ChaosRequest, ChaosState, ClientApi,
-    ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset, CreateTopic, ElectLeaders, Failure,
-    Fetch, FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat, GroupHeartbeatReply,
-    GroupListing, JoinGroup, JoinGroupReply, LeaveGroup, ListOffsets, ListedOffset, MoveOrder,
-    MovePlan, NodeFindings, NodeOrder, NodeState, NodeStats, OrderMoves, PositionsPage,
-    PositionsRequest, Produce, ProducePartReply, ProducerIdentity, RecordTime, RecordTimes,
-    SetReplication, TopicInfo, Topics, TopicsRequest, Trim, UpgradeCluster,
+    AccessEdits, AccessQuestion, AccessReport, AclListing, AlterTopic, ChaosRequest, ChaosState,
+    ClientApi, ClusterInfo, ClusterLevel, CommitOffsets, CommittedOffset, CreateTopic,
+    ElectLeaders, Failure, Fetch, FetchOffsets, FetchPartReply, GroupDescription, GroupHeartbeat,
+    GroupHeartbeatReply, GroupListing, JoinGroup, JoinGroupReply, LeaveGroup, ListOffsets,
+    ListedOffset, MoveOrder, MovePlan, NodeFindings, NodeOrder, NodeState, NodeStats, OrderMoves,
+    PositionsPage, PositionsRequest, Produce, ProducePartReply, ProducerIdentity, RecordTime,
+    RecordTimes, SetReplication, TopicInfo, Topics, TopicsRequest, Trim, UpgradeCluster,
 };
 use tarpc::context::Context;
 
@@ -414,6 +414,16 @@ impl ClientApi for ClientService {
     async fn describe_user(self, _: Context, name: UserName) -> Result<AccessReport, Failure> {
         let broker = self.with(Operation::Describe, CLUSTER).await?;
         Ok(broker.describe_user(&name).await?)
+    }
+
+    async fn list_acls(self, _: Context) -> Result<AclListing, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        Ok(broker.list_acls().await?)
+    }
+
+    async fn alter_acls(self, _: Context, edits: Vec<AclEdit>) -> Result<(), Failure> {
+        let (broker, principal) = self.for_edits();
+        Ok(broker.alter_acls(principal, edits).await?)
     }
 
     async fn alter_access(self, _: Context, request: AccessEdits) -> Result<(), Failure> {

@@ -285,5 +285,5 @@ impl Broker {
 
 /// Whether the ACLs allow this. A connection whose user was deleted has no rights, whoever has the name now.
 fn meets(access: &Access, principal: &Principal, need: RequiredPermission<'_>) -> bool {
-    !principal.has_session_ended() && access.meets(principal, need)
+    !principal.has_session_ended() && access.grants(principal, need)
 }

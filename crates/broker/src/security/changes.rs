@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_access::{
-    Access, AccessEdit, Credential, NamePattern, Operation, Phase, Principal, QuotaEntity,
-    QuotaName, Resource, Rule, UserName,
+    Access, AccessChange, AccessEdit, Acl, AclEdit, AclHost, Credential, NamePattern, Operation,
+    Phase, Principal, QuotaEntity, QuotaName, Resource, UserName,
 };
 use floe_metadata::Command;
 use floe_model::Level;
@@ -32,7 +32,29 @@ impl Broker {
     pub async fn alter_access(
         &self,
         principal: &Principal,
-        mut edits: Vec<AccessEdit>,
+        edits: Vec<AccessEdit>,
+    ) -> Result<(), Error> {
+        self.change_access(principal, edits.into_iter().map(Into::into).collect())
+            .await
+    }
+
+    /// Adds and removes ACLs atomically. ACLs for address ranges require feature level 6.
+    ///
+    /// # Errors
+    /// The same as for [`Broker::alter_access`].
+    pub async fn alter_acls(
+        &self,
+        principal: &Principal,
+        edits: Vec<AclEdit>,
+    ) -> Result<(), Error> {
+        self.change_access(principal, edits.into_iter().map(Into::into).collect())
+            .await
+    }
+
+    async fn change_access(
+        &self,
+        principal: &Principal,
+        mut edits: Vec<AccessChange>,
     ) -> Result<(), Error> {
         self.check_serving()?;
         self.await_level(Level::ACCESS).await;
@@ -40,7 +62,9 @@ impl Broker {
         let access = confirmed.inspect_err(|failure| {
             // Anybody can cause these failures, so only those of a principal that appears authorized are logged.
             let local = self.access();
-            let allowed = edits.iter().filter(|edit| local.may_edit(principal, edit));
+            let allowed = edits
+                .iter()
+                .filter(|edit| local.may_change(principal, edit));
             for change in allowed.filter_map(|edit| audited(&local, principal, edit)) {
                 change.failed(failure);
             }
@@ -67,10 +91,10 @@ impl Broker {
     async fn confirmed_for(
         &self,
         principal: &Principal,
-        edits: &[AccessEdit],
+        edits: &[AccessChange],
     ) -> Result<Arc<Access>, Error> {
         let local = self.access();
-        if !edits.is_empty() && edits.iter().all(|edit| local.may_edit(principal, edit)) {
+        if !edits.is_empty() && edits.iter().all(|edit| local.may_change(principal, edit)) {
             let view = self.core.controller.confirm(CONFIRM_LIMIT).await;
             let view = view.map_err(|_| Error::NotController(None))?;
             return Ok(Arc::clone(view.state.access()));
@@ -84,10 +108,10 @@ impl Broker {
         &self,
         access: &Access,
         principal: &Principal,
-        edits: &[AccessEdit],
+        edits: &[AccessChange],
     ) -> Result<Option<(UserName, Credential)>, Error> {
         let has_ended = principal.has_session_ended();
-        let is_denied = |edit: &&AccessEdit| has_ended || !access.may_edit(principal, edit);
+        let is_denied = |edit: &&AccessChange| has_ended || !access.may_change(principal, edit);
         let Some(denied) = edits.iter().find(is_denied) else {
             return Ok(None);
         };
@@ -103,32 +127,31 @@ impl Broker {
 
     async fn propose_edits(
         &self,
-        edits: Vec<AccessEdit>,
+        edits: Vec<AccessChange>,
         own_password: Option<(UserName, Credential)>,
     ) -> Result<(), Error> {
-        for edit in &edits {
-            if let AccessEdit::AddRule(rule) = edit {
-                let checked = rule.check_wildcard();
-                checked.map_err(|error| refused(error.to_string()))?;
-            }
-        }
-        if own_password.is_some() {
-            self.await_level(Level::FIFTH).await;
+        for acl in edits.iter().filter_map(AccessChange::added_acl) {
+            let checked = acl.check_wildcard();
+            checked.map_err(|error| refused(error.to_string()))?;
         }
         let rng = &self.core.env.rng;
-        let command = match own_password {
-            Some((user, current)) => Command::ChangeOwnPassword {
+        let mut seed = [0; 32];
+        seed[..16].copy_from_slice(&rng.bytes16());
+        seed[16..].copy_from_slice(&rng.bytes16());
+        let command = match (AccessChange::all_plain(&edits), own_password) {
+            (Some(edits), Some((user, current))) => Command::ChangeOwnPassword {
                 user,
                 current,
                 edits,
             },
-            None => {
-                let mut seed = [0; 32];
-                seed[..16].copy_from_slice(&rng.bytes16());
-                seed[16..].copy_from_slice(&rng.bytes16());
-                Command::AlterAccess { edits, seed }
-            }
+            (Some(edits), None) => Command::AlterAccess { edits, seed },
+            // A change of the principal's own password consists of plain edits only.
+            (None, _) => Command::AlterAccessWithRanges {
+                changes: edits,
+                seed,
+            },
         };
+        self.await_level(command.level()).await;
         self.propose_once(&command, METADATA_TIMEOUT).await?;
         Ok(())
     }
@@ -150,20 +173,21 @@ impl Broker {
 /// The principal and its credential, if it was authenticated by a password and the edits only replace that.
 fn own_password_change(
     principal: &Principal,
-    edits: &[AccessEdit],
+    edits: &[AccessChange],
 ) -> Option<(UserName, Credential)> {
     let (own, credential) = (
         principal.user.as_ref()?,
         principal.session.as_ref()?.credential()?,
     );
-    let is_own =
-        |edit: &AccessEdit| matches!(edit, AccessEdit::SetPassword { user, .. } if user == own);
-    let are_own = edits.iter().all(is_own);
+    let are_own = edits.iter().all(|edit| match edit.plain() {
+        Some(AccessEdit::SetPassword { user, .. }) => user == own,
+        _ => false,
+    });
     are_own.then(|| (own.clone(), credential.clone()))
 }
 
-fn denial_reason(access: &Access, principal: &Principal, edit: &AccessEdit) -> String {
-    let is_quota = matches!(edit, AccessEdit::SetQuota { .. });
+fn denial_reason(access: &Access, principal: &Principal, edit: &AccessChange) -> String {
+    let is_quota = matches!(edit.plain(), Some(AccessEdit::SetQuota { .. }));
     match access.phase() {
         Phase::Open => {
             "the cluster has no superuser yet; make the first one on the machine of a node:  \
@@ -185,9 +209,15 @@ fn denial_reason(access: &Access, principal: &Principal, edit: &AccessEdit) -> S
 }
 
 /// Starts the audit record of an edit, unless the edit is known to change nothing.
-fn audited(access: &Access, principal: &Principal, edit: &AccessEdit) -> Option<AuditedChange> {
+fn audited(access: &Access, principal: &Principal, edit: &AccessChange) -> Option<AuditedChange> {
     let (action, resource) = action_and_resource(access, edit);
     let change = || AuditedChange::begin(principal, action, &resource);
+    let edit = match edit {
+        AccessChange::Plain(edit) => edit,
+        AccessChange::Range(AclEdit::Add(acl) | AclEdit::Remove(acl)) => {
+            return Some(with_acl(change(), acl));
+        }
+    };
     Some(match edit {
         AccessEdit::OnlyFirst => return None,
         AccessEdit::SetPassword { mechanism, .. } => change().with("mechanism", mechanism.name()),
@@ -196,14 +226,9 @@ fn audited(access: &Access, principal: &Principal, edit: &AccessEdit) -> Option<
             change().with("mechanism", mechanism.name())
         }
         AccessEdit::SetSuperuser { is_superuser, .. } => change().with("superuser", is_superuser),
-        AccessEdit::AddRule(rule) | AccessEdit::RemoveRule(rule) => change()
-            .with("user", rule.user.as_ref().map_or("*", UserName::as_str))
-            .with("permission", rule.grant.permission)
-            .with(
-                "operation",
-                rule.grant.operation.map_or("All", Operation::name),
-            )
-            .with_some("host", rule.grant.address),
+        AccessEdit::AddRule(rule) | AccessEdit::RemoveRule(rule) => {
+            with_acl(change(), &rule.clone().into())
+        }
         AccessEdit::SetWithoutRules { is_allowed } => change().with("allow", is_allowed),
         AccessEdit::SetQuota { key, rate, .. } => change()
             .with("quota", key.name())
@@ -212,7 +237,23 @@ fn audited(access: &Access, principal: &Principal, edit: &AccessEdit) -> Option<
     })
 }
 
-fn action_and_resource(access: &Access, edit: &AccessEdit) -> (&'static str, String) {
+fn with_acl(change: AuditedChange, acl: &Acl) -> AuditedChange {
+    let change = change
+        .with("user", acl.user.as_ref().map_or("*", UserName::as_str))
+        .with("permission", acl.permission)
+        .with("operation", acl.operation.map_or("All", Operation::name));
+    match acl.host {
+        AclHost::Any => change,
+        host => change.with("host", format_args!("{host}")),
+    }
+}
+
+fn action_and_resource(access: &Access, edit: &AccessChange) -> (&'static str, String) {
+    let edit = match edit {
+        AccessChange::Plain(edit) => edit,
+        AccessChange::Range(AclEdit::Add(acl)) => return ("create_acl", pattern(acl)),
+        AccessChange::Range(AclEdit::Remove(acl)) => return ("delete_acl", pattern(acl)),
+    };
     let named = |user: &UserName| format!("user '{user}'");
     let cluster = Resource::Cluster.to_string();
     match edit {
@@ -223,8 +264,8 @@ fn action_and_resource(access: &Access, edit: &AccessEdit) -> (&'static str, Str
         AccessEdit::RemovePassword { user, .. } => ("delete_credential", named(user)),
         AccessEdit::RemoveUser { user } => ("delete_user", named(user)),
         AccessEdit::SetSuperuser { user, .. } => ("set_superuser", named(user)),
-        AccessEdit::AddRule(rule) => ("create_acl", pattern(rule)),
-        AccessEdit::RemoveRule(rule) => ("delete_acl", pattern(rule)),
+        AccessEdit::AddRule(rule) => ("create_acl", pattern(&rule.clone().into())),
+        AccessEdit::RemoveRule(rule) => ("delete_acl", pattern(&rule.clone().into())),
         AccessEdit::SetClosed { is_closed: true } => ("close_cluster", cluster),
         AccessEdit::SetClosed { is_closed: false } => ("open_cluster", cluster),
         AccessEdit::SetWithoutRules { .. } => ("set_default_access", cluster),
@@ -236,9 +277,9 @@ fn action_and_resource(access: &Access, edit: &AccessEdit) -> (&'static str, Str
     }
 }
 
-fn pattern(rule: &Rule) -> String {
-    let kind = format!("{:?}", rule.kind).to_lowercase();
-    match &rule.name {
+fn pattern(acl: &Acl) -> String {
+    let kind = format!("{:?}", acl.kind).to_lowercase();
+    match &acl.name {
         NamePattern::Any => format!("{kind} '*'"),
         NamePattern::Exactly(name) => format!("{kind} '{name}'"),
         NamePattern::Prefix(prefix) => format!("{kind} prefix '{prefix}'"),

@@ -8,10 +8,12 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_access::{AccessEdit, Phase, Principal, UserName};
+use floe_access::{Access, AccessEdit, Acl, Phase, Principal, UserName};
 use floe_env::Port;
 use floe_model::{Level, NodeId};
-use floe_rpc::{AccessQuestion, AccessReport, LetThroughInfo, PeerGuard, QuotaInfo, UserInfo};
+use floe_rpc::{
+    AccessQuestion, AccessReport, AclListing, LetThroughInfo, PeerGuard, QuotaInfo, UserInfo,
+};
 
 use crate::core::Core;
 use crate::error::Error;
@@ -23,6 +25,10 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(200);
 /// A founder that is started again so soon completes what it began.
 const FOUNDING_MS: i64 = 600_000;
+/// An `AccessReport` cannot represent an address range. Omitting such an ACL, or showing only its network address,
+/// would misstate who has access, so the request fails instead.
+const RANGES_NOT_LISTED: &str = "the cluster has ACLs for address ranges, which this request cannot list: \
+                                 upgrade floe, or use Admin::acls and Admin::quotas in floe-client";
 
 /// Learns whether the cluster is closed, sets a new one up, and watches that this node may be part of it. Runs
 /// until it is dropped.
@@ -135,6 +141,20 @@ impl Broker {
             .await
     }
 
+    /// All ACLs, including those for address ranges, and all quotas.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn list_acls(&self) -> Result<AclListing, Error> {
+        self.check_serving()?;
+        // A stale listing is better than none.
+        let access = self.newest_access().await.unwrap_or_else(|_| self.access());
+        Ok(AclListing {
+            acls: access.acls().collect(),
+            quotas: quotas(&access),
+        })
+    }
+
     async fn access_report(
         &self,
         question: AccessQuestion,
@@ -152,13 +172,7 @@ impl Broker {
             is_superuser: user.is_superuser,
             mechanisms: user.records.keys().copied().collect(),
         });
-        let quotas = access.quotas().flat_map(|(entity, limits)| {
-            limits.iter().map(|(&key, &rate)| QuotaInfo {
-                entity: entity.clone(),
-                key,
-                rate,
-            })
-        });
+
         let let_through = self.let_through().into_iter().map(|one| LetThroughInfo {
             asker: one.principal,
             operation: one.operation,
@@ -167,7 +181,13 @@ impl Broker {
             last_ms: one.last_ms,
         });
         let (rules, quotas) = match question.wants_rules {
-            true => (access.rules().collect(), quotas.collect()),
+            true => {
+                let rules: Option<_> = access.acls().map(Acl::into_rule).collect();
+                (
+                    rules.ok_or_else(|| refused(RANGES_NOT_LISTED))?,
+                    quotas(&access),
+                )
+            }
             false => (Vec::new(), Vec::new()),
         };
         Ok(AccessReport {
@@ -202,6 +222,17 @@ impl Broker {
         }
         self.alter_access(principal, edits).await
     }
+}
+
+fn quotas(access: &Access) -> Vec<QuotaInfo> {
+    let quotas = access.quotas().flat_map(|(entity, limits)| {
+        limits.iter().map(|(&key, &rate)| QuotaInfo {
+            entity: entity.clone(),
+            key,
+            rate,
+        })
+    });
+    quotas.collect()
 }
 
 pub(crate) fn refused(reason: impl Into<String>) -> Error {

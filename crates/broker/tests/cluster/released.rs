@@ -104,7 +104,7 @@ async fn directories_of_format_4_open_whole() {
     let login = broker.log_in_plain("app", Secret::new("app")).await;
     assert!(login.is_ok());
     let access = broker.access();
-    assert_eq!((access.rules().count(), access.quotas().count()), (3, 1));
+    assert_eq!((access.acls().count(), access.quotas().count()), (3, 1));
     cluster.stop().await;
 }
 

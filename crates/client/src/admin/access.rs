@@ -1,7 +1,8 @@
 //! Administration of users, ACLs and quotas.
 
-use floe_access::{AccessEdit, Secret, UserName, password_edits};
-use floe_rpc::{AccessEdits, AccessQuestion, AccessReport};
+use floe_access::{AccessChange, AccessEdit, Acl, AclEdit, Secret, UserName, password_edits};
+use floe_rpc::{AccessEdits, AccessQuestion, AccessReport, AclListing, Failure, QuotaInfo};
+use tarpc::client::RpcError;
 
 use super::Admin;
 use crate::Error;
@@ -13,6 +14,8 @@ impl Admin {
     ///
     /// # Errors
     /// `Incompatible` if the node runs a release without access control; `Unavailable`, `TimedOut`.
+    /// `InvalidInput` if ACLs are requested and one of them applies to an address range, which the
+    /// report cannot represent. Use [`Admin::acls`] and [`Admin::quotas`] instead.
     pub async fn access(&self, question: AccessQuestion) -> Result<AccessReport, Error> {
         let mut last = None;
         for addr in self.client.addrs_to_ask(None) {
@@ -107,5 +110,80 @@ impl Admin {
             .spawn
             .blocking(move || password_edits(&user, &password, salts));
         Ok(hashed.await.map_err(|_| Cause::Closed)?)
+    }
+}
+
+impl Admin {
+    /// Lists all ACLs, including those for address ranges.
+    ///
+    /// # Errors
+    /// `Incompatible` if the node runs a release without access control; `Unavailable`, `TimedOut`.
+    pub async fn acls(&self) -> Result<Vec<Acl>, Error> {
+        Ok(self.acl_listing().await?.acls)
+    }
+
+    /// Lists all quotas.
+    ///
+    /// # Errors
+    /// The same as for [`Admin::acls`].
+    pub async fn quotas(&self) -> Result<Vec<QuotaInfo>, Error> {
+        Ok(self.acl_listing().await?.quotas)
+    }
+
+    async fn acl_listing(&self) -> Result<AclListing, Error> {
+        let ask = |call: Call| async move { call.api.list_acls(call.context).await };
+        match self.ask_first_node("list_acls", ask).await {
+            // A cluster that still has an older node cannot have ACLs for address ranges.
+            Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {
+                let report = self.access(AccessQuestion { wants_rules: true }).await?;
+                Ok(AclListing {
+                    acls: report.rules.into_iter().map(Acl::from).collect(),
+                    quotas: report.quotas,
+                })
+            }
+            listed => listed,
+        }
+    }
+
+    /// Adds and removes ACLs atomically. Unlike [`Admin::alter_access`], this accepts address
+    /// ranges, which require feature level 6.
+    ///
+    /// # Errors
+    /// `InvalidInput` if the cluster refuses an edit or denies the request; `Incompatible` if an
+    /// edit has an address range and the node runs an older release; `Unavailable`, `TimedOut`.
+    pub async fn alter_acls(&self, edits: Vec<AclEdit>) -> Result<(), Error> {
+        let changes: Vec<AccessChange> = edits.iter().cloned().map(Into::into).collect();
+        if let Some(plain) = AccessChange::all_plain(&changes) {
+            return self.alter_access(plain).await;
+        }
+        let ask = |call: Call| {
+            let edits = edits.clone();
+            async move { call.api.alter_acls(call.context, edits).await }
+        };
+        self.ask_first_node("alter_acls", ask).await
+    }
+
+    /// Sends a request that older nodes do not support to each node in turn, until one gives a
+    /// final response.
+    pub(super) async fn ask_first_node<T, F>(
+        &self,
+        request: &'static str,
+        mut ask: impl FnMut(Call) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Result<T, Failure>, RpcError>>,
+    {
+        let mut last = None;
+        for addr in self.client.addrs_to_ask(None) {
+            match self
+                .client
+                .ask_newer(&addr, request, self.timeout, &mut ask)
+                .await
+            {
+                Err(error) if error.is_retriable() => last = Some(error),
+                answered => return answered,
+            }
+        }
+        Err(last.unwrap_or_else(|| Cause::NoSeeds.into()))
     }
 }

@@ -1,6 +1,6 @@
 //! CreateAcls: adds rules. An open cluster refuses them, since nobody would keep to them.
 
-use floe_access::AccessEdit;
+use floe_access::AclEdit;
 use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 
@@ -44,10 +44,10 @@ pub(super) async fn may_change_rules(cx: &RequestContext, api: ApiKey) -> Result
 async fn create(cx: &RequestContext, request: &CreateAclsRequest) -> Vec<Result<(), AdminError>> {
     let rules: Vec<_> = request.creations.iter().map(acl::rule).collect();
     let good = rules.iter().flatten().cloned();
-    let edits: Vec<_> = good.map(AccessEdit::AddRule).collect();
+    let edits: Vec<_> = good.map(AclEdit::Add).collect();
     let added = match edits.is_empty() {
         true => Ok(()),
-        false => cx.broker().alter_access(&cx.principal, edits).await,
+        false => cx.broker().alter_acls(&cx.principal, edits).await,
     };
     let added = added.map_err(AdminError::from);
     let outcomes = rules.into_iter();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use floe_access::{Access, AccessEdit, Rule};
+use floe_access::{Access, Acl, AclEdit};
 use floe_kafka_codec::messages::{
     DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest, DeleteAclsResponse,
 };
@@ -46,12 +46,12 @@ async fn delete(
     let access = cx.broker().newest_access().await?;
     let matching = filters.iter().map(|filter| matching(&access, filter));
     let matching: Vec<_> = matching.collect();
-    let rules: BTreeSet<Rule> = matching.iter().flatten().flatten().cloned().collect();
+    let rules: BTreeSet<Acl> = matching.iter().flatten().flatten().cloned().collect();
     if !rules.is_empty() {
-        let edits = rules.into_iter().map(AccessEdit::RemoveRule).collect();
-        cx.broker().alter_access(&cx.principal, edits).await?;
+        let edits = rules.into_iter().map(AclEdit::Remove).collect();
+        cx.broker().alter_acls(&cx.principal, edits).await?;
     }
-    let result = |matching: Result<Vec<Rule>, AdminError>| match matching {
+    let result = |matching: Result<Vec<Acl>, AdminError>| match matching {
         Ok(rules) => DeleteAclsFilterResult {
             matching_acls: rules.iter().map(deleted).collect(),
             ..DeleteAclsFilterResult::default()
@@ -61,13 +61,13 @@ async fn delete(
     Ok(matching.into_iter().map(result).collect())
 }
 
-fn matching(access: &Access, filter: &RuleFilter) -> Result<Vec<Rule>, AdminError> {
+fn matching(access: &Access, filter: &RuleFilter) -> Result<Vec<Acl>, AdminError> {
     filter.check()?;
-    let rules = access.rules();
+    let rules = access.acls();
     Ok(rules.filter(|rule| filter.fits(&rule.into())).collect())
 }
 
-fn deleted(rule: &Rule) -> DeleteAclsMatchingAcl {
+fn deleted(rule: &Acl) -> DeleteAclsMatchingAcl {
     let rule = WireRule::from(rule);
     DeleteAclsMatchingAcl {
         error_code: KafkaError::NONE,

@@ -43,7 +43,7 @@ async fn find(
     filter.check()?;
     let access = cx.broker().newest_access().await?;
     let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
-    let rules = access.rules().map(|rule| WireRule::from(&rule));
+    let rules = access.acls().map(|rule| WireRule::from(&rule));
     for rule in rules.filter(|rule| filter.fits(rule)) {
         let resource = (rule.resource_type, rule.resource_name, rule.pattern_type);
         resources.entry(resource).or_default().push(AclDescription {

@@ -1,9 +1,7 @@
 //! Rules in Kafka's numbers and names, and the filters by which clients choose among them.
 
-use std::net::IpAddr;
-
 use floe_access::{
-    Grant, NamePattern, Operation, Permission, Resource, ResourceKind, Rule, UserName,
+    Acl, AclHost, InvalidHost, NamePattern, Operation, Permission, Resource, ResourceKind, UserName,
 };
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{AclCreation, DeleteAclsFilter, DescribeAclsRequest};
@@ -64,8 +62,8 @@ pub(crate) struct WireRule {
     pub(crate) permission_type: i8,
 }
 
-impl From<&Rule> for WireRule {
-    fn from(rule: &Rule) -> Self {
+impl From<&Acl> for WireRule {
+    fn from(rule: &Acl) -> Self {
         let (resource_name, pattern_type) = match &rule.name {
             NamePattern::Any => (EVERY.to_owned(), LITERAL),
             NamePattern::Exactly(name) => (name.clone(), LITERAL),
@@ -73,7 +71,7 @@ impl From<&Rule> for WireRule {
         };
         let mut kinds = KINDS.iter();
         let kind = kinds.find(|(_, kind)| *kind == rule.kind);
-        let address = rule.grant.address;
+
         Self {
             resource_type: kind.map_or(0, |(code, _)| *code),
             resource_name,
@@ -82,9 +80,9 @@ impl From<&Rule> for WireRule {
                 Some(user) => user.principal(),
                 None => format!("{USER}{EVERY}"),
             },
-            host: address.map_or(EVERY.to_owned(), |address| address.to_string()),
-            operation: rule.grant.operation.map_or(ALL_OPERATIONS, operation_code),
-            permission_type: match rule.grant.permission {
+            host: rule.host.to_string(),
+            operation: rule.operation.map_or(ALL_OPERATIONS, operation_code),
+            permission_type: match rule.permission {
                 Permission::Allow => ALLOW,
                 Permission::Deny => DENY,
             },
@@ -93,7 +91,7 @@ impl From<&Rule> for WireRule {
 }
 
 /// The rule that a client wants.
-pub(crate) fn rule(wanted: &AclCreation) -> Result<Rule, AdminError> {
+pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
     let mut kinds = KINDS.iter();
     let kind = kinds.find(|(code, _)| *code == wanted.resource_type);
     let (_, kind) = kind.ok_or_else(|| {
@@ -121,22 +119,24 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Rule, AdminError> {
             return Err(AdminError::invalid(text));
         }
     };
-    let rule = Rule {
+    let rule = Acl {
         kind: *kind,
         name,
         user: user(&wanted.principal)?,
-        grant: Grant {
-            permission: match wanted.permission_type {
-                ALLOW => Permission::Allow,
-                DENY => Permission::Deny,
-                other => {
-                    let text = format!("permission type {other}; a rule allows or denies");
-                    return Err(AdminError::invalid(text));
-                }
-            },
-            operation: operation(wanted.operation)?,
-            address: address(&wanted.host)?,
+
+        permission: match wanted.permission_type {
+            ALLOW => Permission::Allow,
+            DENY => Permission::Deny,
+            other => {
+                let text = format!("permission type {other}; a rule allows or denies");
+                return Err(AdminError::invalid(text));
+            }
         },
+        operation: operation(wanted.operation)?,
+        host: wanted
+            .host
+            .parse()
+            .map_err(|error: InvalidHost| AdminError::invalid(error.to_string()))?,
     };
     let checked = rule.check_wildcard();
     checked.map_err(|error| AdminError::invalid(error.to_string()))?;
@@ -171,23 +171,10 @@ fn user(principal: &str) -> Result<Option<UserName>, AdminError> {
     ))
 }
 
-fn address(host: &str) -> Result<Option<IpAddr>, AdminError> {
-    if host == EVERY {
-        return Ok(None);
-    }
-    let network = host.split_once('/').map(|(network, _)| network);
-    if network.is_some_and(|network| network.parse::<IpAddr>().is_ok()) {
-        let text = format!(
-            "'{host}' is an address range, which ACLs do not support: create one ACL per address"
-        );
-        return Err(AdminError::new(KafkaError::UNSUPPORTED_VERSION, text));
-    }
-    let address: Result<IpAddr, _> = host.parse();
-    let address = address.map_err(|_| {
-        let text = format!("'{host}' is no address; a rule with a host name could never count");
-        AdminError::invalid(text)
-    })?;
-    Ok(Some(address.to_canonical()))
+/// Spells a host as ACLs are listed, so that a filter matches however an IPv6 address was written.
+fn canonical_host(host: String) -> String {
+    host.parse::<AclHost>()
+        .map_or(host, |parsed| parsed.to_string())
 }
 
 /// What a client looks for among the rules; what is absent matches everything.
@@ -209,7 +196,7 @@ impl From<DescribeAclsRequest> for RuleFilter {
             resource_name: request.resource_name_filter,
             pattern_type: request.pattern_type_filter,
             principal: request.principal_filter,
-            host: request.host_filter,
+            host: request.host_filter.map(canonical_host),
             operation: request.operation,
             permission_type: request.permission_type,
         }
@@ -223,7 +210,7 @@ impl From<DeleteAclsFilter> for RuleFilter {
             resource_name: filter.resource_name_filter,
             pattern_type: filter.pattern_type_filter,
             principal: filter.principal_filter,
-            host: filter.host_filter,
+            host: filter.host_filter.map(canonical_host),
             operation: filter.operation,
             permission_type: filter.permission_type,
         }
@@ -315,7 +302,7 @@ mod tests {
             ("User:ANONYMOUS", "*", "did not log in"),
             ("Group:admins", "*", "User:NAME"),
             ("User:alice", "db1.example", "host name"),
-            ("User:alice", "10.0.0.0/8", "address range"),
+            ("User:alice", "10.0.0.1/8", "network address"),
         ] {
             let refused = rule(&wanted("orders", LITERAL, principal, host)).unwrap_err();
             assert!(refused.message.contains(reason), "{}", refused.message);

@@ -3,7 +3,8 @@
 use floe_access::{AccessEdit, Mechanism, Operation, Resource};
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{
-    AlterUserScramCredentialsRequest, FetchRequest, MetadataRequest, ScramCredentialUpsertion,
+    AclCreation, AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsFilter,
+    DeleteAclsRequest, FetchRequest, MetadataRequest, ScramCredentialUpsertion,
 };
 
 use crate::access::{ADMIN, allow, password, user};
@@ -48,7 +49,7 @@ async fn deleting_a_user_ends_waiting_and_idle_connections_though_the_name_is_cr
     let mut again = server.connect().await;
     let refused = again.log_in(Mechanism::ScramSha256, "alice", "alice").await;
     assert_eq!(refused.unwrap().0, KafkaError::SASL_AUTHENTICATION_FAILED);
-    assert_eq!(server.broker().access().rules().count(), 0);
+    assert_eq!(server.broker().access().acls().count(), 0);
     server.stop().await;
 }
 
@@ -56,7 +57,11 @@ async fn deleting_a_user_ends_waiting_and_idle_connections_though_the_name_is_cr
 async fn a_waiting_fetch_returns_no_records_after_its_acl_is_removed() {
     let (server, mut alice, mut admin) = waiting_fetch().await;
     let access = server.broker().access();
-    let removals = access.rules().map(AccessEdit::RemoveRule).collect();
+    let removals = access
+        .acls()
+        .filter_map(floe_access::Acl::into_rule)
+        .map(AccessEdit::RemoveRule)
+        .collect();
     server.alter(removals).await;
     admin.produce("t", batch(&["secret"])).await;
     assert_fetch_is_denied(&mut alice).await;
@@ -114,5 +119,69 @@ async fn a_user_changes_only_their_own_password_and_only_with_the_current_one() 
         .log_in(Mechanism::ScramSha256, "alice", "pencil")
         .await;
     assert_eq!(refused, None);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_range_acl_applies_by_client_address_and_is_removed_with_its_user() {
+    let server = Server::start().await;
+    server.topic("t", 1, &[]).await;
+    server.close(&["alice"]).await;
+    let (mut admin, mut alice) = (
+        server.connect_as(ADMIN).await,
+        server.connect_as("alice").await,
+    );
+    let (allow, deny, denied) = (3, 2, KafkaError::TOPIC_AUTHORIZATION_FAILED);
+    for (permission_type, host, expected) in [
+        (allow, "10.0.0.0/8", denied),
+        (allow, "127.0.0.0/8", KafkaError::NONE),
+        (deny, "0:0::0/0", KafkaError::NONE),
+        (deny, "127.0.0.0/24", denied),
+    ] {
+        let creations = vec![AclCreation {
+            resource_type: 2,
+            resource_name: "t".to_owned(),
+            resource_pattern_type: 3,
+            principal: "User:alice".to_owned(),
+            host: host.to_owned(),
+            operation: 4,
+            permission_type,
+        }];
+        let created = admin.call(3, &CreateAclsRequest { creations }).await;
+        assert_eq!(created.results[0].error_code, KafkaError::NONE);
+        assert_eq!(
+            alice.produce("t", batch(&["x"])).await.0,
+            expected,
+            "{host}"
+        );
+    }
+    let filters = vec![DeleteAclsFilter {
+        resource_type_filter: 1,
+        pattern_type_filter: 1,
+        host_filter: Some("0:0::0/0".to_owned()),
+        operation: 1,
+        permission_type: 1,
+        ..DeleteAclsFilter::default()
+    }];
+    let deleted = admin
+        .call(3, &DeleteAclsRequest { filters })
+        .await
+        .filter_results;
+    let hosts: Vec<_> = deleted[0]
+        .matching_acls
+        .iter()
+        .map(|acl| &acl.host)
+        .collect();
+    assert_eq!(hosts, ["::/0"]);
+
+    server
+        .alter(vec![AccessEdit::RemoveUser {
+            user: user("alice"),
+        }])
+        .await;
+    let access = server.broker().access();
+    let hosts: Vec<_> = access.acls().map(|acl| acl.host.to_string()).collect();
+    assert_eq!(hosts, ["127.0.0.0/24"], "only the deny ACL stays");
+    assert!(alice.is_closed().await);
     server.stop().await;
 }

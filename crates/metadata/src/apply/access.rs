@@ -3,14 +3,19 @@
 use std::sync::Arc;
 
 use floe_access::{
-    AccessEdit, Credential, EditRefusal, USERS_MAX, USERS_MAX_BEFORE_LEVEL_5, UserName,
+    AccessChange, AccessEdit, Credential, EditRefusal, USERS_MAX, USERS_MAX_BEFORE_LEVEL_5,
+    UserName,
 };
 use floe_model::Level;
 
 use super::{Change, Reach};
 use crate::{MetadataEffect, State};
 
-pub(super) fn alter(state: &mut State, edits: Vec<AccessEdit>, seed: [u8; 32]) -> Change {
+pub(super) fn alter(
+    state: &mut State,
+    edits: Vec<impl Into<AccessChange>>,
+    seed: [u8; 32],
+) -> Change {
     let users_max = match state.level() >= Level::FIFTH {
         true => USERS_MAX,
         false => USERS_MAX_BEFORE_LEVEL_5,

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use floe_access::Access;
+use floe_access::{Access, Acl};
 use floe_model::Level;
 
 use crate::state::layout_log::LayoutLog;
@@ -32,6 +32,8 @@ const ANSWERED: u16 = 2;
 const OPERATIONS: u16 = 3;
 /// Present from feature level 4 on.
 const ACCESS: u16 = 4;
+/// The ACLs for address ranges, from feature level 6 on.
+const RANGE_ACLS: u16 = 5;
 
 impl State {
     /// The whole state as bytes.
@@ -50,6 +52,9 @@ impl State {
         ];
         if self.level() >= Level::ACCESS {
             sections.push((ACCESS, versioned::encode(&self.access)));
+        }
+        if self.level() >= Level::SIXTH {
+            sections.push((RANGE_ACLS, versioned::encode(&self.access.range_acls())));
         }
         for (number, body) in sections {
             bytes.extend(number.to_le_bytes());
@@ -80,7 +85,7 @@ impl State {
 
 fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     let (mut state, mut answered, mut operations) = (None, None, None);
-    let mut access = None;
+    let (mut access, mut range_acls) = (None, None);
     while let Some((head, rest)) = bytes.split_first_chunk::<SECTION_HEAD_BYTES>() {
         let [n0, n1, l0, l1, l2, l3] = *head;
         let number = u16::from_le_bytes([n0, n1]);
@@ -91,6 +96,7 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
             ANSWERED => answered = Some(versioned::decode::<_, BYTES_MAX>(body)?),
             OPERATIONS => operations = Some(versioned::decode::<Operations, BYTES_MAX>(body)?),
             ACCESS => access = Some(versioned::decode::<Access, BYTES_MAX>(body)?),
+            RANGE_ACLS => range_acls = Some(versioned::decode::<Vec<Acl>, BYTES_MAX>(body)?),
             // Skipping an unknown section would silently lose its data and make the nodes diverge.
             found => return Err(DecodeError::Section { found }),
         }
@@ -98,14 +104,19 @@ fn from_sections(mut bytes: &[u8]) -> Result<State, DecodeError> {
     }
     match (bytes.len(), state, answered, operations) {
         (0, Some(_), Some(_), Some(operations))
-            if access.is_none() && operations.level >= Level::ACCESS =>
+            if (access.is_none() && operations.level >= Level::ACCESS)
+                || (range_acls.is_none() && operations.level >= Level::SIXTH) =>
         {
             Err(DecodeError::Empty)
         }
         (0, Some(state), Some(answered), Some(operations)) => Ok(State {
             answered,
             operations: Arc::new(operations),
-            access: Arc::new(access.unwrap_or_default()),
+            access: Arc::new(
+                access
+                    .unwrap_or_default()
+                    .with_range_acls(range_acls.unwrap_or_default()),
+            ),
             ..state
         }),
         (0, ..) => Err(DecodeError::Empty),

@@ -1,7 +1,7 @@
 //! Messages about users, ACLs and quotas.
 
 use floe_access::{
-    AccessEdit, Mechanism, Operation, Phase, QuotaEntity, QuotaKey, QuotaRate, Rule, UserName,
+    AccessEdit, Acl, Mechanism, Operation, Phase, QuotaEntity, QuotaKey, QuotaRate, Rule, UserName,
 };
 use floe_model::NodeId;
 use serde::{Deserialize, Serialize};
@@ -79,4 +79,13 @@ pub struct LetThroughInfo {
 pub struct AccessEdits {
     /// The edits, which are applied atomically.
     pub edits: Vec<AccessEdit>,
+}
+
+/// All ACLs and quotas of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AclListing {
+    /// The ACLs, including those for address ranges.
+    pub acls: Vec<Acl>,
+    /// The quotas.
+    pub quotas: Vec<QuotaInfo>,
 }

@@ -68,6 +68,8 @@ fn expected(request: &Request) -> Answer {
         | Request::RecordTimes { .. }
         | Request::DescribeAccess { .. }
         | Request::DescribeUser { .. }
+        | Request::ListAcls { .. }
+        | Request::AlterAcls { .. }
         | Request::AlterAccess { .. } => Answer::Refusal,
     }
 }
@@ -254,6 +256,17 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
             request: AccessEdits {
                 edits: vec![AccessEdit::SetWithoutRules { is_allowed: true }],
             },
+        },
+        Request::ListAcls {},
+        Request::AlterAcls {
+            edits: vec![floe_access::AclEdit::Add(floe_access::Acl {
+                kind: floe_access::ResourceKind::Topic,
+                name: floe_access::NamePattern::Any,
+                user: None,
+                permission: floe_access::Permission::Allow,
+                operation: None,
+                host: "10.0.0.0/8".parse().unwrap(),
+            })],
         },
         Request::DescribeUser {
             name: floe_access::UserName::new("alice").unwrap(),

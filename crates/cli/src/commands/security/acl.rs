@@ -1,16 +1,13 @@
 //! `floe acl`: adds, removes and lists ACLs, using Kafka's names for operations and resources.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use clap::{ArgGroup, Args, Subcommand};
-use floe_client::{
-    AccessEdit, AccessQuestion, Grant, NamePattern, Operation, Permission, ResourceKind, Rule,
-};
+use floe_client::{Acl, AclEdit, AclHost, NamePattern, Operation, Permission, ResourceKind};
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
-use crate::commands::security::user::{change, user_name};
+use crate::commands::security::user::user_name;
 use crate::connect::connection::Connection;
 use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
@@ -78,9 +75,9 @@ pub(crate) struct RuleArgs {
     /// Apply to this transactional id; '*' matches all ids; can be repeated
     #[arg(long, value_name = "ID")]
     transactional_id: Vec<String>,
-    /// Apply only to connections from this IP address
-    #[arg(long, value_name = "IP")]
-    from: Option<IpAddr>,
+    /// Apply only to connections from this IP address or CIDR range, such as 10.0.0.0/8
+    #[arg(long, value_name = "IP[/BITS]")]
+    from: Option<AclHost>,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -118,15 +115,15 @@ struct RuleRow {
 /// Runs `floe acl`.
 pub(crate) async fn run(command: AclCommand) -> Result<(), CommandError> {
     match command {
-        AclCommand::Add(args) => edit(args, AccessEdit::AddRule).await,
-        AclCommand::Remove(args) => edit(args, AccessEdit::RemoveRule).await,
+        AclCommand::Add(args) => edit(args, AclEdit::Add).await,
+        AclCommand::Remove(args) => edit(args, AclEdit::Remove).await,
         AclCommand::List(args) => list(args).await,
     }
 }
 
-async fn edit(args: RuleArgs, edit: fn(Rule) -> AccessEdit) -> Result<(), CommandError> {
+async fn edit(args: RuleArgs, edit: fn(Acl) -> AclEdit) -> Result<(), CommandError> {
     let rules = args.rules()?;
-    let is_removal = matches!(edit(rules[0].clone()), AccessEdit::RemoveRule(_));
+    let is_removal = matches!(edit(rules[0].clone()), AclEdit::Remove(_));
     if !is_removal {
         check_wildcards(&rules)?;
     }
@@ -150,14 +147,19 @@ async fn edit(args: RuleArgs, edit: fn(Rule) -> AccessEdit) -> Result<(), Comman
         }
     }
     let count = rules.len();
-    change(&connection, rules.into_iter().map(edit).collect()).await?;
+    let edits = rules.into_iter().map(edit).collect();
+    let changed = connection.working_admin().alter_acls(edits).await;
+    changed.map_err(|error| {
+        let is_unknown = error.is_outcome_unknown();
+        connection.explain(&error).unknown_if(is_unknown)
+    })?;
     let plural = if count == 1 { "" } else { "s" };
     say(format_args!("{count} ACL{plural} changed"));
     Ok(())
 }
 
 /// Refuses topic patterns that use `*` like a glob. Other names can contain `*`, so they get only a warning.
-fn check_wildcards(rules: &[Rule]) -> Result<(), CommandError> {
+fn check_wildcards(rules: &[Acl]) -> Result<(), CommandError> {
     let mut literal = BTreeSet::new();
     for rule in rules {
         rule.check_wildcard().map_err(|error| {
@@ -180,7 +182,7 @@ fn check_wildcards(rules: &[Rule]) -> Result<(), CommandError> {
 
 impl RuleArgs {
     /// Every combination of users, operations and resources.
-    fn rules(&self) -> Result<Vec<Rule>, CommandError> {
+    fn rules(&self) -> Result<Vec<Acl>, CommandError> {
         let (permission, users) = match self.deny.is_empty() {
             true => (Permission::Allow, &self.allow),
             false => (Permission::Deny, &self.deny),
@@ -193,15 +195,13 @@ impl RuleArgs {
                 name => Some(user_name(name)?),
             };
             for (kind, name, operation) in self.subjects()? {
-                rules.push(Rule {
+                rules.push(Acl {
                     kind,
                     name,
                     user: user.clone(),
-                    grant: Grant {
-                        permission,
-                        operation,
-                        address: self.from.map(|ip| ip.to_canonical()),
-                    },
+                    permission,
+                    operation,
+                    host: self.from.unwrap_or(AclHost::Any),
                 });
             }
         }
@@ -317,18 +317,15 @@ pub(crate) fn flag_of(resource: &str) -> String {
     }
 }
 
-async fn all_rules(connection: &Connection) -> Result<Vec<Rule>, CommandError> {
-    let report = connection
-        .admin()
-        .access(AccessQuestion { wants_rules: true })
-        .await;
-    Ok(report.map_err(|error| connection.explain(&error))?.rules)
+async fn all_rules(connection: &Connection) -> Result<Vec<Acl>, CommandError> {
+    let acls = connection.admin().acls().await;
+    acls.map_err(|error| connection.explain(&error))
 }
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
     let mut rules = all_rules(&connection).await?;
-    let is_about = |rule: &Rule, kind, name: &Option<String>| {
+    let is_about = |rule: &Acl, kind, name: &Option<String>| {
         name.as_ref()
             .is_none_or(|name| rule.kind == kind && rule.name.fits(name))
     };
@@ -374,21 +371,21 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
 }
 
 impl RuleRow {
-    fn new(rule: &Rule) -> Self {
+    fn new(rule: &Acl) -> Self {
         let (pattern, name) = match &rule.name {
             NamePattern::Any => ("literal", "*"),
             NamePattern::Exactly(name) => ("literal", name.as_str()),
             NamePattern::Prefix(prefix) => ("prefixed", prefix.as_str()),
         };
         let user = rule.user.as_ref();
-        let from = rule.grant.address;
+
         Self {
             user: user.map_or_else(|| "*".to_owned(), ToString::to_string),
-            permission: match rule.grant.permission {
+            permission: match rule.permission {
                 Permission::Allow => "allow",
                 Permission::Deny => "deny",
             },
-            operation: rule.grant.operation.map_or("All", Operation::name),
+            operation: rule.operation.map_or("All", Operation::name),
             resource: match rule.kind {
                 ResourceKind::Topic => "topic",
                 ResourceKind::Group => "group",
@@ -397,7 +394,7 @@ impl RuleRow {
             },
             pattern,
             name: name.to_owned(),
-            from: from.map_or_else(|| "*".to_owned(), |ip| ip.to_string()),
+            from: rule.host.to_string(),
         }
     }
 }

@@ -3,9 +3,7 @@
 use std::net::IpAddr;
 
 use clap::{Args, Subcommand};
-use floe_client::{
-    AccessEdit, AccessQuestion, QuotaEntity, QuotaInfo, QuotaKey, QuotaName, QuotaRate,
-};
+use floe_client::{AccessEdit, QuotaEntity, QuotaInfo, QuotaKey, QuotaName, QuotaRate};
 use serde::Serialize;
 
 use crate::arguments::{ConnectArgs, OutputArgs};
@@ -152,12 +150,9 @@ async fn remove(args: RemoveArgs) -> Result<(), CommandError> {
 
 async fn list(args: ListArgs) -> Result<(), CommandError> {
     let connection = Connection::open(&args.connect).await?;
-    let report = connection
-        .admin()
-        .access(AccessQuestion { wants_rules: true })
-        .await;
-    let report = report.map_err(|error| connection.explain(&error))?;
-    let rows: Vec<_> = report.quotas.iter().map(QuotaRow::new).collect();
+    let quotas = connection.admin().quotas().await;
+    let quotas = quotas.map_err(|error| connection.explain(&error))?;
+    let rows: Vec<_> = quotas.iter().map(QuotaRow::new).collect();
     if rows.is_empty() {
         say("no quotas are set, so clients are not throttled. To set one:  floe quota set --help");
     }

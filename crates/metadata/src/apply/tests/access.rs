@@ -137,3 +137,36 @@ fn more_than_ten_thousand_users_require_level_five() {
     raise(&mut state, Level::FIFTH);
     apply(&mut state, command).unwrap();
 }
+
+pub(super) fn add_range_acl() -> floe_access::AccessChange {
+    let acl = floe_access::Acl {
+        kind: floe_access::ResourceKind::Topic,
+        name: floe_access::NamePattern::Any,
+        user: None,
+        permission: floe_access::Permission::Deny,
+        operation: None,
+        host: "10.0.0.0/8".parse().unwrap(),
+    };
+    floe_access::AclEdit::Add(acl).into()
+}
+
+#[test]
+fn range_acls_require_level_six_and_survive_a_snapshot() {
+    let command = Command::AlterAccessWithRanges {
+        changes: vec![add_range_acl()],
+        seed: [0; 32],
+    };
+    let mut state = formed(1);
+    raise(&mut state, Level::FIFTH);
+    let too_early = apply(&mut state, command.clone());
+    assert!(matches!(too_early, Err(Refusal::BelowLevel { .. })));
+    raise(&mut state, Level::SIXTH);
+    apply(&mut state, command).unwrap();
+    let snapshot = state.snapshot();
+    let restored = State::from_snapshot(&snapshot).unwrap();
+    assert_eq!(restored, state);
+    assert_eq!(restored.access().acls().next(), add_range_acl().added_acl());
+    for length in 0..snapshot.len() {
+        assert!(State::from_snapshot(&snapshot[..length]).is_err());
+    }
+}
