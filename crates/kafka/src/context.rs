@@ -13,6 +13,7 @@ use crate::api::fetch::sessions::FetchSessions;
 use crate::api::offset_commit::standalone::StandaloneCommits;
 use crate::connection::addresses::Addresses;
 use crate::connection::throttle::Pause;
+use crate::errors::admin::AdminError;
 use crate::lookup::endpoints::Endpoints;
 use crate::lookup::missing_topics::MissingTopics;
 use crate::security::pattern_subscription::PatternSubscription;
@@ -95,6 +96,16 @@ impl RequestContext {
     /// Starts the audit record of a change that this client is authorized to make.
     pub(crate) fn audit(&self, action: &'static str, resource: impl Display) -> AuditedChange {
         AuditedChange::begin(&self.principal, action, resource)
+    }
+
+    /// Logs that the gateway refused an authorized change before passing it to the broker.
+    pub(crate) fn audit_refusal(
+        &self,
+        action: &'static str,
+        resource: impl Display,
+        error: &AdminError,
+    ) {
+        self.audit(action, resource).failed(&error.message);
     }
 
     /// Logs that this client failed to authenticate.

@@ -17,7 +17,7 @@ use floe_rpc::{
 
 use crate::core::Core;
 use crate::error::Error;
-use crate::{Broker, NodeFailure};
+use crate::{AuditedChange, Broker, NodeFailure};
 
 /// How long a node without a controller waits before it trusts its own metadata, if that metadata has no users.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -218,7 +218,15 @@ impl Broker {
                 self.audit_denial(principal, "close_cluster", "the cluster", reason);
                 return Err(refused(reason));
             }
-            self.core.check_guards().map_err(refused)?;
+            let guarded = self.core.check_guards();
+            if let Err(reason) = &guarded {
+                if self.access().is_superuser(principal) {
+                    AuditedChange::begin(principal, "close_cluster", "the cluster").failed(reason);
+                } else {
+                    self.audit_denial(principal, "close_cluster", "the cluster", reason);
+                }
+            }
+            guarded.map_err(refused)?;
         }
         self.alter_access(principal, edits).await
     }

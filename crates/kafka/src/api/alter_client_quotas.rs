@@ -22,7 +22,15 @@ pub(crate) async fn handle(
     request: AlterClientQuotasRequest,
 ) -> AlterClientQuotasResponse {
     let edits = match cx.may_use(ApiKey::AlterClientQuotas).await {
-        Ok(()) => edits(&request.entries),
+        Ok(()) => {
+            let edits = edits(&request.entries);
+            for (entry, edits) in request.entries.iter().zip(&edits) {
+                if let (Err(error), false) = (edits, request.validate_only) {
+                    cx.audit_refusal("set_quota", entity_text(entry), error);
+                }
+            }
+            edits
+        }
         Err(error) => vec![Err(denied(error)); request.entries.len()],
     };
     // The valid entries are applied all or none; each invalid entry gets its own error.
@@ -76,4 +84,13 @@ fn edits(entries: &[AlteredClientQuota]) -> Vec<Result<Vec<AccessEdit>, AdminErr
         edits.collect()
     };
     entries.iter().zip(entities).map(of_entry).collect()
+}
+
+/// Names the entity of an invalid entry for the audit log.
+fn entity_text(entry: &AlteredClientQuota) -> String {
+    let parts = entry.entity.iter().map(|part| match &part.entity_name {
+        Some(name) => format!("{} '{name}'", part.entity_type),
+        None => format!("default {}", part.entity_type),
+    });
+    parts.collect::<Vec<_>>().join(", ")
 }

@@ -11,7 +11,7 @@ use floe_kafka_codec::messages::{
 };
 
 use crate::configs::replication_throttle;
-use crate::configs::resource::{ConfigResourceKind, refuse_change};
+use crate::configs::resource::{ConfigResourceKind, audit_refusal, refuse_change};
 use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, intent, repeated, topic_name};
 
@@ -29,11 +29,13 @@ pub(crate) async fn handle(
     let mut responses = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
         let name = (resource.resource_type, resource.resource_name.clone());
-        let outcome = if repeated.contains(&name) {
-            Err(AdminError::duplicate("the resource"))
-        } else {
-            alter(cx, &resource, request.validate_only).await
-        };
+        let outcome = alter(
+            cx,
+            &resource,
+            repeated.contains(&name),
+            request.validate_only,
+        )
+        .await;
         let (error_code, error_message) = code_and_text(&outcome);
         responses.push(AlterConfigsResourceResponse {
             error_code,
@@ -51,24 +53,29 @@ pub(crate) async fn handle(
 async fn alter(
     cx: &RequestContext,
     resource: &AlterConfigsResource,
+    is_duplicate: bool,
     validate_only: bool,
 ) -> Result<(), AdminError> {
     let kind = ConfigResourceKind::of(resource.resource_type)?;
     let name = resource.resource_name.as_str();
     cx.may_configure(ApiKey::AlterConfigs, kind, name).await?;
+    let refused = |error: &AdminError| audit_refusal(cx, (kind, name), validate_only, error);
+    if is_duplicate {
+        return Err(AdminError::duplicate("the resource")).inspect_err(refused);
+    }
     if kind == ConfigResourceKind::Broker && resource.configs.is_empty() {
         return replication_throttle::reset(cx, &resource.resource_name, validate_only).await;
     }
-    refuse_change(cx, kind, &resource.resource_name)?;
+    refuse_change(cx, kind, name).inspect_err(refused)?;
     let mut edits = BTreeMap::new();
     for config in &resource.configs {
         let Some(value) = config.value.clone() else {
             let text = format!("topic setting '{}' has no value", config.name);
-            return Err(AdminError::invalid(text));
+            return Err(AdminError::invalid(text)).inspect_err(refused);
         };
         edits.insert(config.name.clone(), ConfigEdit::Set(value));
     }
-    let name = topic_name(&resource.resource_name)?;
+    let name = topic_name(name).inspect_err(refused)?;
     let intent = intent(validate_only, TIMEOUT_MS);
     let change = cx
         .audit("alter_topic", Resource::Topic(name.as_str()))

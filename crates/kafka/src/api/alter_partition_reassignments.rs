@@ -68,11 +68,14 @@ async fn reassign(
     may_change_count: bool,
     limit: Duration,
 ) -> Result<(), AdminError> {
-    let topic = topic_name(topic)?;
-    let index = partition_index(wanted.partition_index)?;
-    let nodes = wanted.replicas.map(|ids| node_ids(&ids)).transpose()?;
+    let invalid =
+        |error: &AdminError| cx.audit_refusal("reassign_replicas", Resource::Topic(topic), error);
+    let topic = topic_name(topic).inspect_err(invalid)?;
+    let index = partition_index(wanted.partition_index).inspect_err(invalid)?;
+    let nodes = wanted.replicas.map(|ids| node_ids(&ids)).transpose();
+    let nodes = nodes.inspect_err(invalid)?;
     if let Some(nodes) = nodes.as_ref().filter(|_| !may_change_count) {
-        check_count(cx, &topic, index, nodes.len())?;
+        check_count(cx, &topic, index, nodes.len()).inspect_err(invalid)?;
     }
     let broker = cx.broker();
     let replicas = nodes.iter().flatten().map(|node| node.0);

@@ -88,6 +88,18 @@ async fn alter(
             (Err(_), _) => {}
         }
     }
+    let with_upsertion: BTreeSet<_> = request.upsertions.iter().map(|one| &one.name).collect();
+    for (name, outcome) in &outcomes {
+        if let Err(error) = outcome {
+            let is_set = with_upsertion.contains(name);
+            let action = if is_set {
+                "set_password"
+            } else {
+                "delete_credential"
+            };
+            cx.audit_refusal(action, format!("user '{name}'"), error);
+        }
+    }
     let edits: Vec<_> = outcomes.values().flatten().flatten().cloned().collect();
     if !edits.is_empty() {
         cx.broker().alter_access(&cx.principal, edits).await?;

@@ -35,7 +35,14 @@ pub(crate) async fn handle(
 /// Whether the client may touch rules at all.
 pub(super) async fn may_change_rules(cx: &RequestContext, api: ApiKey) -> Result<(), AdminError> {
     if cx.is_open() {
-        return Err(AdminError::new(NO_ACLS, NO_ACLS_TEXT));
+        let error = AdminError::new(NO_ACLS, NO_ACLS_TEXT);
+        let action = if api == ApiKey::CreateAcls {
+            "create_acl"
+        } else {
+            "delete_acl"
+        };
+        cx.audit_refusal(action, "the cluster", &error);
+        return Err(error);
     }
     cx.may_use(api).await.map_err(denied)
 }
@@ -43,6 +50,12 @@ pub(super) async fn may_change_rules(cx: &RequestContext, api: ApiKey) -> Result
 /// All that make sense, or none of them.
 async fn create(cx: &RequestContext, request: &CreateAclsRequest) -> Vec<Result<(), AdminError>> {
     let rules: Vec<_> = request.creations.iter().map(acl::rule).collect();
+    for (creation, rule) in request.creations.iter().zip(&rules) {
+        if let Err(error) = rule {
+            let resource = format!("resource '{}'", creation.resource_name);
+            cx.audit_refusal("create_acl", resource, error);
+        }
+    }
     let good = rules.iter().flatten().cloned();
     let edits: Vec<_> = good.map(AclEdit::Add).collect();
     let added = match edits.is_empty() {

@@ -32,8 +32,7 @@ pub(crate) async fn handle(
         let may = allowed.check(&topic.name).map_err(denied);
         let outcome = match named.remove(topic.name.as_str()) {
             Some(_) if may.is_err() => may,
-            Some(1) => add(cx, topic, intent).await,
-            Some(_) => Err(AdminError::duplicate("the topic")),
+            Some(mentions) => add(cx, topic, mentions > 1, intent).await,
             // Answered with the first of its name.
             None => continue,
         };
@@ -53,25 +52,33 @@ pub(crate) async fn handle(
 async fn add(
     cx: &RequestContext,
     topic: &CreatePartitionsTopic,
+    is_duplicate: bool,
     intent: Intent,
 ) -> Result<(), AdminError> {
-    let name = topic_name(&topic.name)?;
+    let audit = || {
+        cx.audit("alter_topic", Resource::Topic(&topic.name))
+            .with("partitions", topic.count)
+            .unless(matches!(intent, Intent::Check))
+    };
+    let refused = |error: &AdminError| audit().failed(&error.message);
+    if is_duplicate {
+        return Err(AdminError::duplicate("the topic")).inspect_err(refused);
+    }
+    let name = topic_name(&topic.name).inspect_err(refused)?;
     let count = u32::try_from(topic.count).map_err(|_| {
         let text = format!("{} partitions; there is at least one", topic.count);
         AdminError::new(KafkaError::INVALID_PARTITIONS, text)
-    })?;
+    });
+    let count = count.inspect_err(refused)?;
     let nodes = match &topic.assignments {
         None => None,
         Some(assignments) => {
             let nodes = assignments.iter().map(|one| node_ids(&one.broker_ids));
-            Some(nodes.collect::<Result<Vec<_>, _>>()?)
+            Some(nodes.collect::<Result<Vec<_>, _>>().inspect_err(refused)?)
         }
     };
     let placed = nodes.is_some();
-    let change = cx
-        .audit("alter_topic", Resource::Topic(&topic.name))
-        .with("partitions", count)
-        .unless(matches!(intent, Intent::Check));
+    let change = audit();
     let added = cx
         .broker()
         .add_partitions(&name, count, nodes, intent)

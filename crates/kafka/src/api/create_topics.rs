@@ -44,8 +44,7 @@ pub(crate) async fn handle(
         async move {
             let outcome = match allowed.check(&topic.name) {
                 Err(error) => Err(denied(error)),
-                Ok(()) if is_duplicate => Err(AdminError::duplicate("the topic")),
-                Ok(()) => create(cx, topic, intent).await,
+                Ok(()) => create(cx, topic, is_duplicate, intent).await,
             };
             result(cx, &topic.name, intent, &outcome)
         }
@@ -60,16 +59,23 @@ pub(crate) async fn handle(
 async fn create(
     cx: &RequestContext,
     topic: &CreatableTopic,
+    is_duplicate: bool,
     intent: Intent,
 ) -> Result<PlannedTopic, AdminError> {
-    let plan = plan(topic)?;
+    let audit = || {
+        cx.audit("create_topic", Resource::Topic(&topic.name))
+            .unless(matches!(intent, Intent::Check))
+    };
+    let plan = match is_duplicate {
+        true => Err(AdminError::duplicate("the topic")),
+        false => plan(topic),
+    };
+    let plan = plan.inspect_err(|error| audit().failed(&error.message))?;
     let placed = plan.nodes.is_some();
-    let change = cx
-        .audit("create_topic", Resource::Topic(&topic.name))
+    let change = audit()
         .with_some("partitions", plan.partitions)
         .with_some("replication_factor", plan.replication)
-        .with_settings(&plan.configs)
-        .unless(matches!(intent, Intent::Check));
+        .with_settings(&plan.configs);
     let made = change.record(cx.broker().make_topic(plan, intent).await);
     made.map_err(|failure| {
         let mut error = AdminError::from(failure);

@@ -46,6 +46,9 @@ async fn delete(
     let access = cx.broker().newest_access().await?;
     let matching = filters.iter().map(|filter| matching(&access, filter));
     let matching: Vec<_> = matching.collect();
+    for error in matching.iter().filter_map(|one| one.as_ref().err()) {
+        cx.audit_refusal("delete_acl", "the cluster", error);
+    }
     let rules: BTreeSet<Acl> = matching.iter().flatten().flatten().cloned().collect();
     if !rules.is_empty() {
         let edits = rules.into_iter().map(AclEdit::Remove).collect();

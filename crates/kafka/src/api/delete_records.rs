@@ -54,7 +54,9 @@ async fn delete_in(
     end: Duration,
 ) -> DeleteRecordsTopicResult {
     let topic_id = match may {
-        Ok(()) => prepare(cx, &topic.name).await,
+        Ok(()) => prepare(cx, &topic.name).await.inspect_err(|error| {
+            cx.audit_refusal("delete_records", Resource::Topic(&topic.name), error);
+        }),
         Err(denied) => Err(denied),
     };
     let (topic_id, name) = (&topic_id, topic.name.as_str());
@@ -117,9 +119,11 @@ async fn delete(
     topic_id: TopicId,
     wanted: &DeleteRecordsPartition,
 ) -> Result<Offset, AdminError> {
+    let refused =
+        |error: &AdminError| cx.audit_refusal("delete_records", Resource::Topic(name), error);
     let key = PartitionKey {
         topic_id,
-        partition: partition_index(wanted.partition_index)?,
+        partition: partition_index(wanted.partition_index).inspect_err(refused)?,
     };
     let before = (wanted.offset != HIGH_WATERMARK).then_some(Offset(wanted.offset));
     let change = cx

@@ -50,8 +50,12 @@ pub(crate) async fn handle(
             if let Some(refused) = refused {
                 result::<()>(topic.name, topic.topic_id, &Err(refused))
             } else if is_duplicate {
-                let duplicate: Result<(), _> = Err(AdminError::duplicate("the topic"));
-                result(topic.name, topic.topic_id, &duplicate)
+                refuse(
+                    cx,
+                    topic.name,
+                    topic.topic_id,
+                    AdminError::duplicate("the topic"),
+                )
             } else {
                 delete(cx, topic).await
             }
@@ -111,13 +115,33 @@ async fn delete(cx: &RequestContext, topic: DeleteTopicState) -> DeletableTopicR
         }
         name @ (Some(_) | None) => {
             let neither_or_both = AdminError::invalid("a topic has either a name or an id");
-            result(name, topic_id, &Err::<(), _>(neither_or_both))
+            refuse(cx, name, topic_id, neither_or_both)
         }
     }
 }
 
+/// Refuses and audits a deletion that is invalid as requested.
+fn refuse(
+    cx: &RequestContext,
+    name: Option<String>,
+    topic_id: TopicId,
+    error: AdminError,
+) -> DeletableTopicResult {
+    let resource = match &name {
+        Some(name) => Resource::Topic(name).to_string(),
+        None => format!("topic id {topic_id}"),
+    };
+    // An id that matches no topic is not subject to any ACL, so every client could flood the log with it.
+    if name.is_some() || cx.broker().has_topic(&topic_id) {
+        cx.audit_refusal("delete_topic", resource, &error);
+    }
+    result::<()>(name, topic_id, &Err(error))
+}
+
 async fn delete_named(cx: &RequestContext, name: &str) -> Result<TopicId, AdminError> {
-    let name = topic_name(name)?;
+    let refused =
+        |error: &AdminError| cx.audit_refusal("delete_topic", Resource::Topic(name), error);
+    let name = topic_name(name).inspect_err(refused)?;
     let change = cx.audit("delete_topic", Resource::Topic(name.as_str()));
     Ok(change.record(cx.broker().delete_topic(name).await)?)
 }

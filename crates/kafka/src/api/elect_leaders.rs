@@ -9,7 +9,7 @@ use floe_kafka_codec::messages::{
     ElectLeadersTopicResult,
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
-use floe_model::PartitionIndex;
+use floe_model::{NodeId, PartitionIndex, TopicName};
 use futures::stream::{self, StreamExt as _};
 
 use crate::context::RequestContext;
@@ -106,7 +106,13 @@ fn all(cx: &RequestContext) -> Vec<ElectLeadersTopic> {
     topics.collect()
 }
 
-async fn elect(cx: &RequestContext, topic: &str, index: i32, kind: i8) -> Result<(), AdminError> {
+/// Validates an election. Returns the topic, the partition and its preferred leader.
+async fn check(
+    cx: &RequestContext,
+    topic: &str,
+    index: i32,
+    kind: i8,
+) -> Result<(TopicName, PartitionIndex, NodeId), AdminError> {
     let topic = topic_name(topic)?;
     let partition = partition_index(index)?;
     cx.broker().known_topic(&topic).await?;
@@ -127,9 +133,21 @@ async fn elect(cx: &RequestContext, topic: &str, index: i32, kind: i8) -> Result
             text,
         ));
     }
+    Ok((topic, partition, preferred))
+}
+
+async fn elect(cx: &RequestContext, topic: &str, index: i32, kind: i8) -> Result<(), AdminError> {
     let change = cx
-        .audit("elect_leaders", Resource::Topic(topic.as_str()))
+        .audit("elect_leaders", Resource::Topic(topic))
         .with("partition", index);
+    let (topic, partition, preferred) = match check(cx, topic, index, kind).await {
+        Ok(checked) => checked,
+        Err(error) => {
+            let is_needless = error.code == KafkaError::ELECTION_NOT_NEEDED;
+            change.unless(is_needless).failed(&error.message);
+            return Err(error);
+        }
+    };
     let elected = cx.broker().prefer_leader(&topic, partition).await;
     match change.unless(matches!(elected, Ok(None))).record(elected)? {
         None => Err(AdminError::new(
@@ -144,11 +162,7 @@ async fn elect(cx: &RequestContext, topic: &str, index: i32, kind: i8) -> Result
     }
 }
 
-fn refuse_unclean(
-    cx: &RequestContext,
-    topic: &floe_model::TopicName,
-    partition: PartitionIndex,
-) -> AdminError {
+fn refuse_unclean(cx: &RequestContext, topic: &TopicName, partition: PartitionIndex) -> AdminError {
     let info = cx.broker().topic_named(topic);
     let partitions = info.map(|info| info.partitions).unwrap_or_default();
     let leader = partitions

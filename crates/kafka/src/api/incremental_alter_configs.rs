@@ -14,7 +14,7 @@ use floe_kafka_codec::messages::{
 
 use super::alter_configs::TIMEOUT_MS;
 use crate::configs::replication_throttle;
-use crate::configs::resource::{ConfigResourceKind, refuse_change};
+use crate::configs::resource::{ConfigResourceKind, audit_refusal, refuse_change};
 use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, intent, repeated, topic_name};
 
@@ -35,11 +35,13 @@ pub(crate) async fn handle(
     let mut responses = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
         let name = (resource.resource_type, resource.resource_name.clone());
-        let outcome = if repeated.contains(&name) {
-            Err(AdminError::duplicate("the resource"))
-        } else {
-            alter(cx, &resource, request.validate_only).await
-        };
+        let outcome = alter(
+            cx,
+            &resource,
+            repeated.contains(&name),
+            request.validate_only,
+        )
+        .await;
         let (error_code, error_message) = code_and_text(&outcome);
         responses.push(IncrementalAlterConfigsResourceResponse {
             error_code,
@@ -57,17 +59,22 @@ pub(crate) async fn handle(
 async fn alter(
     cx: &RequestContext,
     resource: &IncrementalAlterConfigsResource,
+    is_duplicate: bool,
     validate_only: bool,
 ) -> Result<(), AdminError> {
     let kind = ConfigResourceKind::of(resource.resource_type)?;
     let name = resource.resource_name.as_str();
     cx.may_configure(ApiKey::IncrementalAlterConfigs, kind, name)
         .await?;
+    let refused = |error: &AdminError| audit_refusal(cx, (kind, name), validate_only, error);
+    if is_duplicate {
+        return Err(AdminError::duplicate("the resource")).inspect_err(refused);
+    }
     if kind == ConfigResourceKind::Broker && replication_throttle::are_all(&resource.configs) {
         let name = &resource.resource_name;
         return replication_throttle::alter(cx, name, &resource.configs, validate_only).await;
     }
-    refuse_change(cx, kind, &resource.resource_name)?;
+    refuse_change(cx, kind, name).inspect_err(refused)?;
     let mut edits = BTreeMap::new();
     // Tools take away settings that they knew on other brokers; here nobody can have set them.
     let level = cx.broker().metadata_state().level();
@@ -75,11 +82,14 @@ async fn alter(
         config.config_operation == DELETE && setting_at(&config.name, level).is_none()
     };
     for config in resource.configs.iter().filter(|config| !is_nothing(config)) {
-        if edits.insert(config.name.clone(), edit(config)?).is_some() {
-            return Err(AdminError::duplicate("a setting"));
+        if edits
+            .insert(config.name.clone(), edit(config).inspect_err(refused)?)
+            .is_some()
+        {
+            return Err(AdminError::duplicate("a setting")).inspect_err(refused);
         }
     }
-    let name = topic_name(&resource.resource_name)?;
+    let name = topic_name(name).inspect_err(refused)?;
     let intent = intent(validate_only, TIMEOUT_MS);
     let change = cx
         .audit("alter_topic", Resource::Topic(name.as_str()))

@@ -41,10 +41,13 @@ async fn delete(
     cx.may_use_group(api, &request.group_id).await?;
     let topics = request.topics.iter().map(|topic| topic.name.as_str());
     let allowed = cx.may_use_topics(api, topics).await;
-    let group = joined_group(&request.group_id)?;
+    let audit = || cx.audit("delete_offsets", Resource::Group(&request.group_id));
+    let group = joined_group(&request.group_id);
+    let group = group.inspect_err(|_| audit().failed("the group id is invalid"))?;
     let code = |error| kafka_error(&error, RequestFamily::Group);
     let names: Vec<String> = request.topics.iter().map(|one| one.name.clone()).collect();
     let readership = cx.broker().readership(group.clone(), names).await;
+    let readership = readership.inspect_err(|error| audit().failed(error));
     let readership = readership.map_err(code)?;
     let mut deleted = BTreeSet::new();
     let mut refusals = BTreeMap::new();
@@ -67,10 +70,14 @@ async fn delete(
             }
         }
     }
+    if let Some(error) = refusals.values().next() {
+        audit()
+            .with("partition_count", refusals.len())
+            .failed(format!("{error:?}"));
+    }
     if !deleted.is_empty() {
         let topics: Vec<_> = request.topics.iter().map(|topic| &topic.name).collect();
-        let change = cx
-            .audit("delete_offsets", Resource::Group(&request.group_id))
+        let change = audit()
             .with("topics", topics)
             .with("partition_count", deleted.len());
         let outcome = cx

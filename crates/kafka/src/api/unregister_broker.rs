@@ -33,7 +33,10 @@ async fn unregister(cx: &RequestContext, broker_id: i32) -> Result<(), AdminErro
     let node_id = known.ok_or_else(|| {
         let text = format!("there is no node {broker_id}");
         AdminError::new(KafkaError::BROKER_ID_NOT_REGISTERED, text)
-    })?;
+    });
+    let refused =
+        |error: &AdminError| cx.audit_refusal("remove_node", format!("node {broker_id}"), error);
+    let node_id = node_id.inspect_err(refused)?;
     let change = cx.audit("remove_node", format!("node {node_id}"));
     Ok(change.record(cx.broker().unregister_node(node_id).await)?)
 }

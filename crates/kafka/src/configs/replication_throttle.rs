@@ -10,7 +10,7 @@ use floe_model::NodeId;
 use crate::api::incremental_alter_configs::{DELETE, SET};
 use crate::configs::entries::{ConfigSource, ConfigType};
 use crate::configs::node_settings::NodeSetting;
-use crate::configs::resource::is_this_node;
+use crate::configs::resource::{ConfigResourceKind, audit_refusal, is_this_node};
 use crate::context::RequestContext;
 use crate::errors::admin::AdminError;
 
@@ -58,11 +58,16 @@ pub(crate) async fn alter(
     configs: &[IncrementalAlterableConfig],
     validate_only: bool,
 ) -> Result<(), AdminError> {
-    let node = is_this_node(cx, name)?.then(|| cx.broker().node_id());
+    let refused = |error: &AdminError| {
+        audit_refusal(cx, (ConfigResourceKind::Broker, name), validate_only, error)
+    };
+    let node = is_this_node(cx, name)
+        .inspect_err(refused)?
+        .then(|| cx.broker().node_id());
     let mut edits = Vec::new();
     for config in configs {
         if let Some(throttle) = throttle(&config.name) {
-            edits.push((throttle, bytes(config)?));
+            edits.push((throttle, bytes(config).inspect_err(refused)?));
         }
     }
     if validate_only || edits.is_empty() {
@@ -87,7 +92,12 @@ pub(crate) async fn reset(
     name: &str,
     validate_only: bool,
 ) -> Result<(), AdminError> {
-    let node = is_this_node(cx, name)?.then(|| cx.broker().node_id());
+    let refused = |error: &AdminError| {
+        audit_refusal(cx, (ConfigResourceKind::Broker, name), validate_only, error)
+    };
+    let node = is_this_node(cx, name)
+        .inspect_err(refused)?
+        .then(|| cx.broker().node_id());
     if validate_only {
         return Ok(());
     }

@@ -86,3 +86,23 @@ pub(crate) fn refuse_change(
         )),
     }
 }
+
+/// Logs that the gateway refused an authorized change of a configuration. Dry runs are not logged.
+pub(crate) fn audit_refusal(
+    cx: &RequestContext,
+    (kind, name): (ConfigResourceKind, &str),
+    validate_only: bool,
+    error: &AdminError,
+) {
+    let (action, resource) = match kind {
+        ConfigResourceKind::Topic => ("alter_topic", format!("topic '{name}'")),
+        ConfigResourceKind::Broker if name.is_empty() => ("alter_config", "the cluster".to_owned()),
+        ConfigResourceKind::Broker => ("alter_config", format!("node {name}")),
+        ConfigResourceKind::BrokerLogger => ("alter_config", format!("loggers of node {name}")),
+        ConfigResourceKind::ClientMetrics => ("alter_config", format!("client metrics '{name}'")),
+        ConfigResourceKind::Group => ("alter_config", format!("group '{name}'")),
+    };
+    if !validate_only {
+        cx.audit_refusal(action, resource, error);
+    }
+}

@@ -1,0 +1,170 @@
+//! Changes that the gateway refuses before they reach the broker must still appear in the audit log.
+
+use std::sync::Arc;
+
+use floe_kafka_codec::messages::*;
+use tracing::Dispatch;
+use tracing::subscriber::NoSubscriber;
+
+use crate::access::ADMIN;
+use crate::server::{Client, Server};
+
+/// Builds a message from the given fields, with defaults for the others.
+macro_rules! message {
+    ($type:ident { $($field:ident: $value:expr),* }) => {
+        $type { $($field: $value.into(),)* ..$type::default() }
+    };
+}
+
+#[expect(
+    clippy::needless_update,
+    reason = "the macro does not know the other fields"
+)]
+async fn send_invalid_changes(client: &mut Client) {
+    let config = message!(IncrementalAlterableConfig {
+        name: "ssl.key.password",
+        value: "hunter2".to_owned()
+    });
+    let resource = message!(IncrementalAlterConfigsResource {
+        resource_type: 4_i8,
+        resource_name: "1",
+        configs: [config]
+    });
+    for is_dry_run in [true, false] {
+        client
+            .call(
+                1,
+                &message!(IncrementalAlterConfigsRequest {
+                    resources: [resource.clone()],
+                    validate_only: is_dry_run
+                }),
+            )
+            .await;
+    }
+    let resource = message!(AlterConfigsResource {
+        resource_type: 4_i8,
+        resource_name: "9"
+    });
+    client
+        .call(
+            1,
+            &message!(AlterConfigsRequest {
+                resources: [resource]
+            }),
+        )
+        .await;
+    let topic = message!(CreatableTopic { name: "a b" });
+    client
+        .call(5, &message!(CreateTopicsRequest { topics: [topic] }))
+        .await;
+    let topic = message!(CreatePartitionsTopic {
+        name: "t",
+        count: -1
+    });
+    client
+        .call(1, &message!(CreatePartitionsRequest { topics: [topic] }))
+        .await;
+    client
+        .call(
+            4,
+            &message!(DeleteTopicsRequest {
+                topic_names: ["a b".to_owned()]
+            }),
+        )
+        .await;
+    let topic = message!(DeleteRecordsTopic { name: "t" });
+    client
+        .call(1, &message!(DeleteRecordsRequest { topics: [topic] }))
+        .await;
+    let topic = message!(ElectLeadersTopic {
+        topic: "t",
+        partitions: [0]
+    });
+    client
+        .call(
+            1,
+            &message!(ElectLeadersRequest {
+                topic_partitions: vec![topic]
+            }),
+        )
+        .await;
+    let topic = message!(ReassignableTopic {
+        name: "a b",
+        partitions: [ReassignablePartition::default()]
+    });
+    client
+        .call(
+            0,
+            &message!(AlterPartitionReassignmentsRequest { topics: [topic] }),
+        )
+        .await;
+    client
+        .call(0, &message!(OffsetDeleteRequest { group_id: "g" }))
+        .await;
+    client
+        .call(0, &message!(UnregisterBrokerRequest { broker_id: 9 }))
+        .await;
+    client
+        .call(
+            3,
+            &message!(CreateAclsRequest {
+                creations: [AclCreation::default()]
+            }),
+        )
+        .await;
+    let filter = message!(DeleteAclsFilter { operation: 0_i8 });
+    client
+        .call(3, &message!(DeleteAclsRequest { filters: [filter] }))
+        .await;
+    client
+        .call(
+            1,
+            &message!(AlterClientQuotasRequest {
+                entries: [AlteredClientQuota::default()]
+            }),
+        )
+        .await;
+    let upsertion = message!(ScramCredentialUpsertion { name: "eve" });
+    client
+        .call(
+            0,
+            &message!(AlterUserScramCredentialsRequest {
+                upsertions: [upsertion]
+            }),
+        )
+        .await;
+}
+
+#[tokio::test]
+async fn every_refused_change_is_audited_once_as_a_failure() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let subscriber = tracing_subscriber::fmt().with_env_filter("audit=info");
+    let subscriber = subscriber
+        .with_ansi(false)
+        .with_writer(Arc::new(log.reopen().unwrap()));
+    // While only one subscriber exists, tracing lets the thread of another test disable a log statement for all.
+    let _second = Dispatch::new(NoSubscriber::default());
+    // The node runs on this thread, so it logs to this subscriber.
+    let _logging = tracing::subscriber::set_default(subscriber.finish());
+    let server = Server::start().await;
+    server.close(&[]).await;
+    send_invalid_changes(&mut server.connect_as(ADMIN).await).await;
+    server.stop().await;
+
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    let failures = log
+        .lines()
+        .filter(|line| line.contains("outcome=\"failure\""));
+    let actions = failures.map(|line| {
+        line.split("action=\"")
+            .nth(1)
+            .unwrap()
+            .split('"')
+            .next()
+            .unwrap()
+    });
+    let expected = "alter_config alter_config create_topic alter_topic delete_topic delete_records elect_leaders \
+                    reassign_replicas delete_offsets remove_node create_acl delete_acl set_quota set_password";
+    assert_eq!(actions.collect::<Vec<_>>().join(" "), expected, "{log}");
+    assert!(!log.contains("hunter2"), "{log}");
+}
