@@ -185,3 +185,27 @@ async fn a_range_acl_applies_by_client_address_and_is_removed_with_its_user() {
     assert!(alice.is_closed().await);
     server.stop().await;
 }
+
+/// The broker receives only salted hashes, so it cannot refuse two different passwords. It guarantees that a request
+/// replaces every credential that the user had before.
+#[tokio::test]
+async fn two_passwords_from_one_request_replace_the_old_one_and_both_end_with_the_next_change() {
+    let server = Server::start().await;
+    server.close(&["alice"]).await;
+    let is_valid = async |mechanism, password| {
+        let mut client = server.connect().await;
+        client.log_in(mechanism, "alice", password).await.is_none()
+    };
+    let mut edits = password("alice", "first");
+    edits[1] = password("alice", "second").remove(1);
+    server.alter(edits).await;
+    for (mechanism, new) in Mechanism::ALL.into_iter().zip(["first", "second"]) {
+        assert!(is_valid(mechanism, new).await && !is_valid(mechanism, "alice").await);
+    }
+    let mut admin = server.connect_as(ADMIN).await;
+    assert_eq!(set_pencil(&mut admin, "alice").await, KafkaError::NONE);
+    for (mechanism, old) in Mechanism::ALL.into_iter().zip(["first", "second"]) {
+        assert!(!is_valid(mechanism, old).await, "{mechanism}");
+    }
+    server.stop().await;
+}
