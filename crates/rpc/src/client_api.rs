@@ -207,4 +207,6 @@ pub trait ClientApi {
     async fn list_acls() -> Result<AclListing, Failure>;
     /// Adds and removes ACLs atomically. Unlike `alter_access`, it accepts address ranges.
     async fn alter_acls(edits: Vec<AclEdit>) -> Result<(), Failure>;
+    /// The lowest replication throttle that is configured for any node, in bytes per second.
+    async fn replication_throttle() -> Result<Option<u64>, Failure>;
 }

@@ -194,6 +194,7 @@ pub(crate) fn client_requests() -> Vec<ClientApiRequest> {
             name: UserName::new("alice").unwrap(),
         },
         R::ListAcls {},
+        R::ReplicationThrottle {},
         R::AlterAcls {
             edits: vec![AclEdit::Remove(range_acl())],
         },

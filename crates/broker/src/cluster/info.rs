@@ -109,12 +109,41 @@ impl Core {
 
     /// Whether a replica that is to vote does, undamaged and on a node that is running. It may lag.
     pub(crate) fn counts(&self, set: &ReplicaSet, replica: &Replica) -> bool {
-        let id = replica.replica_id;
-        let votes = match &set.membership {
-            Some(reported) => reported.voters.contains(&id),
-            None => set.founding.contains(replica),
-        };
-        votes && self.is_running(replica.node_id) && !self.metadata.state().is_damaged(id)
+        is_voter(set, replica)
+            && self.is_running(replica.node_id)
+            && !self.metadata.state().is_damaged(replica.replica_id)
+    }
+
+    /// Whether a replica is in sync: a healthy voter that does not lag behind `leader`.
+    pub(crate) fn is_in_sync(
+        &self,
+        set: &ReplicaSet,
+        replica: &Replica,
+        leader: Option<NodeId>,
+    ) -> bool {
+        self.counts(set, replica) && !self.is_out_of_sync(set, replica.node_id, leader)
+    }
+
+    /// The replicas on which a Raft group currently depends. The group is under-replicated if one of them is not in
+    /// sync. As in Kafka, a reassignment alone never causes that: a new replica is included only once it is in sync,
+    /// and an old one until it has left the group.
+    pub(crate) fn current_replicas<'a>(
+        &'a self,
+        set: &'a ReplicaSet,
+        leader: Option<NodeId>,
+    ) -> impl Iterator<Item = &'a Replica> {
+        set.kept().filter(move |replica| {
+            let node = replica.node_id;
+            match &set.moving {
+                None => true,
+                Some(moving) if moving.from.contains(&node) => {
+                    set.replica_on(node).is_some()
+                        || is_voter(set, replica)
+                        || self.metadata.state().is_damaged(replica.replica_id)
+                }
+                Some(_) => self.is_in_sync(set, replica, leader),
+            }
+        })
     }
 
     /// The leader of a group as its replica here or, if newer, metadata knows it. It may be dead.
@@ -164,6 +193,14 @@ impl Core {
             .buffer_unordered(TRANSFERS)
             .fold(0, async |moved, one: u32| moved + one)
             .await
+    }
+}
+
+/// Whether a replica votes according to the last membership that its leader reported.
+fn is_voter(set: &ReplicaSet, replica: &Replica) -> bool {
+    match &set.membership {
+        Some(reported) => reported.voters.contains(&replica.replica_id),
+        None => set.founding.contains(replica),
     }
 }
 

@@ -168,6 +168,7 @@ pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
         R::GroupPositions(answer) => answer.as_ref().err(),
         R::RecordTimes(answer) => answer.as_ref().err(),
         R::DescribeAccess(answer) | R::DescribeUser(answer) => answer.as_ref().err(),
+        R::ReplicationThrottle(answer) => answer.as_ref().err(),
         R::ListAcls(answer) => answer.as_ref().err(),
         R::Trim(answer)
         | R::AlterAcls(answer)

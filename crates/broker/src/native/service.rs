@@ -426,6 +426,11 @@ impl ClientApi for ClientService {
         Ok(broker.alter_acls(principal, edits).await?)
     }
 
+    async fn replication_throttle(self, _: Context) -> Result<Option<u64>, Failure> {
+        let broker = self.with(Operation::Describe, CLUSTER).await?;
+        Ok(broker.replication_throttle())
+    }
+
     async fn alter_access(self, _: Context, request: AccessEdits) -> Result<(), Failure> {
         let (broker, principal) = self.for_edits();
         Ok(broker.alter_or_close(principal, request.edits).await?)

@@ -10,6 +10,13 @@ use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
 
 impl Broker {
+    /// The lowest throttle that applies to any node, in bytes per second.
+    #[must_use]
+    pub fn replication_throttle(&self) -> Option<u64> {
+        let state = self.core.metadata.state();
+        let nodes = state.nodes().map(|node| node.registration.node_id);
+        nodes.filter_map(|node| ceiling(&state, node)).min()
+    }
     /// What was said of a node, or with `None` of all that have no rates of their own.
     #[must_use]
     pub fn copy_rate(&self, node: Option<NodeId>) -> MoveRate {

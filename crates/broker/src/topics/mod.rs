@@ -50,7 +50,7 @@ impl Broker {
             nodes: self.node_infos(&state),
             topics: topics
                 .into_iter()
-                .map(|topic| self.topic_info(&state, topic))
+                .map(|topic| self.native_topic_info(&state, topic))
                 .collect(),
         })
     }
@@ -309,7 +309,24 @@ impl Broker {
         let topic = state
             .topic(&topic_id)
             .ok_or(Error::UnknownTopicOrPartition)?;
-        Ok(self.topic_info(&state, topic))
+        Ok(self.native_topic_info(&state, topic))
+    }
+
+    /// Describes a topic without the replicas that a reassignment is still adding. Native clients cannot list
+    /// reassignments, so they would report such a partition as under-replicated. Kafka's tools subtract these
+    /// replicas themselves, and expect them in the metadata.
+    fn native_topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
+        let mut info = self.topic_info(state, topic);
+        for (partition, info) in topic.partitions.iter().zip(&mut info.partitions) {
+            let set = &partition.replica_set;
+            if set.moving.is_some() {
+                let current = self.core.current_replicas(set, info.leader);
+                info.replicas = current.map(|replica| replica.node_id).collect();
+                info.alive_replicas
+                    .retain(|node| info.replicas.contains(node));
+            }
+        }
+        info
     }
 
     pub(crate) fn topic_info(&self, state: &State, topic: &Topic) -> TopicInfo {
@@ -334,9 +351,8 @@ impl Broker {
         let replicas: Vec<NodeId> = set.kept().map(|replica| replica.node_id).collect();
         let alive = set
             .kept()
-            .filter(|&replica| core.counts(set, replica))
+            .filter(|&replica| core.is_in_sync(set, replica, leader))
             .map(|replica| replica.node_id)
-            .filter(|&node| !core.is_out_of_sync(set, node, leader))
             .collect();
         PartitionInfo {
             partition: partition.index,

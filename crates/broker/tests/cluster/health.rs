@@ -26,6 +26,7 @@ async fn throttle(broker: &Broker, limit: Option<u64>) {
         edited.await.is_ok()
     })
     .await;
+    assert_eq!(broker.replication_throttle(), limit);
 }
 
 /// Only records that have left the leader's memory are throttled.

@@ -289,6 +289,28 @@ async fn a_move_to_a_dead_node_waits_and_can_be_cancelled_or_replaced() {
         writer.write(&cluster).await;
         assert_eq!(moves(&cluster).await, std::slice::from_ref(&under_way));
     }
+    // The replica that is being added does not make the partition under-replicated.
+    let broker = cluster.brokers().remove(0);
+    eventually("status and metrics to agree", async || {
+        let all = floe_rpc::TopicsRequest {
+            names: None,
+            auto_create: false,
+        };
+        let listed = broker
+            .topics(all)
+            .await
+            .unwrap()
+            .topics
+            .remove(0)
+            .partitions
+            .remove(0);
+        listed.replicas == home
+            && listed.alive_replicas == home
+            && broker
+                .metrics_text()
+                .contains("\nfloe_partitions_under_replicated 0\n")
+    })
+    .await;
     assert_eq!(order(&cluster, None).await, Ok(true));
     settled(&cluster, &home).await;
     assert_eq!(order(&cluster, Some(&target)).await, Ok(true));

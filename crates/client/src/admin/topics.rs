@@ -171,6 +171,16 @@ impl Admin {
             .await
     }
 
+    /// Returns the lowest replication throttle that is configured for any node, in bytes per
+    /// second, or `None` if no throttle is configured.
+    ///
+    /// # Errors
+    /// `Incompatible` if the node runs an older release; `Unavailable`, `TimedOut`.
+    pub async fn replication_throttle(&self) -> Result<Option<u64>, Error> {
+        let ask = |call: Call| async move { call.api.replication_throttle(call.context).await };
+        self.ask_first_node("replication_throttle", ask).await
+    }
+
     /// Looks up the offset at `at` in each partition of a topic. For a timestamp, the offset is
     /// `None` if the partition has no record at or after that time.
     ///

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_metadata::{RaftGroupOwner, Replica, ReplicaSet, State};
+use floe_metadata::{RaftGroupOwner, ReplicaSet, State};
 use floe_model::{NodeId, RaftGroupId};
 
 use super::finding::{Finding, Names, Reason, Shortage};
@@ -13,12 +13,11 @@ use crate::core::Core;
 
 impl Reason {
     fn of(core: &Core, set: &ReplicaSet, leader: Option<NodeId>) -> Self {
-        // One that a move brings is no lack yet.
-        let is_wanted = |one: &&Replica| !set.is_adding(one.node_id);
-        let wanted = || set.replicas.iter().filter(is_wanted);
+        let mut replicas = 0;
         // In order: groups that prefer other leaders lack the same.
         let (mut missing, mut lagging) = (BTreeSet::new(), BTreeSet::new());
-        for replica in wanted() {
+        for replica in core.current_replicas(set, leader) {
+            replicas += 1;
             if !core.counts(set, replica) {
                 missing.insert(replica.node_id);
             } else if core.is_out_of_sync(set, replica.node_id, leader) {
@@ -27,7 +26,7 @@ impl Reason {
         }
         let (incomplete, silent) = missing.into_iter().partition(|&node| core.is_running(node));
         Self {
-            replicas: wanted().count(),
+            replicas,
             silent,
             incomplete,
             lagging: lagging.into_iter().collect(),

@@ -69,6 +69,7 @@ fn expected(request: &Request) -> Answer {
         | Request::DescribeAccess { .. }
         | Request::DescribeUser { .. }
         | Request::ListAcls { .. }
+        | Request::ReplicationThrottle { .. }
         | Request::AlterAcls { .. }
         | Request::AlterAccess { .. } => Answer::Refusal,
     }
@@ -258,6 +259,7 @@ fn requests(topic: &TopicName, topic_id: TopicId) -> Vec<Request> {
             },
         },
         Request::ListAcls {},
+        Request::ReplicationThrottle {},
         Request::AlterAcls {
             edits: vec![floe_access::AclEdit::Add(floe_access::Acl {
                 kind: floe_access::ResourceKind::Topic,

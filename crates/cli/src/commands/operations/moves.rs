@@ -70,12 +70,13 @@ pub(crate) async fn show(
     let plan = connection.working_admin().planned_moves(order.what).await;
     let plan = plan.map_err(|error| connection.explain(&error))?;
     refuse_stuck(connection, order, &plan)?;
-    say(summary(&plan));
+    let throttle = throttle(connection).await;
+    say(summary(&plan, throttle));
     let document = PlanDocument {
         moves: plan.moves.iter().map(MoveRow::new).collect(),
         moves_total: plan.moves_total,
         bytes: plan.bytes,
-        seconds: seconds(&plan),
+        seconds: seconds(&plan, throttle),
     };
     let mut out = Stdout::new();
     match output.output {
@@ -101,7 +102,8 @@ pub(crate) async fn carry_out(
         connection.explain(&error).unknown_if(is_unknown)
     })?;
     refuse_stuck(connection, order, &plan)?;
-    say(summary(&plan));
+    let throttle = throttle(connection).await;
+    say(summary(&plan, throttle));
     let left = |what: &str| {
         CommandError::new(ExitStatus::Partial, what)
             .at("the reassignment continues in the cluster")
@@ -172,7 +174,8 @@ async fn wait(
                 bar.set_position(bytes.saturating_sub(plan.bytes));
                 // The bar shows only bytes, so it no longer moves once all data is copied.
                 if (bar.is_hidden() || plan.bytes == 0) && poll.is_multiple_of(POLLS_PER_LINE) {
-                    bar.suspend(|| say(remaining(order.what, &plan, &nodes)));
+                    let throttle = throttle(connection).await;
+                    bar.suspend(|| say(remaining(order.what, &plan, &nodes, throttle)));
                 }
                 let waits = plan.stuck.first().map(|stuck| {
                     format!(
@@ -199,9 +202,14 @@ async fn wait(
 }
 
 /// Describes what a reassignment is still waiting for.
-fn remaining(what: MoveOrder, plan: &MovePlan, nodes: &[NodeState]) -> String {
+fn remaining(
+    what: MoveOrder,
+    plan: &MovePlan,
+    nodes: &[NodeState],
+    throttle: Option<u64>,
+) -> String {
     if plan.moves_total > 0 {
-        return format!("remaining: {}", summary(plan));
+        return format!("remaining: {}", summary(plan, throttle));
     }
     let is_meant =
         |one: &&NodeState| matches!(what, MoveOrder::Node { node, .. } if node == one.node);
@@ -282,20 +290,26 @@ fn refuse_stuck(
     )))
 }
 
-fn summary(plan: &MovePlan) -> String {
+/// The configured replication throttle in bytes per second. It only refines an estimate, so errors are ignored.
+async fn throttle(connection: &Connection) -> Option<u64> {
+    connection.admin().replication_throttle().await.ok()?
+}
+
+fn summary(plan: &MovePlan, throttle: Option<u64>) -> String {
     match plan.moves_total {
         0 => "no replica needs to move".to_owned(),
         moves => format!(
             "{moves} moves, {}, about {}",
             HumanBytes(plan.bytes),
-            HumanDuration(Duration::from_secs(seconds(plan)))
+            HumanDuration(Duration::from_secs(seconds(plan, throttle)))
         ),
     }
 }
 
 /// Estimates the duration from the node that has the most to copy, and from the number of moves.
-fn seconds(plan: &MovePlan) -> u64 {
-    plan.bytes_of_busiest.div_ceil(COPY_RATE) + u64::from(plan.moves_total).div_ceil(MOVES_PER_S)
+fn seconds(plan: &MovePlan, throttle: Option<u64>) -> u64 {
+    let bytes_per_s = throttle.map_or(COPY_RATE, |limit| limit.clamp(1, COPY_RATE));
+    plan.bytes_of_busiest.div_ceil(bytes_per_s) + u64::from(plan.moves_total).div_ceil(MOVES_PER_S)
 }
 
 fn name(copy: &CopyOf) -> String {
@@ -339,5 +353,22 @@ impl MoveRow {
             nodes(&self.to),
             HumanBytes(self.bytes).to_string(),
         ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_estimate_follows_a_throttle_below_the_usual_rate() {
+        let plan = MovePlan {
+            bytes_of_busiest: 10 * COPY_RATE,
+            ..MovePlan::default()
+        };
+        assert_eq!(seconds(&plan, None), 10);
+        assert_eq!(seconds(&plan, Some(COPY_RATE / 64)), 640);
+        assert_eq!(seconds(&plan, Some(u64::MAX)), 10);
+        assert_eq!(seconds(&plan, Some(0)), 10 * COPY_RATE);
     }
 }
