@@ -239,3 +239,13 @@ async fn a_running_cluster_changes_over_to_tls_while_people_write_and_read() {
         assert!(!log_of(&cluster, node).contains("PRIVATE KEY"));
     }
 }
+
+#[test]
+fn doctor_reports_a_node_that_cannot_use_its_peer_certificate() {
+    let [certs, home] = [(); 2].map(|()| TempDir::new().unwrap());
+    cert(certs.path(), &["ca"]);
+    let of_other_node = settings(&cert(certs.path(), &["node", "--id", "2"]));
+    let node = Node::start_set(home.path(), &of_other_node);
+    let findings = stdout(&node.floe(&["doctor", "-o", "json"], b""));
+    assert!(findings.contains("\"peer_unencrypted\""), "{findings}");
+}

@@ -4,7 +4,7 @@ use floe_journal::StoreStatus;
 use floe_metadata::{LeaderReport, Replica, ReplicaSet, State};
 use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
-use floe_raft::{Role, RoleState};
+use floe_raft::{Member, RaftGroup, Role, RoleState};
 use floe_rpc::{ClusterInfo, MetadataGroup, NodeInfo, NodeStats, StoreHealth};
 use futures::StreamExt as _;
 use futures::stream;
@@ -13,6 +13,7 @@ use crate::Broker;
 use crate::core::Core;
 use crate::error::Error;
 use crate::health::process_usage::{cpu_us, rss_bytes};
+use crate::replicas::reconfiguration::is_caught_up;
 
 /// Leaders handed over at once.
 const TRANSFERS: usize = 64;
@@ -173,6 +174,17 @@ impl Core {
         role.leader.filter(|&leader| self.is_running(leader))
     }
 
+    /// Whether the replica on `node` lags too much to take over. A transfer to it would block writes until it timed
+    /// out, and then leave the group without a leader. The lag report can be a second old, so the replica's current
+    /// progress is checked too.
+    fn is_far_behind(&self, raft: &RaftGroup, node: NodeId) -> bool {
+        let lagging = self.health.report_of(self.config.node_id).lagging;
+        let end = raft.log().last_log_id().unwrap_or_default().index;
+        let is_behind =
+            |member: &Member| member.replica.node_id == node && !is_caught_up(member, end);
+        lagging.contains(&(raft.id(), node)) && raft.members().iter().any(is_behind)
+    }
+
     /// Hands groups led here to other nodes that are alive; tells how many went.
     pub(crate) async fn transfer_leaders(&self, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
         let moves = moves.into_iter().filter(|(_, node)| self.is_alive(*node));
@@ -180,6 +192,10 @@ impl Core {
             let Some(raft) = self.raft.group(group) else {
                 return 0;
             };
+            if self.is_far_behind(&raft, node) {
+                tracing::debug!(%group, %node, "not transferring leadership to a lagging replica");
+                return 0;
+            }
             self.leadership.chosen_groups.lock().remove(&group);
             match raft.transfer_to(node).await {
                 Ok(()) => 1,

@@ -96,6 +96,7 @@ impl ControllerClient {
         command: &Command,
         timeout: Duration,
     ) -> Result<MetadataEffect, ProposalError> {
+        self.check_level(command, timeout).await?;
         let bytes = floe_metadata::encode(command);
         self.propose_encoded(bytes.into(), timeout).await
     }
@@ -108,8 +109,23 @@ impl ControllerClient {
         command: &Command,
         timeout: Duration,
     ) -> Result<MetadataEffect, ProposalError> {
+        self.check_level(command, timeout).await?;
         let bytes = floe_metadata::encode_request(id, command);
         self.propose_encoded(bytes.into(), timeout).await
+    }
+
+    /// Refuses a command above the cluster's feature level before it is sent. A controller that runs an older build
+    /// could not decode the command, and so could not explain why it refuses it.
+    async fn check_level(&self, command: &Command, timeout: Duration) -> Result<(), ProposalError> {
+        let wanted = command.level();
+        if wanted <= self.view.state().level() {
+            return Ok(());
+        }
+        let current = self.confirm(timeout).await?.state.level();
+        match wanted <= current {
+            true => Ok(()),
+            false => Err(Refusal::BelowLevel { current, wanted }.into()),
+        }
     }
 
     async fn propose_encoded(

@@ -17,6 +17,7 @@ impl Broker {
         let nodes = state.nodes().map(|node| node.registration.node_id);
         nodes.filter_map(|node| ceiling(&state, node)).min()
     }
+
     /// What was said of a node, or with `None` of all that have no rates of their own.
     #[must_use]
     pub fn copy_rate(&self, node: Option<NodeId>) -> MoveRate {

@@ -79,8 +79,18 @@ async fn a_restarted_node_is_neither_ready_nor_in_sync_until_it_has_caught_up() 
     let [leader, returned, other] = restart_with_backlog(&mut cluster).await;
     let lags = format!("node {returned} is lagging");
 
-    // Commits now depend on the lagging replica.
     let broker = cluster.broker(leader.0);
+    let epoch = || broker.status().partitions[0].leader_epoch;
+    let before = epoch();
+    let election = floe_rpc::ElectLeaders {
+        topic: None,
+        partition: None,
+        to: Some(returned),
+    };
+    assert_eq!(broker.elect_leaders(election).await.unwrap(), 0);
+    assert_eq!(epoch(), before, "a lagging replica is not elected");
+
+    // Commits now depend on the lagging replica.
     cluster.slow_disk(returned, std::time::Duration::from_secs(1));
     cluster.kill_node(other).await;
     found(

@@ -112,3 +112,23 @@ async fn only_the_console_of_a_member_can_act_for_a_user_at_another_node() {
     assert!(!as_console(3, &secret).await && !as_console(9, &secret).await);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changing_ones_own_password_below_its_feature_level_names_the_upgrade() {
+    let cluster =
+        Cluster::start_with(1, |config| config.level_newest = floe_model::Level::ACCESS).await;
+    alter(&cluster, password("first")).await;
+    let connection = connect_as_app(&cluster, NodeId(1)).await;
+    let request = floe_rpc::AccessEdits {
+        edits: password("second"),
+    };
+    let changed = connection.call(PATIENCE, |api, cx| async move {
+        api.alter_access(cx, request).await
+    });
+    let refusal = changed.await.unwrap().unwrap_err().to_string();
+    assert!(
+        refusal.contains("level 5") && refusal.contains("floe cluster upgrade"),
+        "{refusal}"
+    );
+    cluster.stop().await;
+}

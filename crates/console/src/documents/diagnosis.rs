@@ -5,11 +5,21 @@
 
 use std::time::Duration;
 
-use floe_client::{Admin, ErrorKind, FindingReport, NodeFindings, NodeInfo, Severity, TlsError};
+use floe_client::{
+    Admin, ErrorKind, FindingReport, Level, NodeFindings, NodeInfo, NodeLevel, Severity, TlsError,
+    UpgradeCluster,
+};
 use serde::Serialize;
 
 /// The timeout for one node's findings. The node may be unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The findings that classify partitions by what they lack. One node reports each partition in at most one of them.
+const PARTITION_FINDINGS: [&str; 4] = [
+    "without_leader",
+    "cannot_commit",
+    "at_risk",
+    "replicas_missing",
+];
 
 /// What the nodes find wrong.
 #[derive(Clone, Debug, Serialize)]
@@ -59,6 +69,9 @@ impl UncheckedNode {
         let why = match self.reason {
             Reason::OlderBuild => "runs an older build that cannot report findings; upgrade it",
             Reason::NoAnswer => "was not checked: it is unreachable",
+            Reason::LagNotReported => {
+                "runs an older build that does not report replica lag, so lagging replicas may go unnoticed; upgrade it"
+            }
             Reason::Denied => {
                 "was not checked: permission denied; this needs the Describe operation on the cluster"
             }
@@ -85,6 +98,8 @@ pub enum Reason {
     OtherNode,
     /// The TLS handshake with it failed.
     Tls,
+    /// The node responded, but its build does not track the lag of the followers of the partitions that it leads.
+    LagNotReported,
 }
 
 impl Diagnosis {
@@ -96,8 +111,16 @@ impl Diagnosis {
             let admin = admin.clone();
             async move { (node, admin.findings(&node.client_addr).await) }
         });
+        let dry_run = UpgradeCluster {
+            without: Vec::new(),
+            is_question: true,
+        };
+        let (answers, levels) = futures::join!(
+            futures::future::join_all(asked),
+            admin.upgrade_cluster(dry_run)
+        );
         let (mut told, mut unknown) = (Vec::new(), Vec::new());
-        for (node, answer) in futures::future::join_all(asked).await {
+        for (node, answer) in answers {
             let reason = match answer {
                 Ok(findings) if findings.node == node.node => {
                     told.push(findings);
@@ -116,7 +139,32 @@ impl Diagnosis {
             let node = node.node.0;
             unknown.push(UncheckedNode { node, reason });
         }
-        Self::of(told, unknown, here)
+        // A node that cannot return the feature levels does not return its findings either, and is listed already.
+        let levels = levels.map(|cluster| cluster.nodes).unwrap_or_default();
+        unknown.extend(without_lag_reports(&levels, &told));
+        let is_unseen = told.is_empty();
+        let mut diagnosis = Self::of(told, unknown, here);
+        if is_unseen {
+            diagnosis.add_unreachable(nodes, here);
+        }
+        diagnosis
+    }
+
+    /// Reports unreachable nodes from the node list, which every client may read. This is needed when no node returns
+    /// its findings, for example because the principal lacks the permission.
+    fn add_unreachable(&mut self, nodes: &[NodeInfo], here: &str) {
+        for node in nodes.iter().filter(|node| !node.alive) {
+            self.warnings += 1;
+            self.findings.push(FindingRow {
+                severity: Severity::Warning,
+                finding: "nodes_silent".to_owned(),
+                node: None,
+                what: format!("node {} is unreachable", node.node),
+                advice: "start it; to see its address".to_owned(),
+                command: Some(format!("floe cluster nodes{here}")),
+                told_by: Vec::new(),
+            });
+        }
     }
 
     /// Asks the nodes at these addresses, which may belong to no cluster yet. Returns `None` unless one of them is
@@ -140,8 +188,14 @@ impl Diagnosis {
 
     fn of(told: Vec<NodeFindings>, unknown: Vec<UncheckedNode>, here: &str) -> Self {
         let somebody_knows = told.iter().any(|one| one.hears_controller);
+        let trusted = told
+            .iter()
+            .filter(|one| one.hears_controller || !somebody_knows);
+        let partitions = worst_partition_findings(trusted);
         let mut findings: Vec<FindingRow> = Vec::new();
         for mut one in told {
+            one.findings
+                .retain(|it| !is_about_partitions(it) || partitions.contains(it));
             // A node that is cut off sees all others as unreachable, so trust only its findings about itself.
             let knows = one.hears_controller || !somebody_knows;
             let is_explained = |finding: &FindingReport| finding.name == "controller_unreachable";
@@ -226,6 +280,41 @@ fn cut_off(told: &NodeFindings) -> FindingReport {
     }
 }
 
+fn is_about_partitions(finding: &FindingReport) -> bool {
+    PARTITION_FINDINGS.contains(&finding.name.as_str())
+}
+
+/// The partition findings of the node with the most severe view. Every node classifies all partitions, and their views
+/// differ briefly during a failure, so merging them would list a partition in several contradictory states.
+fn worst_partition_findings<'a>(
+    told: impl Iterator<Item = &'a NodeFindings>,
+) -> Vec<FindingReport> {
+    let views = told.map(|one| {
+        let findings = one.findings.iter().filter(|it| is_about_partitions(it));
+        findings.cloned().collect::<Vec<_>>()
+    });
+    let worst = views.max_by_key(|view| {
+        let errors = view.iter().filter(|it| it.severity == Severity::Error);
+        let names_lag = view.iter().any(|it| it.name == "cannot_commit");
+        (errors.count(), names_lag, view.len())
+    });
+    worst.unwrap_or_default()
+}
+
+/// The nodes that returned findings but do not report the lag of their followers, which builds do since feature level
+/// 5. A single node has no followers.
+fn without_lag_reports(levels: &[NodeLevel], told: &[NodeFindings]) -> Vec<UncheckedNode> {
+    let older = levels.iter().filter(|one| {
+        let is_older = one.newest.is_some_and(|newest| newest < Level::FIFTH);
+        is_older && levels.len() > 1 && told.iter().any(|told| told.node == one.node)
+    });
+    let unknown = older.map(|one| UncheckedNode {
+        node: one.node.0,
+        reason: Reason::LagNotReported,
+    });
+    unknown.collect()
+}
+
 impl FindingRow {
     fn new(finding: FindingReport, told_by: u32, here: &str) -> Self {
         Self {
@@ -296,6 +385,56 @@ mod tests {
             ]
         );
         assert_eq!(diagnosis.findings[1].told_by, [1, 2]);
+    }
+
+    #[test]
+    fn a_partition_is_listed_in_one_state_when_nodes_disagree() {
+        let state = |name: &str, severity| FindingReport {
+            name: name.to_owned(),
+            ..finding(severity, None, name)
+        };
+        let all = vec![
+            told(1, true, &[state("without_leader", Severity::Error)]),
+            told(2, true, &[state("cannot_commit", Severity::Error)]),
+            told(3, true, &[state("at_risk", Severity::Warning)]),
+        ];
+        let diagnosis = Diagnosis::of(all, Vec::new(), "");
+        assert_eq!((diagnosis.errors, diagnosis.warnings), (1, 0));
+        assert!(diagnosis.has(&["cannot_commit"]));
+    }
+
+    #[test]
+    fn a_node_that_reports_no_lag_is_listed_as_unknown_unless_it_is_alone() {
+        let levels = [(1, Level::ACCESS), (2, Level::FIFTH)].map(|(node, newest)| NodeLevel {
+            node: NodeId(node),
+            newest: Some(newest),
+            build: String::new(),
+        });
+        let all = [told(1, true, &[]), told(2, true, &[])];
+        let unknown = without_lag_reports(&levels, &all);
+        assert_eq!(unknown.len(), 1);
+        assert!(
+            unknown[0].what().starts_with("node 1 ") && unknown[0].what().contains("replica lag")
+        );
+        assert!(without_lag_reports(&levels[..1], &all).is_empty());
+    }
+
+    #[test]
+    fn an_unreachable_node_is_reported_when_no_node_returns_findings() {
+        let nodes = [(1, true), (2, false)].map(|(node, alive)| NodeInfo {
+            node: NodeId(node),
+            client_addr: String::new(),
+            kafka_addr: None,
+            http_addr: None,
+            rack: None,
+            alive,
+            leaders: 0,
+            replicas: 0,
+        });
+        let mut diagnosis = Diagnosis::of(Vec::new(), Vec::new(), "");
+        diagnosis.add_unreachable(&nodes, "");
+        assert_eq!(diagnosis.warnings, 1);
+        assert_eq!(diagnosis.lines()[0], "warning  node 2 is unreachable");
     }
 
     #[test]

@@ -51,12 +51,25 @@ pub(super) async fn elect(args: ElectArgs) -> Result<(), CommandError> {
             return Err(shown.unknown_if(error.is_outcome_unknown()));
         }
     };
-    if moved == 0 {
-        let topics = connection.admin().topics().await;
-        let topics = topics.map_err(|error| connection.explain(&error))?;
-        if let Some(stuck) = without_leader(&partition_rows(&topics), &args) {
-            return Err(stuck.next(connection.see_status()));
+    let rows = match connection.admin().topics().await {
+        Ok(topics) => partition_rows(&topics),
+        Err(error) if moved == 0 => return Err(connection.explain(&error)),
+        Err(_) => Vec::new(),
+    };
+    if let Some(what) = out_of_sync(&rows, &args) {
+        if moved == 0 && args.to.is_some() {
+            let next = format!(
+                "see which:  floe cluster partitions --unhealthy{}",
+                connection.here()
+            );
+            return Err(CommandError::new(ExitStatus::Unavailable, what).next(next));
         }
+        say(what);
+    }
+    if moved == 0
+        && let Some(stuck) = without_leader(&rows, &args)
+    {
+        return Err(stuck.next(connection.see_status()));
     }
     say(format_args!("leader transfers started: {moved}"));
     let mut out = Stdout::new();
@@ -68,11 +81,7 @@ pub(super) async fn elect(args: ElectArgs) -> Result<(), CommandError> {
 
 /// The error for selected partitions that have no leader. Without it, zero transfers would look like success.
 fn without_leader(rows: &[PartitionRow], args: &ElectArgs) -> Option<CommandError> {
-    let is_chosen = |row: &&PartitionRow| {
-        let topic = args.topic.as_ref().is_none_or(|topic| *topic == row.topic);
-        topic && args.partition.is_none_or(|index| index == row.partition)
-    };
-    let chosen = rows.iter().filter(is_chosen);
+    let chosen = rows.iter().filter(|row| args.selects(row));
     let stuck = chosen.filter(|row| row.leader.is_none()).count();
     let what = format!("no leader was transferred; partitions without a leader: {stuck}");
     (stuck > 0).then(|| CommandError::new(ExitStatus::Unavailable, what))
@@ -141,6 +150,39 @@ async fn check_topic(
     Ok(())
 }
 
+/// Explains that leadership did not move because the target replica is not in sync, if that happened.
+fn out_of_sync(rows: &[PartitionRow], args: &ElectArgs) -> Option<String> {
+    let is_blocked = |row: &&PartitionRow| {
+        let target = args.to.or(row.replicas.first().copied());
+        target
+            .is_some_and(|node| row.replicas.contains(&node) && !row.alive_replicas.contains(&node))
+    };
+    let count = rows
+        .iter()
+        .filter(|row| args.selects(row))
+        .filter(is_blocked)
+        .count();
+    let replica = match args.to {
+        Some(node) => format!("the replica on node {node}"),
+        None => "the preferred replica".to_owned(),
+    };
+    let partitions = if count == 1 {
+        "partition"
+    } else {
+        "partitions"
+    };
+    (count > 0).then(|| {
+        format!("cannot transfer the leadership of {count} {partitions}: {replica} is not in sync")
+    })
+}
+
+impl ElectArgs {
+    fn selects(&self, row: &PartitionRow) -> bool {
+        let topic = self.topic.as_ref().is_none_or(|topic| *topic == row.topic);
+        topic && self.partition.is_none_or(|index| index == row.partition)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -176,5 +218,12 @@ mod tests {
         assert!(text.contains("without a leader: 2"), "{text}");
         assert!(said(&["--topic", "t"]).unwrap().1.ends_with("leader: 1"));
         assert!(said(&["--topic", "t", "--partition", "1"]).is_none());
+        let lagging = |to| out_of_sync(&rows[1..2], &Line::parse_from(["elect", "--to", to]).args);
+        assert!(
+            lagging("2")
+                .unwrap()
+                .ends_with("1 partition: the replica on node 2 is not in sync")
+        );
+        assert_eq!((lagging("3"), lagging("4")), (None, None));
     }
 }
