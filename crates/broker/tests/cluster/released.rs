@@ -16,6 +16,8 @@ const FORMAT_1: &[u8] = include_bytes!("format-1.tar.zst");
 const FORMAT_3: &[u8] = include_bytes!("format-3.tar.zst");
 /// Three nodes of commit 02fdcff that were stopped: a topic, two users, ACLs and a quota.
 const FORMAT_4: &[u8] = include_bytes!("format-4.tar.zst");
+/// Three stopped nodes of commit f178436: a topic, ACLs for one address, and a user who changed their own password.
+const FORMAT_5: &[u8] = include_bytes!("format-5.tar.zst");
 
 /// As the nodes were configured.
 fn as_they_were(config: &mut NodeConfig) {
@@ -90,13 +92,31 @@ async fn committed(cluster: &Cluster, group: &str) -> Vec<Offset> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn directories_of_format_5_open_whole() {
+    let cluster = Cluster::start_on(unpacked(FORMAT_5), 3, with_small_journal).await;
+    let broker = cluster.broker(1);
+    assert_eq!(
+        broker.metadata_state().level(),
+        Level::FIFTH,
+        "nodes can still go back"
+    );
+    assert_eq!(digest(&cluster, "orders").await, (3, 0xe71f_a219_0541_574b));
+    assert!(broker.log_in_plain("app", Secret::new("app")).await.is_ok());
+    let access = broker.access();
+    let hosts: Vec<_> = access.acls().map(|acl| acl.host.to_string()).collect();
+    assert_eq!(hosts, ["10.0.0.1"; 3]);
+    cluster.stop().await;
+}
+
+fn with_small_journal(config: &mut NodeConfig) {
+    as_they_were(config);
+    config.journal.journal_bytes = 64 << 20;
+    config.journal.journal_segment_bytes = 16 << 20;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn directories_of_format_4_open_whole() {
-    let cluster = Cluster::start_on(unpacked(FORMAT_4), 3, |config| {
-        as_they_were(config);
-        config.journal.journal_bytes = 64 << 20;
-        config.journal.journal_segment_bytes = 16 << 20;
-    })
-    .await;
+    let cluster = Cluster::start_on(unpacked(FORMAT_4), 3, with_small_journal).await;
     let broker = cluster.broker(1);
     let level = broker.metadata_state().level();
     assert_eq!(level, Level::ACCESS, "nodes can still go back");
