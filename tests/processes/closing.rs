@@ -108,7 +108,11 @@ async fn a_running_cluster_is_closed_and_opened_while_people_write_and_read() {
 
     // Prepared: nobody is refused, and it is known who would be.
     let another = ["user", "create", "eve", "--superuser"];
-    refused(&cluster.floe(&another), 1, &["only they change users"]);
+    refused(
+        &cluster.floe(&another),
+        1,
+        &["only superusers can change users"],
+    );
     let made = as_admin(&["user", "create", "app", "-o", "json"]);
     let password = passwords.keep("app", &made);
     let rule = ["acl", "add", "--allow", "app", "--producer", "--consumer"];
@@ -132,7 +136,7 @@ async fn a_running_cluster_is_closed_and_opened_while_people_write_and_read() {
     refused(
         &cluster.floe(&["access", "close", "--yes"]),
         2,
-        &["logs in"],
+        &["authenticate as a superuser"],
     );
     let closed = as_admin(&["access", "close", "--yes"]);
     refused(&closed, 0, &["floe access open"]);

@@ -159,7 +159,7 @@ fn the_doctor_names_a_partition_without_a_leader_and_the_node_to_start() {
         well.status.code() == Some(0)
     });
     assert!(
-        said.contains("warning  the metadata rests on node"),
+        said.contains("warning  the metadata quorum consists only of node"),
         "{said}"
     );
     assert_eq!(first.json(&["cluster", "status"])["healthy"], true);

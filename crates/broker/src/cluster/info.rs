@@ -1,4 +1,4 @@
-//! What a node says of the cluster and of itself.
+//! Describes the cluster and this node to clients, and determines the current leader and replicas of a Raft group.
 
 use floe_journal::StoreStatus;
 use floe_metadata::{LeaderReport, Replica, ReplicaSet, State};
@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::health::process_usage::{cpu_us, rss_bytes};
 use crate::replicas::reconfiguration::is_caught_up;
 
-/// Leaders handed over at once.
+/// How many leadership transfers run concurrently.
 const TRANSFERS: usize = 64;
 
 impl Broker {
@@ -41,7 +41,7 @@ impl Broker {
         })
     }
 
-    /// The metadata group as its leader sees it, which is asked.
+    /// Asks the controller for the state of the metadata quorum.
     ///
     /// # Errors
     /// The leader is not known or did not answer.
@@ -108,8 +108,8 @@ impl Core {
         led.count()
     }
 
-    /// Whether a replica that is to vote does, undamaged and on a node that is running. It may lag.
-    pub(crate) fn counts(&self, set: &ReplicaSet, replica: &Replica) -> bool {
+    /// Whether a replica is an undamaged voter on a running node. It may still lag.
+    pub(crate) fn is_healthy_voter(&self, set: &ReplicaSet, replica: &Replica) -> bool {
         is_voter(set, replica)
             && self.is_running(replica.node_id)
             && !self.metadata.state().is_damaged(replica.replica_id)
@@ -122,7 +122,7 @@ impl Core {
         replica: &Replica,
         leader: Option<NodeId>,
     ) -> bool {
-        self.counts(set, replica) && !self.is_out_of_sync(set, replica.node_id, leader)
+        self.is_healthy_voter(set, replica) && !self.is_out_of_sync(set, replica.node_id, leader)
     }
 
     /// The replicas on which a Raft group currently depends. The group is under-replicated if one of them is not in
@@ -147,7 +147,8 @@ impl Core {
         })
     }
 
-    /// The leader of a group as its replica here or, if newer, metadata knows it. It may be dead.
+    /// The leader of a Raft group according to the local replica or the metadata, whichever is newer. That node may
+    /// have failed.
     pub(crate) fn newest_leader(&self, set: &ReplicaSet) -> (Option<NodeId>, LeaderEpoch) {
         let role = self.raft.group(set.raft_group).map(|group| group.role());
         let role = role.map(|role| unless_cut_off(self.config.node_id, role));
@@ -185,7 +186,7 @@ impl Core {
         lagging.contains(&(raft.id(), node)) && raft.members().iter().any(is_behind)
     }
 
-    /// Hands groups led here to other nodes that are alive; tells how many went.
+    /// Transfers the leadership of Raft groups to reachable nodes, and returns how many transfers succeeded.
     pub(crate) async fn transfer_leaders(&self, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
         let moves = moves.into_iter().filter(|(_, node)| self.is_alive(*node));
         let transfers = stream::iter(moves).map(|(group, node)| async move {
@@ -200,7 +201,7 @@ impl Core {
             match raft.transfer_to(node).await {
                 Ok(()) => 1,
                 Err(error) => {
-                    tracing::debug!(%group, %node, %error, "leader not moved");
+                    tracing::debug!(%group, %node, %error, "leadership transfer failed");
                     0
                 }
             }
@@ -220,7 +221,7 @@ fn is_voter(set: &ReplicaSet, replica: &Replica) -> bool {
     }
 }
 
-/// A full journal makes room for itself, however full the disk is: nobody has to free any.
+/// A full journal counts as healthy, because it frees space by itself without any action by an operator.
 fn health_of(status: &StoreStatus) -> StoreHealth {
     match status {
         StoreStatus::Healthy | StoreStatus::Full { disk: false, .. } => StoreHealth::Healthy,
@@ -229,16 +230,17 @@ fn health_of(status: &StoreStatus) -> StoreHealth {
     }
 }
 
-/// A replica that lost its majority or stopped names itself as the leader still.
+/// Clears the leader if it is this node but can no longer serve. A replica that lost its majority or has stopped
+/// still names itself as the leader.
 fn unless_cut_off(me: NodeId, role: Role) -> Role {
     let leads = matches!(role.state, RoleState::Leader { .. });
     let leader = role.leader.filter(|&leader| leads || leader != me);
     Role { leader, ..role }
 }
 
-/// The newer of the leader that the replica knows and the leader that was reported. A replica that lost an
-/// election knows the newest epoch but no leader; the leader reported for that epoch then counts, if it
-/// `may_lead`.
+/// Chooses the newer of the leader known to the local replica and the leader in the metadata. A replica that lost
+/// an election knows the new epoch but not its leader. The metadata's leader for that epoch is then used, if it
+/// passes `may_lead`.
 fn newest(
     role: Option<&Role>,
     reported: Option<LeaderReport>,

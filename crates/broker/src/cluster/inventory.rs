@@ -1,7 +1,7 @@
-//! What is on the nodes: their disks, and the size of each replica.
+//! Collects the disk usage and replica sizes of all nodes, for planning reassignments.
 //!
-//! Each node is asked, since only it knows. Disk and replicas come in one answer: a replica that was
-//! deleted since is still counted in both, so that nothing is planned on half of a change.
+//! A node returns its disk usage and its replica sizes in the same response, so that the two are consistent: a
+//! replica is counted either in both or in neither.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +18,13 @@ use crate::error::Error;
 
 /// An inventory younger than this is reused.
 const FRESH: Duration = Duration::from_secs(2);
-/// How long one node may take to answer.
+/// The timeout of a request to one node.
 const ANSWER: Duration = Duration::from_secs(2);
-/// Replicas in one answer: about half of what a message may have.
+/// The maximum number of replicas in one response, which then fills about half of the message size limit.
 const PART: usize = 32_768;
 
-/// Plans with what is on the nodes now. Apart from the node's tasks, which must not wait: a large cluster
-/// takes a while.
+/// Runs a planning function on a current inventory. It runs on a blocking thread, because planning for a large
+/// cluster is slow.
 pub(crate) async fn plan<T: Send + 'static>(
     core: &Core,
     state: &Arc<State>,
@@ -43,13 +43,14 @@ pub(crate) async fn plan<T: Send + 'static>(
     planned.map_err(|_| Error::ShuttingDown)
 }
 
-/// What is known of the nodes without asking them. One that said nothing yet is not there.
+/// The condition of all nodes according to their latest reports. A node that has not reported yet counts as
+/// unavailable.
 pub(crate) fn facts(core: &Core, state: &State) -> Facts {
     let (now, timings) = (core.env.clock.now(), core.config.steward);
     let condition = |node: &floe_metadata::NodeRecord| {
         let node_id = node.registration.node_id;
         let is_here = node_id == core.config.node_id;
-        let said = match is_here {
+        let report = match is_here {
             true => Some(node_facts::own(core)),
             false => core
                 .cluster
@@ -58,13 +59,13 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
                 .map(|heard| heard.facts),
         };
         let condition = NodeCondition {
-            is_there: said.is_some() && core.is_alive(node_id),
+            is_there: report.is_some() && core.is_alive(node_id),
             silent_for: match is_here {
                 true => Duration::ZERO,
                 false => core.cluster.peer_facts.silence(node_id, now),
             },
-            disk_size_bytes: said.as_ref().map_or(0, |said| said.disk_size_bytes),
-            disk_free_bytes: said.as_ref().map_or(0, |said| said.disk_free_bytes),
+            disk_size_bytes: report.as_ref().map_or(0, |report| report.disk_size_bytes),
+            disk_free_bytes: report.as_ref().map_or(0, |report| report.disk_free_bytes),
         };
         (node_id, condition)
     };
@@ -75,7 +76,7 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
     }
 }
 
-/// Asks all nodes that are alive, unless that was done just now.
+/// Queries all reachable nodes, unless a recent inventory exists.
 async fn take(core: &Core, state: &State) -> Arc<Inventory> {
     let now = core.env.clock.now();
     let last = core.cluster.last_inventory.lock().clone();
@@ -105,7 +106,7 @@ async fn take(core: &Core, state: &State) -> Arc<Inventory> {
     inventory
 }
 
-/// Everything on one node; nothing when it does not answer.
+/// All replicas on one node, or `None` if it does not respond.
 async fn ask(core: &Core, node: NodeId) -> Option<StoredReplicas> {
     let mut all = StoredReplicas::default();
     let mut from = Some(RaftGroupId::METADATA);
@@ -115,11 +116,11 @@ async fn ask(core: &Core, node: NodeId) -> Option<StoredReplicas> {
             Ok(ClusterReply::Replicas(part)) => part,
             Ok(_) => return None,
             Err(error) => {
-                tracing::debug!(%node, %error, "replicas not listed");
+                tracing::debug!(%node, %error, "could not list the replicas of a node");
                 return None;
             }
         };
-        // Whatever the node says, the next part begins later.
+        // Require progress, so that a faulty response cannot cause an endless loop.
         from = part.next.filter(|&next| next > first);
         (all.disk_size_bytes, all.disk_free_bytes) = (part.disk_size_bytes, part.disk_free_bytes);
         all.replicas.extend(part.replicas);
@@ -127,7 +128,7 @@ async fn ask(core: &Core, node: NodeId) -> Option<StoredReplicas> {
     Some(all)
 }
 
-/// Answers another node's question.
+/// Returns one page of this node's replicas, starting at the group `from`.
 pub(crate) fn stored_here(core: &Core, from: RaftGroupId) -> StoredReplicas {
     let mut groups = core.journal.groups();
     groups.retain(|&group| group >= from && group != RaftGroupId::METADATA);

@@ -1,5 +1,5 @@
-//! What this node knows without asking anybody: it may be behind, and it answers also while the
-//! node starts and stops.
+//! Looks up nodes and topics in the local metadata. The results may be stale, but are available even while the node
+//! is starting or stopping.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use floe_rpc::{PartitionKey, TopicInfo};
 
 use crate::Broker;
 
-/// The ends of a partition's log as its replica here has them.
+/// The offset range of a local partition replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogEnds {
     /// First readable offset.
@@ -20,10 +20,10 @@ pub struct LogEnds {
     pub serving_epoch: Option<LeaderEpoch>,
 }
 
-/// A node as this one knows it.
+/// A registered node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownNode {
-    /// Its place.
+    /// The node id.
     pub node_id: NodeId,
     /// `host:port` for Kafka clients, if it listens for them.
     pub kafka_addr: Option<String>,
@@ -44,8 +44,8 @@ impl Broker {
         self.core.config.node_id
     }
 
-    /// All registered nodes, ascending. A node that hears less than a majority reports all as alive: it is
-    /// probably the one cut off, and its clients must learn where else to ask.
+    /// All registered nodes, ordered by id. If this node cannot reach a majority, it reports all nodes as alive: it
+    /// is probably the one that is isolated, and its clients need other nodes to try.
     #[must_use]
     pub fn nodes(&self) -> Vec<KnownNode> {
         let state = self.core.metadata.state();
@@ -80,8 +80,8 @@ impl Broker {
         topics.map(|topic| self.topic_info(&state, topic)).collect()
     }
 
-    /// Waits until new partitions have their first leaders, of these topics or of all, at most for
-    /// `limit`: before, they are of no use to a client.
+    /// Waits up to `limit` until every partition of these topics, or of all topics, has elected its first leader.
+    /// Clients cannot use a partition before that.
     pub async fn first_leaders(&self, topics: Option<&[TopicId]>, limit: Duration) {
         let is_led = |topic: &Topic| topic.partitions.iter().all(|one| has_been_led(one));
         let led = self.core.metadata.wait_for(|view| match topics {
@@ -91,13 +91,13 @@ impl Broker {
         drop(tokio::time::timeout(limit, led).await);
     }
 
-    /// All topics, by name, without partitions that never had a leader: a client that named no topic would
-    /// treat the whole answer as a failure.
+    /// All topics ordered by name, without partitions that have never had a leader. A client that requested all
+    /// topics would treat such a partition as a failure of the whole response.
     #[must_use]
     pub fn led_topics(&self) -> Vec<TopicInfo> {
         let state = self.core.metadata.state();
         let topics = state.topics_by_name().filter_map(|topic| {
-            // Without a gap: clients count partitions to place keys.
+            // Keep only a contiguous prefix, because clients use the partition count to assign keys to partitions.
             let partitions = topic.partitions.iter();
             let led = partitions.take_while(|one| has_been_led(one)).count();
             let mut info = (led > 0).then(|| self.topic_info(&state, topic))?;
@@ -138,7 +138,7 @@ impl Broker {
         state.topic_named(name).map(|topic| topic.topic_id)
     }
 
-    /// The ends of a partition's log, if a replica of it is here.
+    /// The offset range of a partition, if this node has a replica of it.
     #[must_use]
     pub fn log_ends(&self, key: PartitionKey) -> Option<LogEnds> {
         let partition = self.core.partitions.get(&key)?;

@@ -1,7 +1,7 @@
-//! What this node says of itself: levels, clock, disk, fitness to lead.
+//! Exchanges each node's *facts* with its peers: supported feature levels, clock, disk usage and fitness to lead.
 //!
-//! Two nodes exchange their facts and health reports every few seconds, and at once when a peer returns or a
-//! report changes.
+//! Two nodes exchange their facts and health reports every few seconds, and immediately when a peer reconnects or a
+//! health report changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +13,13 @@ use futures::future::join_all;
 use crate::core::Core;
 use crate::leadership::fitness;
 
-/// Between two exchanges with one node.
+/// The interval between exchanges with one peer.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The same while a peer is unreachable, because the reports of the others tell whether it is still running.
+/// The interval while any peer is unreachable, because the other peers' reports show whether it is still running.
 const INTERVAL_DEGRADED: Duration = Duration::from_secs(1);
-/// A node that said something so recently is not asked again: the other side did.
+/// A peer whose facts are newer than this is skipped, because it has started an exchange itself.
 const RECENT: Duration = Duration::from_secs(4);
-/// How long one node may take to answer.
+/// The timeout of one exchange.
 const ANSWER: Duration = Duration::from_secs(2);
 
 /// Exchanges facts with all peers. Runs until it is dropped.
@@ -52,8 +52,8 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Tells all peers at once what has changed here.
-pub(crate) async fn tell(core: &Core) {
+/// Sends this node's facts to all peers immediately.
+pub(crate) async fn broadcast(core: &Core) {
     let peers: Vec<NodeId> = core.raft.watch_nodes().borrow().keys().copied().collect();
     join_all(peers.into_iter().map(|peer| exchange(core, peer))).await;
 }
@@ -68,11 +68,11 @@ async fn exchange(core: &Core, peer: NodeId) {
     match core.raft.cluster_call(peer, request, ANSWER).await {
         Ok(ClusterReply::Facts { facts }) => note(core, peer, &facts),
         Ok(_) => {}
-        Err(error) => tracing::debug!(%peer, %error, "no facts"),
+        Err(error) => tracing::debug!(%peer, %error, "could not exchange facts with a peer"),
     }
 }
 
-/// Takes in what a node says of itself.
+/// Stores the facts and the health report that a peer sent.
 pub(crate) fn note(core: &Core, peer: NodeId, facts: &Payload) {
     let clock = &core.env.clock;
     let report = HealthReport::decode(facts);
@@ -88,7 +88,7 @@ pub(crate) fn encoded(core: &Core) -> Payload {
     core.health_report().append_to(&own(core).encode())
 }
 
-/// What this node says of itself.
+/// The current facts of this node.
 pub(crate) fn own(core: &Core) -> NodeFacts {
     let (vfs, dir) = (&core.env.vfs, &core.config.data_dir);
     let clock = &core.env.clock;
@@ -98,7 +98,7 @@ pub(crate) fn own(core: &Core) -> NodeFacts {
         level_sealed: core.journal.level(),
         build: core.config.commit.to_owned(),
         wall_ms: clock.wall_ms(),
-        // Zero is told as unknown.
+        // Zero means unknown.
         disk_size_bytes: vfs.size_bytes(dir).unwrap_or(0),
         disk_free_bytes: vfs.available_bytes(dir).unwrap_or(0),
         is_fit: fitness::is_fit(core),

@@ -1,8 +1,8 @@
-//! Raises the cluster's level by itself, once going back is no longer to be expected.
+//! Raises the cluster's feature level automatically once a rollback is unlikely.
 //!
-//! A cluster that was just founded has nowhere to go back to: it rises at once. Otherwise every node has
-//! run for a day with a build that reads the next level. A node silent for as long does not count: it
-//! could be gone for ever, and its disk will not let it disturb anybody.
+//! A new cluster has no earlier version to roll back to, so its level is raised immediately. Otherwise every node
+//! must have run for a day with a build that supports the next level. A node that has been unreachable for that
+//! long is ignored: it may never return, and its peers refuse it if it returns with an older build.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +12,14 @@ use floe_model::{Level, NodeId};
 use crate::core::Core;
 use crate::operations::upgrade;
 
-/// What the steward remembers between two looks.
+/// The state that is kept between steps.
 #[derive(Default)]
-pub(super) struct Rise {
-    /// The obstacles that were reported last, so that they are not reported again.
-    told: upgrade::Obstacles,
+pub(super) struct AutoUpgrade {
+    /// The obstacles that were logged last, so that they are not logged again.
+    logged: upgrade::Obstacles,
 }
 
-impl Rise {
+impl AutoUpgrade {
     pub(super) async fn step(&mut self, core: &Core, state: &State) {
         let next = Level(state.level().0 + 1);
         if next > core.config.level_newest || !is_time(core, state) {
@@ -28,14 +28,14 @@ impl Rise {
         let Err(obstacles) = upgrade::raise(core, next, &gone(core, state)).await else {
             return;
         };
-        if obstacles != self.told {
-            tracing::info!(cluster_level = %next, %obstacles, "the cluster's level does not rise yet");
-            self.told = obstacles;
+        if obstacles != self.logged {
+            tracing::info!(cluster_level = %next, %obstacles, "the feature level cannot be raised yet");
+            self.logged = obstacles;
         }
     }
 }
 
-/// Nodes that have been silent for longer than anybody waits.
+/// The nodes that have been unreachable for so long that the upgrade no longer waits for them.
 fn gone(core: &Core, state: &State) -> BTreeSet<NodeId> {
     let (now, limit) = (core.env.clock.now(), core.config.steward.upgrade_after);
     let nodes = state.nodes().map(|node| node.registration.node_id);
@@ -50,9 +50,9 @@ fn is_time(core: &Core, state: &State) -> bool {
         return !core.config.is_upgrade_manual;
     }
     let own = crate::cluster::node_facts::own(core);
-    let said = core.cluster.peer_facts.all();
+    let reports = core.cluster.peer_facts.all();
     let others = state.nodes().map(|node| node.registration.node_id);
-    let others = others.filter_map(|node| said.get(&node).map(|said| &said.facts));
+    let others = others.filter_map(|node| reports.get(&node).map(|report| &report.facts));
     std::iter::once(&own).chain(others).all(|facts| {
         let has_stayed = u128::from(facts.running_ms) >= upgrade_after.as_millis();
         has_stayed && !facts.is_upgrade_manual

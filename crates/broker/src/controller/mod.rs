@@ -1,9 +1,11 @@
-//! What the controller does for the cluster as a whole: its level, who votes on metadata, where replicas
-//! go.
+//! The controller loop, which maintains the feature level, the metadata voters and the placement of replicas.
 //!
-//! Each is a step from the metadata and what nodes say of themselves to the next command. Wishes are in
-//! the metadata, plans are not: the next controller computes the same, so that the death of one costs
-//! only time. Invariant: only the controller steps, and whatever it proposes compares before it sets.
+//! The metadata stores only the desired state. In each step the controller computes the next command from that
+//! state and from the nodes' reports. A new controller computes the same, so a failover loses only time.
+//!
+//! Invariants:
+//! - Only the leader of the metadata group runs the steps.
+//! - Commands are conditional or idempotent, so a late command from a former controller does no harm.
 
 mod auto_upgrade;
 mod rebalance;
@@ -14,7 +16,7 @@ use std::time::Duration;
 
 use crate::core::Core;
 
-/// Between two steps: at least, and at most while nothing changes.
+/// The minimum interval between steps, and the maximum interval while the metadata does not change.
 const STEP_MIN: Duration = Duration::from_millis(100);
 const STEP_MAX: Duration = Duration::from_secs(1);
 
@@ -25,26 +27,26 @@ pub(crate) async fn run(core: Arc<Core>) {
             // The wait has a timeout because it would miss a role change just before it began.
             drop(tokio::time::timeout(STEP_MAX, core.controller.role_changed()).await);
         }
-        let mut rise = auto_upgrade::Rise::default();
-        let mut copies_at = core.env.clock.now();
+        let mut upgrade = auto_upgrade::AutoUpgrade::default();
+        let mut next_plan_at = core.env.clock.now();
         while core.controller.is_here() {
             let seen = core.metadata.state().layout_version();
             tokio::time::sleep(STEP_MIN).await;
             let changed = core
                 .metadata
                 .wait_for(|view| view.state.layout_version() != seen);
-            // Running out is the ordinary case.
+            // A timeout is expected here.
             drop(tokio::time::timeout(STEP_MAX - STEP_MIN, changed).await);
             let state = core.metadata.state();
             if state.formation().is_none() {
                 continue;
             }
-            rise.step(&core, &state).await;
+            upgrade.step(&core, &state).await;
             voters::step(&core, &state).await;
-            // A plan looks at every replica: once in a while is enough.
+            // Planning examines every replica, so it runs at most once per `STEP_MAX`.
             let now = core.env.clock.now();
-            if now >= copies_at {
-                copies_at = now + STEP_MAX;
+            if now >= next_plan_at {
+                next_plan_at = now + STEP_MAX;
                 rebalance::step(&core).await;
             }
         }

@@ -1,8 +1,8 @@
-//! Moves replicas to where they should be, and forgets nodes that were to be removed.
+//! Starts the partition reassignments that the desired state requires, and removes decommissioned nodes.
 //!
-//! What to do is computed anew each time, from the metadata and what the nodes say. So nothing is lost
-//! with a controller, and the next one goes on. It counts by itself how long a node is silent: one that
-//! just began takes nobody for gone.
+//! The plan is recomputed in every step from the metadata and the nodes' reports, so a new controller continues
+//! where the previous one stopped. Each node measures for itself how long a peer has been unreachable, so a
+//! controller that has just started does not consider any node lost.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::cluster::inventory;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::metadata::ProposalError;
 
-/// Begins what can be begun now.
+/// Starts the reassignments and node removals that are possible now.
 pub(crate) async fn step(core: &Core) {
     let state = core.metadata.state();
     if state.level() < Level::OPERATIONS {
@@ -32,7 +32,7 @@ async fn move_replicas(core: &Core, state: &Arc<State>) {
         return;
     };
     let is_over = moves.is_empty() && !plan::is_moving(state, &inventory::facts(core, state));
-    // Spread over the time until the next look: producers wait for few of them at once.
+    // Spread the reassignments over the interval, so that only a few of them delay producers at the same time.
     let pause = STEP_MAX / u32::try_from(moves.len().max(1)).unwrap_or(u32::MAX);
     for one in moves {
         if !begin(core, one).await {
@@ -44,12 +44,12 @@ async fn move_replicas(core: &Core, state: &Arc<State>) {
         tracing::info!("the cluster is balanced");
         let command = Command::SetBalancing { is_on: false };
         if let Err(error) = core.controller.propose(&command, METADATA_TIMEOUT).await {
-            tracing::info!(%error, "the order to balance stands still");
+            tracing::info!(%error, "could not record the end of the rebalance; retrying");
         }
     }
 }
 
-/// Begins a move; tells whether the controller goes on.
+/// Starts one reassignment. Returns false if the outcome is unknown, in which case the rest of the plan is skipped.
 async fn begin(core: &Core, one: Move) -> bool {
     let Move {
         raft_group,
@@ -58,23 +58,23 @@ async fn begin(core: &Core, one: Move) -> bool {
         bytes,
         cause,
     } = one;
-    tracing::info!(%raft_group, ?from, ?to, bytes, ?cause, "replicas move");
+    tracing::info!(%raft_group, ?from, ?to, bytes, ?cause, "reassigning replicas");
     let command = Command::MoveGroup {
         raft_group,
         from,
         to,
     };
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
-        // An earlier attempt of this call, or somebody else, was first.
+        // If the replicas have moved already, an earlier attempt or another request moved them.
         Ok(_) | Err(ProposalError::Refused(Refusal::ReplicasElsewhere { .. })) => true,
         Err(error) => {
-            tracing::info!(%raft_group, %error, "replicas not moved yet");
+            tracing::info!(%raft_group, %error, "could not start the reassignment; retrying");
             matches!(error, ProposalError::Refused(_))
         }
     }
 }
 
-/// Forgets the nodes that are to be removed and have nothing left.
+/// Removes decommissioned nodes from the metadata once they have no replicas and no metadata vote.
 async fn remove_nodes(core: &Core) {
     let state = core.metadata.state();
     let is_empty = |node: &&NodeRecord| {
@@ -90,7 +90,7 @@ async fn remove_nodes(core: &Core) {
         };
         match core.controller.propose(&command, METADATA_TIMEOUT).await {
             Ok(_) => tracing::info!(%node_id, "node removed"),
-            Err(error) => tracing::info!(%node_id, %error, "node not removed yet"),
+            Err(error) => tracing::info!(%node_id, %error, "could not remove the node; retrying"),
         }
     }
 }

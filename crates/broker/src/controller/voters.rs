@@ -1,4 +1,4 @@
-//! Who votes on metadata follows the nodes that are there.
+//! Adjusts the voters of the metadata quorum when nodes join, leave or fail.
 
 use floe_metadata::{Command, NodeWish, State, voters};
 use floe_model::Level;
@@ -10,8 +10,8 @@ pub(super) async fn step(core: &Core, state: &State) {
     if state.level() < Level::OPERATIONS || !is_metadata_settled(core, state) {
         return;
     }
-    // With fewer than three voters one failure stops the metadata, so new nodes may vote at once. Otherwise
-    // they must prove stable first, unless an operator is waiting for a voter to leave and no stable node can
+    // With fewer than three voters the quorum tolerates no failure, so new nodes become voters immediately.
+    // Otherwise a node must first run for a probation period, unless a voter is being drained and no other node can
     // replace it.
     let next = |skips_probation| voters::next(state, &candidates(core, state, skips_probation));
     let mut nodes = state.nodes().map(|node| node.registration.node_id);
@@ -21,10 +21,10 @@ pub(super) async fn step(core: &Core, state: &State) {
     let Some(nodes) = nodes.or_else(|| is_voter_leaving.then(|| next(true))?) else {
         return;
     };
-    tracing::info!(?nodes, "other nodes are to vote on metadata");
+    tracing::info!(?nodes, "changing the metadata voters");
     let command = Command::SetVoters { nodes };
     if let Err(error) = core.controller.propose(&command, METADATA_TIMEOUT).await {
-        tracing::info!(%error, "metadata voters not changed yet");
+        tracing::info!(%error, "could not change the metadata voters; retrying");
     }
 }
 
@@ -32,13 +32,12 @@ fn candidates(core: &Core, state: &State, skips_probation: bool) -> Vec<voters::
     let (now, patience) = (core.env.clock.now(), core.config.steward.succeeded_after);
     let candidate = |node: &floe_metadata::NodeRecord| {
         let node_id = node.registration.node_id;
-        let has_settled = skips_probation
-            || node_id == core.config.node_id
-            || core
-                .cluster
-                .peer_facts
-                .get(node_id)
-                .is_some_and(|said| u128::from(said.facts.running_ms) >= patience.as_millis());
+        let has_settled =
+            skips_probation
+                || node_id == core.config.node_id
+                || core.cluster.peer_facts.get(node_id).is_some_and(|report| {
+                    u128::from(report.facts.running_ms) >= patience.as_millis()
+                });
         voters::Candidate {
             node_id,
             rack: node.registration.rack.clone(),

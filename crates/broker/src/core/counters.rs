@@ -90,17 +90,17 @@ impl Counters {
     pub(crate) fn register(&self, to: &mut Registry) {
         to.register(
             "produce_records",
-            "Records offered to partitions",
+            "Records that producers sent to partitions led by this node",
             self.produce_records.clone(),
         );
         to.register(
             "produce_bytes",
-            "Bytes offered to partitions",
+            "Bytes of record batches that producers sent to partitions led by this node",
             self.produce_bytes.clone(),
         );
         to.register(
             "fetch_bytes",
-            "Bytes read by clients",
+            "Bytes of record batches that clients fetched from this node",
             self.fetch_bytes.clone(),
         );
         to.register(
@@ -110,44 +110,44 @@ impl Counters {
         );
         to.register(
             "connections_refused",
-            "Native client connections closed at once, because there were too many",
+            "Native client connections that were closed immediately because of the connection limit",
             self.connections_refused.clone(),
         );
         to.register_with_unit(
             "request_duration",
-            "Time from a request to its answer; a fetch includes its long poll",
+            "Latency of native requests. For a fetch, it includes the time spent waiting for records",
             Unit::Seconds,
             self.request_seconds.clone(),
         );
         to.register(
             "request_errors",
-            "Requests or parts that failed",
+            "Failed requests, or failed partitions of a request, by native error code",
             self.request_errors.clone(),
         );
         to.register(
             "backpressure",
-            "Produce requests or parts refused for lack of room, nothing written",
+            "Requests or partitions of a request that were rejected because of a quota, a memory limit or full storage",
             self.backpressure.clone(),
         );
         to.register_with_unit(
             "throttled",
-            "Time that producers were made to wait for room",
+            "Time that produce requests spent waiting for memory",
             Unit::Seconds,
             self.throttled.clone(),
         );
         to.register(
             "raft_leader_changes",
-            "Groups that this node began to lead",
+            "Times that this node became the leader of a Raft group",
             self.leader_changes.clone(),
         );
         to.register(
             "group_rebalances",
-            "Rebalances completed by coordinators on this node",
+            "Consumer group rebalances that this node completed as the coordinator",
             self.group_rebalances.clone(),
         );
         to.register_with_unit(
             "raft_append_duration",
-            "From the proposal of an entry of records to its commit",
+            "Commit latency: the time from proposing a Raft entry with records until it is committed",
             Unit::Seconds,
             self.append_seconds.clone(),
         );
@@ -158,12 +158,12 @@ impl Counters {
     fn register_denials(&self, to: &mut Registry) {
         to.register(
             "access_denied",
-            "What was refused because the rules do not allow it, by operation",
+            "Operations that were denied by ACLs",
             self.denied.clone(),
         );
         to.register(
             "access_denied_if_closed",
-            "What a closed cluster would have refused, by operation",
+            "Operations that would have been denied if ACLs were enforced",
             self.denied_if_closed.clone(),
         );
     }

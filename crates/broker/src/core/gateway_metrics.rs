@@ -32,27 +32,27 @@ impl GatewayMetrics {
         );
         to.register(
             "kafka_requests",
-            "Requests of Kafka clients",
+            "Requests received from Kafka clients",
             self.requests.clone(),
         );
         to.register(
             "kafka_refused_requests",
-            "Requests of Kafka clients that ended their connection: malformed or not served",
+            "Malformed or unsupported Kafka requests, for which the connection was closed",
             self.refused.clone(),
         );
         to.register(
             "kafka_login_failures",
-            "Logins of Kafka clients that were refused",
+            "Failed authentications of Kafka clients",
             self.login_failures.clone(),
         );
         to.register(
             "kafka_received_bytes",
-            "Bytes of requests of Kafka clients",
+            "Bytes received from Kafka clients",
             self.received_bytes.clone(),
         );
         to.register(
             "kafka_sent_bytes",
-            "Bytes of answers to Kafka clients",
+            "Bytes sent to Kafka clients",
             self.sent_bytes.clone(),
         );
     }

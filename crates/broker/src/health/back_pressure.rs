@@ -2,14 +2,14 @@
 
 use std::collections::VecDeque;
 
-/// Samples that are considered together.
+/// The number of samples in the sliding window.
 const WINDOW_SAMPLES: usize = 10;
-/// Samples in the window in which producers must have waited.
+/// Back pressure is sustained if producers waited in at least this many samples of the window.
 const WAITING_SAMPLES_MIN: usize = 8;
-/// Waiting time of all produce requests together below which a sample does not count.
+/// A sample counts only if produce requests waited at least this many seconds in total.
 const WAITED_MIN_S: f64 = 0.2;
 
-/// How long produce requests waited for room in the latest samples.
+/// Tracks in which of the latest samples produce requests had to wait.
 #[derive(Default)]
 pub(super) struct BackPressure {
     waited_total_s: f64,

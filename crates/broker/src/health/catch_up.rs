@@ -20,15 +20,15 @@ use futures::future::join_all;
 use super::log_positions;
 use crate::core::Core;
 
-/// Between two checks while the node is not ready.
+/// The interval between checks while the node is not ready.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// Between two checks while only partitions without a leader remain.
+/// The interval between checks while only partitions without a leader remain.
 const LEADERLESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The replicas that have not caught up.
 #[derive(Default)]
 struct Recovery {
-    /// Those whose leader has not told its commit index yet.
+    /// The replicas whose leader has not returned its commit index yet.
     without_target: BTreeSet<RaftGroupId>,
     targets: BTreeMap<RaftGroupId, LogId>,
 }
@@ -36,7 +36,8 @@ struct Recovery {
 /// Runs until every replica has caught up.
 pub(super) async fn run(core: Arc<Core>) {
     let publish = |remaining| *core.health.recovering_replicas.lock() = Some(remaining);
-    // The replicas of a new disk are founding members, or learners until they have caught up.
+    // A new disk has nothing to recover: its replicas are either founding members or learners, which vote only
+    // after catching up.
     if core.lifecycle.identity.cluster_id.is_none() {
         publish(0);
         return;
@@ -46,8 +47,8 @@ pub(super) async fn run(core: Arc<Core>) {
     loop {
         let state = core.metadata.state();
         recovery.forget_recovered(&core, &state);
-        // A leader that is elected later makes the node unready again only if the replica does not catch up
-        // within one interval.
+        // If a partition elects its leader after the node became ready, the node becomes unready again only if that
+        // replica takes more than one interval to catch up.
         let overdue = recovery.led_targets(&core, &state);
         let unanswered = recovery.learn_targets(&core, &state).await;
         recovery.forget_recovered(&core, &state);
@@ -114,7 +115,7 @@ impl Recovery {
         led.count()
     }
 
-    /// Asks the peers for the missing targets. Returns how many replicas have a leader that did not tell.
+    /// Requests the missing targets from the peers. Returns the number of replicas whose leader did not respond.
     async fn learn_targets(&mut self, core: &Core, state: &State) -> usize {
         // Every peer with a replica is asked, because the leader may have changed a moment ago.
         let mut by_peer: BTreeMap<NodeId, Vec<RaftGroupId>> = BTreeMap::new();
@@ -129,10 +130,10 @@ impl Recovery {
         let asked = by_peer.iter().map(|(&peer, groups)| async move {
             (peer, ask_for_targets(core, state, peer, groups).await)
         });
-        let mut silent = BTreeSet::new();
+        let mut unanswered = BTreeSet::new();
         for (peer, targets) in join_all(asked).await {
             if targets.is_none() {
-                silent.insert(peer);
+                unanswered.insert(peer);
             }
             for (group, commit) in targets.into_iter().flatten() {
                 self.without_target.remove(&group);
@@ -141,7 +142,7 @@ impl Recovery {
         }
         let groups = self.without_target.iter();
         let leaders = groups.filter_map(|&group| reachable_leader(core, state, group));
-        leaders.filter(|leader| silent.contains(leader)).count()
+        leaders.filter(|leader| unanswered.contains(leader)).count()
     }
 }
 
@@ -161,7 +162,7 @@ async fn ask_for_targets(
         let positions = log_positions::ask(core, peer, groups).await?.into_iter();
         return Some(positions.map(|one| (one.group, one.commit)).collect());
     }
-    // An older build tells only whether any replica here lags, and the first release tells nothing.
+    // An older build reports only whether any replica on this node lags, and the first release reports nothing.
     if core.raft.process_at(peer)?.levels.newest >= Level::OPERATIONS {
         let request = ClusterRequest::NodesBehind;
         let reply = core.raft.cluster_call(peer, request, log_positions::ANSWER);

@@ -18,10 +18,10 @@ use futures::future::join_all;
 use super::log_positions;
 use crate::core::{Core, OffsetsReplica};
 
-/// Between two checks.
+/// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A committed offset that the replica on this node, if there is one, does not prove valid.
+/// A committed offset that must be checked with the partition's leader, because no local replica has reached it.
 struct UnprovenOffset {
     group: GroupName,
     raft_group: RaftGroupId,

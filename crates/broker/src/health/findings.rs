@@ -1,32 +1,32 @@
-//! What is wrong with this node and with the cluster, and what helps.
+//! Detects problems of this node and of the cluster. Each problem is a *finding*, with advice on how to fix it.
 //!
-//! `floe cluster status`, `floe doctor` and the metrics all tell what stands here, so they cannot
-//! contradict each other. An error is that something does not work or is being lost; a warning, that
-//! the next failure would do that. Nothing is remembered: whoever asks gets the facts of now.
+//! `floe doctor`, `floe cluster status` and the metrics all use these findings, so they agree. An error means that
+//! something is unavailable or data is being lost. A warning means that one more failure could cause an error.
+//! Findings are computed on request and are not stored. `docs/troubleshooting.md` describes each of them.
 
 mod cluster;
 mod finding;
-mod groups;
-mod here;
+mod local;
+mod messages;
 mod placement;
-mod words;
+mod replicas;
 
 use floe_metadata::State;
 use floe_rpc::{FindingReport, NodeFindings};
 
 pub(crate) use self::finding::{Finding, MetadataVotes};
-pub(crate) use self::groups::Survey;
-use self::words::Words;
+use self::messages::Message;
+pub(crate) use self::replicas::Survey;
 use crate::Broker;
 use crate::core::Core;
 
 impl Finding {
     fn report(&self) -> FindingReport {
-        let Words {
+        let Message {
             what,
             advice,
             command,
-        } = words::of(self);
+        } = messages::of(self);
         FindingReport {
             severity: self.severity(),
             name: self.name().to_owned(),
@@ -39,7 +39,7 @@ impl Finding {
 }
 
 impl Broker {
-    /// What this node finds wrong with itself and the cluster, worst first.
+    /// The findings of this node about itself and the cluster, errors first.
     #[must_use]
     pub fn findings(&self) -> NodeFindings {
         let core = &self.core;
@@ -54,12 +54,12 @@ impl Broker {
 }
 
 impl Core {
-    /// Everything that is wrong as far as this node can tell, worst first.
+    /// All findings of this node, errors first.
     pub(crate) fn findings(&self, state: &State, survey: &Survey) -> Vec<Finding> {
-        let mut findings = cluster::look(self, state);
+        let mut findings = cluster::check(self, state);
         findings.extend(survey.findings());
-        findings.extend(placement::look(self, state));
-        findings.extend(here::look(self, state));
+        findings.extend(placement::check(self, state));
+        findings.extend(local::check(self, state));
         findings.sort_by_key(Finding::severity);
         findings
     }

@@ -1,7 +1,6 @@
-//! A look inside a node, for whoever proves from outside that replicas agree.
+//! Exposes a node's internal state, so that tests and the simulator can verify that replicas agree.
 //!
-//! Nothing here changes anything or waits: what is told is what the node's memory holds at the
-//! moment of the call.
+//! These methods only read from memory and never wait.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,15 +12,15 @@ use floe_raft::RaftGroup;
 use crate::Broker;
 use crate::partition::snapshot;
 
-/// The state that a replica's entries have made.
+/// The state machine of one replica.
 pub struct ReplicatedState {
     /// The group.
     pub group: RaftGroupId,
     /// The replica.
     pub replica_id: ReplicaId,
-    /// The entry after which it is this.
+    /// The index of the last applied entry.
     pub applied: LogIndex,
-    /// Its bytes: equal on all replicas after the same entry.
+    /// The encoded state. It must be identical on all replicas that have applied the same index.
     pub bytes: Vec<u8>,
 }
 
@@ -44,12 +43,12 @@ impl Broker {
         self.core.replicas.examined.load(Ordering::Relaxed)
     }
 
-    /// The state of every replica that has applied anything and is not about to take another's.
+    /// The state of every replica that has applied an entry, is undamaged, and is not installing a snapshot.
     #[must_use]
     pub fn replicated_states(&self) -> Vec<ReplicatedState> {
-        let told = |raft: &RaftGroup, bytes: Vec<u8>| {
+        let state_of = |raft: &RaftGroup, bytes: Vec<u8>| {
             let progress = raft.log().progress();
-            // While a snapshot is written, the log starts behind it already, but the state is the former.
+            // While a snapshot is being installed, the log has already moved past it but the state machine has not.
             let is_installing = progress.start.is_some() && progress.durable.is_none();
             let is_whole = !progress.is_damaged && !is_installing;
             Some(ReplicatedState {
@@ -62,12 +61,12 @@ impl Broker {
         let partitions = self.core.partitions.all();
         let partitions = partitions.iter().filter_map(|partition| {
             let bytes = snapshot::encode(&partition.state().lock());
-            told(partition.raft(), bytes.into())
+            state_of(partition.raft(), bytes.into())
         });
         let offsets = self.core.coordinators.all();
         let offsets = offsets.iter().filter_map(|replica| {
             let bytes = replica.state.lock().snapshot();
-            told(&replica.raft, bytes)
+            state_of(&replica.raft, bytes)
         });
         let metadata = self.core.raft.group(RaftGroupId::METADATA);
         let metadata = metadata
@@ -76,7 +75,7 @@ impl Broker {
                 let applied = raft.log().progress().applied.map(|id| id.index);
                 self.core.metadata.view().applied == applied
             })
-            .and_then(|raft| told(&raft, self.core.metadata.state().snapshot()));
+            .and_then(|raft| state_of(&raft, self.core.metadata.state().snapshot()));
         partitions.chain(offsets).chain(metadata).collect()
     }
 }

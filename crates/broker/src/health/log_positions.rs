@@ -1,6 +1,6 @@
-//! Asks leaders where their logs end, and answers that request.
+//! Requests the commit indexes and high watermarks of Raft groups from their leaders, and serves that request.
 //!
-//! A follower cannot rely on appends for this: the leader of an idle partition sends none.
+//! A follower cannot learn these from replication alone, because the leader of an idle partition sends no appends.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::core::Core;
 
 /// How long a peer may take to answer.
 pub(super) const ANSWER: Duration = Duration::from_secs(2);
-/// Groups in one request, so that the reply fits a control message.
+/// The maximum number of groups in one request, so that the response fits in a control message.
 const GROUPS_MAX: usize = 8192;
 
-/// The positions of those of `groups` that this node leads.
+/// The log positions of the given groups that this node leads.
 pub(crate) fn led_here(core: &Core, groups: &[RaftGroupId]) -> Vec<LogPosition> {
     let position = |&group: &RaftGroupId| {
         let raft = core.raft.group(group)?;
@@ -44,7 +44,7 @@ pub(super) fn is_supported_by(core: &Core, node: NodeId) -> bool {
     node == core.config.node_id || process().is_some_and(|it| it.levels.newest >= Level::FIFTH)
 }
 
-/// The positions of those of `groups` that `node` leads; `None` if it does not answer.
+/// The log positions of the given groups that `node` leads, or `None` if it does not respond.
 pub(super) async fn ask(
     core: &Core,
     node: NodeId,

@@ -1,8 +1,10 @@
-//! The metrics page of a node: what it [counts](crate::core::Counters), and what its parts keep anyway.
+//! Renders a node's metrics for Prometheus: its [counters](crate::core::Counters), and gauges that are computed on
+//! request.
 //!
-//! Names follow Prometheus: base units, plural unit suffix, `_total` for counters, which the encoder
-//! appends. Invariant: every label has a bounded number of values; what exceeds a bound is left out and
-//! counted as omitted.
+//! Names follow the Prometheus conventions: base units, a plural unit suffix, and `_total` for counters, which the
+//! encoder appends. `docs/metrics.md` is generated from the help strings.
+//!
+//! Invariant: every label has a bounded number of values. Series beyond a limit are omitted and counted.
 
 mod consumers;
 mod findings;
@@ -26,7 +28,7 @@ use crate::core::Core;
 use crate::health::findings::Survey;
 use crate::health::process_usage::{cpu_us, rss_bytes};
 
-/// Series that were left out because there are too many.
+/// The kind of series that were omitted because of a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OmittedLabel {
     of: &'static str,
@@ -48,7 +50,11 @@ pub(crate) fn render(core: &Core) -> String {
         version: env!("CARGO_PKG_VERSION"),
         commit: core.config.commit,
     };
-    own.register("build_info", "The running version", family([(build, 1)]));
+    own.register(
+        "build_info",
+        "Always 1. The labels identify the running build",
+        family([(build, 1)]),
+    );
     let state = core.metadata.state();
     let survey = Survey::of(core, &state);
     let omitted = [
@@ -60,17 +66,17 @@ pub(crate) fn render(core: &Core) -> String {
     storage::add(core, own);
     own.register(
         "metrics_omitted",
-        "Series left out because there are too many",
+        "Partitions or consumer group series that are omitted because a limit was exceeded",
         family(omitted.map(|(of, count)| (OmittedLabel { of }, value(count)))),
     );
     own.register(
         "access_open",
-        "1 until the cluster is closed to clients that do not log in",
+        "1 if the cluster accepts anonymous clients, 0 if it requires authentication and enforces ACLs",
         ConstGauge::new(i64::from(state.access().phase() != Phase::Closed)),
     );
     own.register_with_unit(
         "uptime",
-        "Since the node started",
+        "Time since the node started",
         Unit::Seconds,
         seconds(
             core.env
@@ -84,12 +90,12 @@ pub(crate) fn render(core: &Core) -> String {
     text
 }
 
-/// The process, under the names that Prometheus client libraries give it in every program.
+/// Adds the process metrics, under the standard names of the Prometheus client libraries.
 fn add_process(vfs: &dyn Vfs, to: &mut Registry) {
     let cpu = Duration::from_micros(cpu_us(vfs).unwrap_or(0));
     to.register_with_unit(
         "process_cpu",
-        "Processor time of the process since its start",
+        "CPU time that the process has used",
         Unit::Seconds,
         ConstCounter::new(cpu.as_secs_f64()),
     );

@@ -1,12 +1,13 @@
-//! Which nodes are running and which replicas are in sync, from the health reports of all nodes.
+//! Determines which nodes are running and which replicas are in sync, from the health reports of all nodes.
 //!
 //! A node's own failure detector cannot distinguish a failed peer from a broken link, and only a leader knows how
-//! far its followers are. So every node samples what it observes and sends that to its peers (ADR 44).
+//! far its followers lag. Every node therefore samples what it observes and sends a report to its peers (ADR 44).
 //!
 //! Invariants:
-//! - Reports affect only what a node tells clients and operators. Elections and commits never read them.
-//! - A peer vouches for a node only with a report that is newer than this node's own suspicion, so the leader of
-//!   a failed node is not advertised any longer than it would be without reports.
+//! - Reports affect only what clients and operators are told, and voluntary leadership transfers. Elections and
+//!   commits never depend on them.
+//! - A peer's report shows a node as running only if it is newer than this node's own suspicion. A failed leader is
+//!   therefore not advertised any longer than it would be without reports.
 
 mod back_pressure;
 mod catch_up;
@@ -34,12 +35,13 @@ pub(crate) use self::log_positions::led_here as log_positions;
 use self::replica_lag::LagTracker;
 use crate::core::Core;
 
-/// Between two samples. Thresholds count samples and not time, so that a pause of this process is not held
-/// against its peers.
+/// The interval between samples. Thresholds count samples instead of time, so that a pause of this process does not
+/// make its peers look unhealthy.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Samples without a connection, in addition to the failure detector's timeout, after which a link is down.
+/// A link is reported as down after this many samples without a connection, in addition to the failure detector's
+/// timeout.
 const LINK_DOWN_SAMPLES: u64 = 3;
-/// An older report no longer vouches for a node.
+/// A report older than this no longer proves that a node is running.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(15);
 
 /// Starts the health checks of a node.
@@ -106,15 +108,15 @@ impl Core {
         }
     }
 
-    /// Whether this node or one of its peers receives heartbeats from `node`. Clients and operators are told this.
-    /// Code that needs to reach the node from here uses `is_alive`.
+    /// Whether this node or one of its peers receives heartbeats from `node`. This is what clients and operators
+    /// see. Code that must reach the node from here uses `is_alive` instead.
     pub(crate) fn is_running(&self, node: NodeId) -> bool {
         if self.is_alive(node) {
             return true;
         }
         let now = self.env.clock.now();
         let silence = self.cluster.peer_facts.silence(node, now);
-        // By then every peer has noticed a real failure too.
+        // After this time, every peer would also have noticed a real failure.
         let noticed_after = 2 * self.config.raft.suspect_after;
         let reports = self.health.reports.read();
         reports.iter().any(|(&witness, received)| {
@@ -136,7 +138,7 @@ impl Core {
         if leader == Some(node) {
             return false;
         }
-        // The leader's own report does not cross the broken link.
+        // If the link between this node and the leader is down, the leader's report cannot arrive.
         let is_beyond_reach = |leader| !self.is_alive(leader) && self.is_running(leader);
         if node == self.config.node_id && leader.is_some_and(is_beyond_reach) {
             return true;
@@ -151,7 +153,7 @@ impl Core {
             let lags = lagging.contains(&(set.raft_group, node));
             match leader == Some(reporter) {
                 true => lags || (unreachable.contains(&node) && self.is_alive(reporter)),
-                // The former leader, until its successor has taken a sample.
+                // Use a former leader's report until its successor has taken a sample.
                 false => lags && self.is_alive(reporter),
             }
         })

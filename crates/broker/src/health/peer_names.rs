@@ -10,7 +10,7 @@ use futures::future::join_all;
 
 use crate::core::{Core, UnresolvedName};
 
-/// Between two checks.
+/// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
@@ -20,7 +20,7 @@ pub(super) async fn run(core: Arc<Core>) {
         let mut addresses = core.raft.peer_addresses();
         addresses.retain(|&peer, _| core.raft.process_at(peer).is_none());
         let net = &core.env.net;
-        // The link's own attempts share these lookups, which have a time limit of their own.
+        // These lookups are shared with the reconnection attempts, and the resolver applies its own timeout.
         let lookups = addresses.into_iter().map(|(peer, address)| async move {
             let cause = net.resolve(&address).await.err()?.to_string();
             Some((peer, UnresolvedName { address, cause }))

@@ -1,25 +1,25 @@
-//! What this process uses of the machine, as the kernel tells it.
+//! Reads the CPU time and memory usage of this process from `/proc`.
 
 use std::path::Path;
 
 use floe_env::{OpenMode, Vfs};
 
-/// Kernel ticks of process CPU time: `USER_HZ` is 100 on every Linux.
+/// The length of a clock tick in microseconds. `USER_HZ` is 100 on Linux.
 const TICK_US: u64 = 10_000;
 const PAGE_BYTES: u64 = 4096;
 
-/// CPU time of this process; `None` where the system does not tell.
+/// The CPU time of this process, or `None` if it is unavailable.
 pub(crate) fn cpu_us(vfs: &dyn Vfs) -> Option<u64> {
     let text = read_text(vfs, "/proc/self/stat")?;
-    // The command's name may hold anything but ends at the last parenthesis; behind it utime
-    // and stime are fields 12 and 13.
+    // The command name can contain any character, but ends at the last parenthesis. `utime` and `stime` are the
+    // 12th and 13th fields after it.
     let mut fields = text.rsplit_once(')')?.1.split_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
     let system: u64 = fields.next()?.parse().ok()?;
     Some((user + system) * TICK_US)
 }
 
-/// Resident memory of this process; `None` where the system does not tell.
+/// The resident memory of this process, or `None` if it is unavailable.
 pub(crate) fn rss_bytes(vfs: &dyn Vfs) -> Option<u64> {
     let text = read_text(vfs, "/proc/self/statm")?;
     let pages: u64 = text.split_whitespace().nth(1)?.parse().ok()?;

@@ -14,13 +14,14 @@ use floe_raft::{RaftGroup, RoleState};
 
 use crate::core::Core;
 
-/// Consecutive samples in which a follower may miss its target.
+/// A follower lags once it has missed its target in this many consecutive samples.
 const MISSES_MAX: u32 = 5;
-/// The same while the leader cannot serve, because then producers are waiting for the follower.
+/// The lower threshold that applies while the leader cannot serve, because producers are then waiting for the
+/// follower.
 const MISSES_MAX_UNAVAILABLE: u32 = 2;
 /// A lagging follower rejoins when it reaches a target with fewer misses than this.
 const MISSES_TO_REJOIN: u32 = 2;
-/// Samples for which a former leader keeps reporting, until its successor has taken over.
+/// For how many samples a former leader keeps reporting, which gives its successor time to take over.
 const HANDOVER_SAMPLES: u32 = 2;
 
 /// The progress of one follower.
@@ -28,7 +29,7 @@ const HANDOVER_SAMPLES: u32 = 2;
 struct Follower {
     /// The end of the leader's log at an earlier sample.
     target: LogIndex,
-    /// Samples since then in which the follower had not reached it.
+    /// The number of samples since `target` was set in which the follower had not reached it.
     misses: u32,
     is_lagging: bool,
 }
@@ -56,7 +57,7 @@ impl Follower {
     }
 }
 
-/// One leadership of one group.
+/// The followers of one Raft group during one leader epoch.
 struct LedGroup {
     epoch: LeaderEpoch,
     followers: Vec<(NodeId, Follower)>,
@@ -111,7 +112,7 @@ impl LedGroup {
     fn sample(&mut self, core: &Core, group: &RaftGroup) {
         self.samples_unled = 0;
         let end = group.log().last_log_id().unwrap_or_default().index;
-        // Most partitions of a large cluster are idle.
+        // Skip idle groups, which are the majority in a large cluster.
         if self.complete_at == Some(end) {
             return;
         }

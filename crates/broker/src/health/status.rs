@@ -1,9 +1,9 @@
-//! What a node says of itself to consoles and health checks.
+//! The status and readiness of a node, for health checks and the console.
 
 use floe_model::{LeaderEpoch, NodeId, Offset, PartitionIndex, RaftGroupId, TopicName};
 use serde::Serialize;
 
-/// Why a node should get no traffic yet, or no more.
+/// Why a node is not ready to receive traffic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "reason", rename_all = "snake_case")]
 pub enum NotReadyReason {
@@ -18,22 +18,22 @@ pub enum NotReadyReason {
         /// Why this node is still waiting for it.
         why: String,
     },
-    /// A seed refuses this node, or the other way round.
+    /// The handshake between this node and a seed was refused.
     Refused {
         /// The seed.
         seed: NodeId,
-        /// What one of them says.
+        /// The reason for the refusal.
         why: String,
     },
-    /// The metadata group has no leader that is alive, or no majority. Where a majority is alive a
-    /// leader is being elected.
+    /// The metadata quorum has no reachable leader or no majority. If a majority is reachable, an election is in
+    /// progress.
     NoController {
-        /// Nodes with a vote in that group.
+        /// The number of metadata voters.
         voters: usize,
-        /// Those of them that this node hears.
+        /// The number of voters that this node can reach.
         voters_alive: usize,
     },
-    /// None of the partitions here has a leader that is alive.
+    /// None of this node's partitions has a running leader.
     WithoutLeaders {
         /// How many there are.
         partitions: usize,
@@ -43,12 +43,12 @@ pub enum NotReadyReason {
         /// How many are to be opened.
         remaining: usize,
     },
-    /// Replicas here are damaged and not replaced from their peers yet.
+    /// Some local replicas are damaged and have not been rebuilt yet.
     DamagedReplicas {
         /// How many.
         remaining: usize,
     },
-    /// Replicas here have not caught up since the restart, or replace lost ones and do not vote yet.
+    /// Some local replicas have not caught up since the restart, or replace lost replicas and are not voters yet.
     CatchingUp {
         /// How many.
         remaining: usize,
@@ -61,7 +61,7 @@ pub enum NotReadyReason {
     Draining,
 }
 
-/// A node at a glance.
+/// A summary of a node's state.
 #[derive(Clone, Debug, Serialize)]
 pub struct NodeStatus {
     /// The node.

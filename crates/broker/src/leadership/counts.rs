@@ -1,7 +1,7 @@
-//! Counts the partitions that each node leads, without a scan of all partitions.
+//! Counts the partitions that each node leads, without scanning all partitions.
 //!
-//! Every metadata response of the native protocol carries these counts. They start from the totals of reported
-//! leaders in the metadata, and are corrected for the few replicas here that know better.
+//! Every metadata response of the native protocol contains these counts. They are based on the totals in the
+//! metadata, and corrected for the few local replicas that know of a newer leader.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ impl Core {
         counts
     }
 
-    /// The Raft groups whose replica here does not agree with the leader that was reported to the metadata.
+    /// The Raft groups whose local replica knows a different leader than the metadata.
     pub(crate) fn unreported_leaders(&self, state: &State) -> Vec<RaftGroupId> {
         self.leadership.role_changes.unconfirmed(|group| {
             state.replica_set(group).is_some_and(|set| {

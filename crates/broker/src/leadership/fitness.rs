@@ -1,8 +1,8 @@
-//! Whether this node can do the work of a leader.
+//! Decides whether this node is fit to lead partitions.
 //!
-//! A node with a full disk still replicates from other leaders, because the entries that free the disk come
-//! later in the log. It accepts no new records, so other nodes should lead. A disk that was full counts as
-//! full until it has had room for a while.
+//! A node with a full disk accepts no new records, so other nodes should lead. It still replicates as a follower,
+//! because the entries that free disk space come later in the log. A disk counts as full until it has had free
+//! space for a while, so that leadership does not flap.
 
 use std::time::Duration;
 
@@ -11,25 +11,25 @@ use floe_metadata::NodeWish;
 
 use crate::core::Core;
 
-/// A journal write that takes longer hangs.
+/// A journal write that takes longer than this is considered stuck.
 const WRITE_HANGS_AFTER: Duration = Duration::from_secs(5);
-/// What this node can do for the groups that it leads.
+/// Whether this node should keep its leaderships.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fitness {
-    /// It leads what belongs here.
+    /// The node is healthy and can lead.
     Fit,
-    /// It still leads as well as others, and is to give all away.
+    /// The node is healthy but is being drained, so it transfers its leaderships gradually.
     Leaving,
-    /// Whoever waits for it waits in vain.
+    /// The node cannot write or is stopping, so it transfers its leaderships immediately.
     Unfit,
 }
 
-/// Whether others should take this node for fit to lead.
+/// Whether other nodes may transfer leadership to this node.
 pub(crate) fn is_fit(core: &Core) -> bool {
     fitness(core) == Fitness::Fit
 }
 
-/// What this node can do now.
+/// The current fitness of this node.
 pub(crate) fn fitness(core: &Core) -> Fitness {
     let full = match &*core.journal.status().borrow() {
         StoreStatus::Healthy => false,

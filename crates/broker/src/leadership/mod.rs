@@ -1,7 +1,7 @@
-//! Follows the roles of this node's replicas and tells the controller which groups it leads.
+//! Reacts to role changes of the local replicas, and reports to the controller which Raft groups this node leads.
 //!
-//! Reports are made when a leader can serve, in batches: while one batch is on its way, the next
-//! changes gather. A report that did not get through is made again, if it is still true.
+//! A group is reported once its leader can serve requests. Reports are batched: changes accumulate while one report
+//! is in flight. A failed report is retried if this node is still the leader.
 
 pub(crate) mod counts;
 pub(crate) mod fitness;
@@ -21,15 +21,16 @@ use crate::NodeFailure;
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::replicas::reconciler;
 
-/// Most groups in one report.
+/// The maximum number of Raft groups in one report.
 const REPORT_GROUPS_MAX: usize = 4096;
-/// Between two attempts after one failed.
+/// The delay before a failed report is retried.
 const RETRY: Duration = Duration::from_millis(50);
 
 /// Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut unreported: BTreeSet<RaftGroupId> = BTreeSet::new();
-    // One at a time. Roles are followed meanwhile, so that no outcome waits for a report.
+    // At most one report is in flight. Role changes are still handled meanwhile, so that no client request waits
+    // for a report.
     let mut reporting = FuturesUnordered::new();
     loop {
         let is_waiting = !unreported.is_empty() && reporting.is_empty();
@@ -64,23 +65,23 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Returns the groups that are to be reported again.
+/// Sends one report, and returns the groups to retry if it fails.
 async fn report_all(core: &Core, leaders: Vec<(RaftGroupId, LeaderReport)>) -> Vec<RaftGroupId> {
     let groups = leaders.iter().map(|(group, _)| *group).collect();
     let command = Command::ReportLeaders { leaders };
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
         Ok(_) => Vec::new(),
         Err(error) => {
-            tracing::warn!(%error, "leaders not reported");
+            tracing::warn!(%error, "could not report leaders to the controller; retrying");
             tokio::time::sleep(RETRY).await;
             groups
         }
     }
 }
 
-/// A partition that may serve no more lets go of what waits in it: its outcome may never come.
-/// A replica that ended by an error is opened again, or replaced if it is damaged; without
-/// metadata the node is no use.
+/// Handles a role change. A partition that lost leadership fails its pending appends, because their outcome may
+/// never be known. A replica that stopped because of an error is reopened, or replaced if it is damaged. If the
+/// metadata replica stops, the node fails.
 fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
     let role = core.raft.group(group).map(|raft| raft.role());
     if role.is_some_and(|role| role.state == RoleState::Stopped) && !core.stop.is_cancelled() {
@@ -109,7 +110,7 @@ fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
     }
 }
 
-/// The report for a Raft group, if this node leads it and metadata does not know that yet.
+/// The report for a Raft group, if this node leads it and the metadata does not show that yet.
 fn report(core: &Core, state: &State, group: RaftGroupId) -> Option<LeaderReport> {
     if group == RaftGroupId::METADATA {
         return None;

@@ -1,11 +1,13 @@
-//! Brings leadership to where it belongs: the first replica in a group's order whose node is fit.
+//! Preferred leader election: transfers leadership to the first replica in a group's list whose node is fit to
+//! lead.
 //!
-//! Each leader looks for itself, so that this works without a controller. A node that cannot write hands
-//! over at once what another can lead. One that is to leave does it a few at a time, and so does one that gives
-//! groups back to a node that returned, after a while. Where somebody chose another leader by hand, that
-//! one keeps the group until it is unfit, or until somebody asks for the ordinary leaders again. Invariant:
-//! leadership goes only to a replica that has nearly all of the log, since the group takes no writes while
-//! it moves.
+//! Each leader decides for itself, so this works without a controller. A node that cannot write transfers all of
+//! its leaderships immediately. A draining node transfers a few at a time, as does a node that returns leaderships
+//! to a restarted peer. A leader that an operator chose stays until it becomes unfit or a preferred leader election
+//! is requested.
+//!
+//! Invariant: leadership is transferred only to a replica that has nearly caught up, because the group accepts no
+//! writes during the transfer.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,24 +23,26 @@ use crate::core::Core;
 use crate::leadership::fitness::{Fitness, fitness};
 use crate::replicas::reconfiguration::is_caught_up;
 
-/// Between two looks.
-const LOOK: Duration = Duration::from_secs(1);
-/// Between two moves that are not urgent. Each keeps its group from writing for some milliseconds.
+/// The interval between checks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between transfers that are not urgent. Each transfer blocks writes to its group for a few
+/// milliseconds.
 const MOVE_PAUSE: Duration = Duration::from_millis(50);
-/// Where many groups go home, the pauses are shorter: together they take no longer than this.
+/// The pauses are shortened if many groups are transferred, so that they add up to at most this time.
 const ALL_MOVED_WITHIN: Duration = Duration::from_secs(3);
-/// Groups that a leaving node hands over in one look. Its copies take longer anyway.
-const LEAVING_IN_ONE_LOOK: usize = 20;
+/// How many leaderships a draining node transfers per check. Moving its replicas takes longer anyway.
+const DRAINED_PER_CHECK: usize = 20;
 
 /// Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut before = Fitness::Fit;
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let now = fitness(&core);
         if std::mem::replace(&mut before, now) != now {
-            // Peers must know first, because they give groups back to a node that they take for fit.
-            node_facts::tell(&core).await;
+            // Notify the peers first, because they would transfer leadership back to a node that they still
+            // consider fit.
+            node_facts::broadcast(&core).await;
         }
         if now != Fitness::Fit {
             core.leadership.chosen_groups.lock().clear();
@@ -52,19 +56,19 @@ pub(crate) async fn run(core: Arc<Core>) {
             Fitness::Unfit => core.transfer_leaders(moves).await,
             Fitness::Fit | Fitness::Leaving => one_by_one(&core, now, moves).await,
         };
-        tracing::info!(count, moved, fitness = ?now, "leaders go where they belong");
+        tracing::info!(count, moved, fitness = ?now, "transferred leadership");
     }
 }
 
-/// Moves one Raft group after the other, so that producers wait for one at a time. A node whose fitness changes
-/// must look again at once.
+/// Transfers the groups one at a time, so that only one of them blocks its producers at any moment. Stops early if
+/// this node's fitness changes.
 async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId)>) -> u32 {
     let count = u32::try_from(moves.len()).unwrap_or(u32::MAX);
     let pause = MOVE_PAUSE.min(ALL_MOVED_WITHIN / count);
     let mut moved = 0;
     for (group, _) in moves {
-        // Since the look, the target may have fallen behind, or somebody may have chosen a leader.
-        let node = place_of(core, &core.metadata.state(), group, begun);
+        // Check again: the target may have fallen behind, or an operator may have chosen a leader in the meantime.
+        let node = target_leader(core, &core.metadata.state(), group, begun);
         let still_due = Vec::from_iter(node.map(|node| (group, node)));
         let transfer = core.transfer_leaders(still_due);
         moved += join(transfer, tokio::time::sleep(pause)).await.0;
@@ -75,7 +79,7 @@ async fn one_by_one(core: &Core, begun: Fitness, moves: Vec<(RaftGroupId, NodeId
     moved
 }
 
-/// The groups led here that belong elsewhere now, and where.
+/// The groups that this node should stop leading, each with its new leader.
 fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
     let state = core.metadata.state();
     let groups: BTreeSet<RaftGroupId> = match fitness {
@@ -93,19 +97,25 @@ fn moves(core: &Core, fitness: Fitness) -> Vec<(RaftGroupId, NodeId)> {
     };
     let groups = groups.into_iter().filter(|&id| id != RaftGroupId::METADATA);
     let groups = groups.chain([RaftGroupId::METADATA]);
-    let places = groups.filter_map(|group| Some((group, place_of(core, &state, group, fitness)?)));
+    let targets =
+        groups.filter_map(|group| Some((group, target_leader(core, &state, group, fitness)?)));
     match fitness {
-        Fitness::Leaving => places.take(LEAVING_IN_ONE_LOOK).collect(),
-        Fitness::Fit | Fitness::Unfit => places.collect(),
+        Fitness::Leaving => targets.take(DRAINED_PER_CHECK).collect(),
+        Fitness::Fit | Fitness::Unfit => targets.collect(),
     }
 }
 
-/// Where a group belongs, if it is led here and should not be.
-fn place_of(core: &Core, state: &State, group: RaftGroupId, fitness: Fitness) -> Option<NodeId> {
+/// The node that should lead a group instead of this one, if any.
+fn target_leader(
+    core: &Core,
+    state: &State,
+    group: RaftGroupId,
+    fitness: Fitness,
+) -> Option<NodeId> {
     if group == RaftGroupId::METADATA {
         return match fitness {
             Fitness::Fit => better_connected_voter(core),
-            Fitness::Leaving | Fitness::Unfit => metadata_heir(core, state),
+            Fitness::Leaving | Fitness::Unfit => next_controller(core, state),
         };
     }
     let raft = core.raft.group(group)?;
@@ -117,7 +127,7 @@ fn place_of(core: &Core, state: &State, group: RaftGroupId, fitness: Fitness) ->
     }
 }
 
-/// The first other node in the order that can lead the group.
+/// The first other node in the replica list that can lead the group.
 fn first_fit(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
     let me = core.config.node_id;
     let nodes = set.replicas.iter().map(|one| one.node_id);
@@ -125,8 +135,7 @@ fn first_fit(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> 
     others.find(|&node| can_lead(core, raft, node))
 }
 
-/// The first node in the order that can lead the group, if it stands before this one and has been there
-/// for a while.
+/// The first node that precedes this one in the replica list, can lead the group, and has been running long enough.
 fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<NodeId> {
     let me = core.config.node_id;
     let is_chosen = core
@@ -142,8 +151,8 @@ fn first_before_this(core: &Core, set: &ReplicaSet, raft: &RaftGroup) -> Option<
     before.find(|&node| has_settled(core, node) && can_lead(core, raft, node))
 }
 
-/// Another voter for the metadata, which have no order but the voters' own.
-fn metadata_heir(core: &Core, state: &State) -> Option<NodeId> {
+/// Another voter that can take over as the controller.
+fn next_controller(core: &Core, state: &State) -> Option<NodeId> {
     let raft = core
         .controller
         .group()
@@ -152,9 +161,9 @@ fn metadata_heir(core: &Core, state: &State) -> Option<NodeId> {
     first_fit(core, set, raft)
 }
 
-/// A voter that more nodes can reach than this controller. A node that is cut off from the controller cannot
-/// serve new clients, and cannot win an election while the others still hear the controller. Only a strictly
-/// better voter is chosen, so the role does not move back and forth.
+/// A metadata voter that more nodes can reach than this controller. A node that is cut off from the controller
+/// cannot serve new clients, and cannot win an election while the other nodes still reach the controller. Only a
+/// strictly better voter is chosen, so that the role does not move back and forth.
 fn better_connected_voter(core: &Core) -> Option<NodeId> {
     let controller = &core.controller;
     let raft = controller.group().filter(|_| controller.is_here())?;
@@ -178,10 +187,10 @@ fn has_settled(core: &Core, node: NodeId) -> bool {
     known.is_some_and(|known| known.has_settled(probation, core.env.clock.now()))
 }
 
-/// Whether a node is alive, fit as far as it said, and has nearly all of the group's log.
+/// Whether a node is reachable, has not reported itself as unfit, and has nearly caught up with the group's log.
 fn can_lead(core: &Core, raft: &RaftGroup, node: NodeId) -> bool {
-    let said = core.cluster.peer_facts.get(node);
-    let is_fit = core.is_alive(node) && said.is_none_or(|said| said.facts.is_fit);
+    let report = core.cluster.peer_facts.get(node);
+    let is_fit = core.is_alive(node) && report.is_none_or(|report| report.facts.is_fit);
     is_fit && {
         let end = raft.log().last_log_id().map(|last| last.index);
         let members = raft.members();

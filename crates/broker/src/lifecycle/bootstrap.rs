@@ -1,4 +1,5 @@
-//! From a started process to a member of the cluster: metadata replica, founding, registration.
+//! Makes a started node a member of its cluster: opens its metadata replica, records the founding of a new cluster,
+//! and registers the node with the controller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +20,14 @@ use crate::metadata::{MetadataMachine, MetadataPublisher, ProposalError};
 use crate::replicas::reconciler;
 use crate::replicas::reconfiguration;
 
-/// Between two attempts to complete the founding.
+/// The interval between attempts to record the founding of the cluster.
 const RETRY: Duration = Duration::from_millis(10);
-/// Between two attempts to register.
+/// The interval between attempts to register.
 const REGISTER_RETRY: Duration = Duration::from_millis(100);
 /// A shorter time limit for registering while this node may be in the wrong cluster, so that it reports that soon.
 const REGISTER_FIRST: Duration = Duration::from_secs(2);
 
-/// Brings the node into the cluster, then starts what keeps it there.
+/// Joins the cluster, then starts the background tasks that follow its metadata.
 pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
     let (joined, foreign) = tokio::join!(join(&core, publisher), foreign_disk(&core));
     if let Some(failure) = joined.err().or(foreign) {
@@ -45,8 +46,8 @@ pub(crate) async fn run(core: Arc<Core>, publisher: MetadataPublisher) {
     }
 }
 
-/// Whether the seeds belong to another cluster than this disk. To be known before the metadata on it
-/// is followed, which leads to the peers of its own cluster.
+/// Checks whether the seeds belong to a different cluster than this data directory. The check must come before the
+/// stored metadata is used, because that would connect the node to the peers of the stored cluster instead.
 async fn foreign_disk(core: &Core) -> Option<NodeFailure> {
     core.lifecycle.identity.cluster_id?;
     seeds::check(core).await
@@ -69,7 +70,8 @@ async fn join(core: &Core, publisher: MetadataPublisher) -> Result<(), NodeFailu
     }
 }
 
-/// As the first controller, writes the founding down. Needs an answer from every seed.
+/// If this node is the first controller, writes the founding of the cluster to the metadata log. This needs a
+/// response from every seed.
 async fn complete_founding(core: Arc<Core>) {
     loop {
         if core.metadata.state().formation().is_some() {
@@ -86,7 +88,9 @@ async fn complete_founding(core: Arc<Core>) {
                     core.spawn_until_stop(watch_for_seekers(Arc::clone(&core)));
                 }
                 Err(ProposalError::Refused(Refusal::AlreadyFormed)) => {}
-                Err(error) => tracing::warn!(%error, "founding not written"),
+                Err(error) => {
+                    tracing::warn!(%error, "could not record the founding of the cluster")
+                }
             }
             continue;
         }
@@ -94,7 +98,7 @@ async fn complete_founding(core: Arc<Core>) {
             tokio::time::sleep(RETRY).await;
             continue;
         }
-        // Somebody else founds, or this node becomes the controller.
+        // Wait until another node has recorded the founding, or until this node becomes the controller.
         let formed = core
             .metadata
             .wait_for(|view| view.state.formation().is_some());
@@ -110,8 +114,8 @@ async fn founding_command(core: &Core) -> Option<Command> {
     for peer in core.other_seeds() {
         seeds.push(ask_registration(core, peer).await?);
     }
-    // The metadata replicas are on the disks that the cluster was founded with. If a seed has a new disk by
-    // now, that disk replaces the old one when it registers.
+    // The founding must name the disks that hold the initial metadata replicas. If a seed has a new disk by now,
+    // that disk replaces the old one when the seed registers.
     let voters = core.controller.group()?.voters();
     for seed in &mut seeds {
         let voter = voters.iter().find(|voter| voter.node_id == seed.node_id);
@@ -133,13 +137,13 @@ async fn ask_registration(core: &Core, peer: NodeId) -> Option<NodeRegistration>
         Ok((_, Command::RegisterNode { node, .. })) => Some(node),
         Ok(_) => None,
         Err(error) => {
-            tracing::warn!(%peer, %error, "unreadable registration");
+            tracing::warn!(%peer, %error, "could not decode the registration of a seed");
             None
         }
     }
 }
 
-/// Makes this start of this disk known to the cluster, unless it is.
+/// Registers this process and its disk with the controller, unless the metadata already has this registration.
 async fn register(core: &Core) -> Result<(), NodeFailure> {
     core.metadata
         .wait_for(|view| view.state.formation().is_some())
@@ -164,11 +168,12 @@ async fn register(core: &Core) -> Result<(), NodeFailure> {
             Err(ProposalError::Refused(refusal)) => return Err(seeds::rejected(core, refusal)),
             Err(ProposalError::NoOutcome(failure)) => failure,
         };
-        tracing::warn!(%failure, "not registered yet");
+        tracing::warn!(%failure, "could not register with the controller; retrying");
         if let Some(failure) = seeds::check(core).await {
             return Err(failure);
         }
-        // Metadata here ends where this disk was replaced, so it may know no controller.
+        // If this disk was replaced, its metadata is no longer updated and may name no controller, so also ask the
+        // seeds.
         ask_for_replica(core).await?;
         limit = match reaches_nobody(core) || core.lifecycle.objections.count() > 0 {
             true => REGISTER_FIRST,

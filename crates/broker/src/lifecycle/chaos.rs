@@ -1,7 +1,8 @@
-//! Faults that this node suffers on request, where its configuration allows it.
+//! Injects faults into this node on request (`floe chaos`), if its configuration allows that.
 //!
-//! Invariant: a fault ends by its deadline inside this node or its supervisor, whatever becomes
-//! of who asked for it. A node that does not allow faults says so and does nothing.
+//! Invariants:
+//! - Every fault has a deadline that the node or its supervisor enforces, even if the requesting client disappears.
+//! - A node that does not allow fault injection refuses the request and changes nothing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,14 +14,14 @@ use floe_rpc::{ChaosFault, ChaosHits, ChaosRequest, ChaosState};
 use crate::Broker;
 use crate::error::Error;
 
-/// From the answer to the end of the process, so that the answer gets out.
+/// The delay before the process is killed or paused, so that the response is sent first.
 const ANSWER_TIME: Duration = Duration::from_millis(30);
 
 impl Broker {
     /// Injects, ends or describes faults of this node.
     ///
     /// # Errors
-    /// `InvalidRequest` where faults are not allowed or not possible.
+    /// `InvalidRequest` if fault injection is disabled or the fault is not possible on this node.
     pub fn chaos(&self, request: ChaosRequest) -> Result<ChaosState, Error> {
         match request {
             ChaosRequest::Describe => {}
@@ -43,7 +44,7 @@ impl Broker {
             ChaosFault::DiskSyncFails => {
                 if let Some(supervisor) = faults.supervisor() {
                     let told = supervisor.ask(SupervisorRequest::MayFail);
-                    told.map_err(|_| refused("the supervisor of this node does not listen"))?;
+                    told.map_err(|_| refused("the supervisor of this node is not responding"))?;
                 }
                 faults.break_disk(DiskFault::SyncFails, length);
             }
@@ -71,13 +72,13 @@ impl Broker {
             tokio::time::sleep(ANSWER_TIME).await;
             let asked = faults.supervisor().map(|parent| parent.ask(request));
             if let Some(Err(error)) = asked {
-                tracing::warn!(%error, "the supervisor does not listen");
+                tracing::warn!(%error, "the supervisor is not responding");
             }
         });
         Ok(())
     }
 
-    /// Where `nodes` listen for nodes, as far as this one knows.
+    /// The known peer addresses of `nodes`.
     fn addresses_of(&self, nodes: &[NodeId]) -> BTreeSet<String> {
         let state = self.core.metadata.state();
         let registered = nodes.iter().filter_map(|node| state.node(*node));

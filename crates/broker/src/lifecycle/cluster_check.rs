@@ -1,7 +1,8 @@
-//! Checks that a data directory belongs to the configured cluster, by cluster name and by the seeds' cluster id.
+//! Checks that a data directory belongs to the configured cluster, by comparing the cluster name and the seeds'
+//! cluster id.
 //!
-//! The check runs before anything in the directory changes, so that a directory of another cluster can go
-//! back there intact. Silent seeds decide nothing; `objections` handles the answers that come later.
+//! The check runs before the directory is modified, so that a directory of another cluster can be returned there
+//! intact. Unreachable seeds are ignored. Responses that arrive later are handled in `seeds.rs`.
 
 use std::time::Duration;
 
@@ -13,10 +14,11 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 
 use crate::{NodeConfig, StartError};
 
-/// How long a start waits for silent seeds.
+/// How long the start of a node waits for unreachable seeds.
 const ANSWER_LIMIT: Duration = Duration::from_millis(300);
 
-/// Refuses a directory of a cluster with another name, and when most seeds are of another cluster.
+/// Fails if the directory has a different cluster name, or if a majority of the seeds belongs to a different
+/// cluster.
 pub(crate) async fn check(config: &NodeConfig, env: &Env) -> Result<(), StartError> {
     let (vfs, dir) = (env.vfs.clone(), config.data_dir.clone());
     let node_id = config.node_id;
@@ -44,21 +46,21 @@ pub(crate) async fn check(config: &NodeConfig, env: &Env) -> Result<(), StartErr
     }
 }
 
-/// Another cluster than `ours`, if more than half of the seeds are of another.
+/// The id of a different cluster, if more than half of the seeds do not belong to `ours`.
 async fn cluster_of_most(config: &NodeConfig, env: &Env, ours: ClusterId) -> Option<ClusterId> {
     let others = config.seeds.iter();
     let others = others.filter(|seed| seed.node_id != config.node_id);
     let mut asked: FuturesUnordered<_> = others
         .map(|seed| connect_client_at(env, Port::Peer, &seed.peer_addr, Some(ours)))
         .collect();
-    let mut strangers = 0;
-    // Any other answer, even that the port is not for clients, counts in favour of the directory.
-    while 2 * (strangers + asked.len()) > config.seeds.len() {
+    let mut foreign = 0;
+    // Every other response counts in favor of the directory, including the refusal of a client on the peer port.
+    while 2 * (foreign + asked.len()) > config.seeds.len() {
         if let Err(ConnectError::Refused(Refusal::WrongCluster { ours: theirs, .. })) =
             asked.next().await?
         {
-            strangers += 1;
-            if 2 * strangers > config.seeds.len() {
+            foreign += 1;
+            if 2 * foreign > config.seeds.len() {
                 return Some(theirs);
             }
         }

@@ -1,4 +1,5 @@
-//! Answers other nodes in matters of the cluster: probes, registrations, metadata proposals.
+//! Handles the requests between nodes that are not part of Raft, such as seed probes, forwarded metadata proposals
+//! and health reports.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -19,21 +20,21 @@ use crate::error::Error;
 use crate::health;
 use crate::operations::upgrade;
 
-/// The handler that Raft calls. It refuses until the node is put together and when it is gone:
-/// the node owns Raft, so Raft must not own the node.
+/// Handles the requests that the Raft layer passes on. It refuses them while the node is starting and after it has
+/// stopped. The reference is weak because the node owns the Raft layer.
 #[derive(Clone, Default)]
-pub(crate) struct ClusterDesk {
+pub(crate) struct PeerRequestHandler {
     core: Arc<OnceLock<Weak<Core>>>,
 }
 
-impl ClusterDesk {
+impl PeerRequestHandler {
     pub(crate) fn open(&self, core: &Arc<Core>) {
         // Set once, by the only caller.
         drop(self.core.set(Arc::downgrade(core)));
     }
 }
 
-impl ClusterHandler for ClusterDesk {
+impl ClusterHandler for PeerRequestHandler {
     fn handle(
         &self,
         from: PeerIdentity,
@@ -82,7 +83,7 @@ impl ClusterHandler for ClusterDesk {
                 ClusterRequest::Seal { level } => match upgrade::seal(&core, level).await {
                     Ok(()) => Ok(ClusterReply::Done),
                     Err(failure) => {
-                        tracing::warn!(cluster_level = %level, %failure, "disk not marked for a level");
+                        tracing::warn!(cluster_level = %level, %failure, "could not mark the data directory for the feature level");
                         Err(Error::InvalidRequest(None).into())
                     }
                 },
@@ -98,7 +99,8 @@ impl ClusterHandler for ClusterDesk {
     }
 }
 
-/// A node that is not registered yet may not know the controller: its command is passed on.
+/// Proposes a peer's metadata command. An unregistered peer may not know the controller, so its command is
+/// forwarded.
 async fn propose(
     core: &Core,
     from: &PeerIdentity,
@@ -129,8 +131,8 @@ async fn propose(
     })
 }
 
-/// Notes the new address if `known` proposes to register one. The command must wait for a controller, and
-/// electing one may need this node to reach `known` at that address.
+/// Records a peer's new address from its registration command. The command cannot be committed without a
+/// controller, and electing one may require this node to reach the peer at the new address.
 fn note_address(core: &Core, known: &NodeRegistration, command: &Payload) {
     if let Ok((_, Command::RegisterNode { node, .. })) = floe_metadata::decode(&command.0)
         && core.lifecycle.relocations.note(known, node)
@@ -153,8 +155,8 @@ fn seed_state(core: &Core, asked_seeds: &[(floe_model::NodeId, String)]) -> Seed
     }
 }
 
-/// The founding record, as this node was told it or as its metadata or its replica (open or not) has it. A
-/// node that is about to found a cluster must learn that one exists and is restarting.
+/// The founding record of this node's cluster, taken from memory, the metadata or the stored metadata replica. It
+/// must be available even during a restart, so that another seed does not found a second cluster.
 fn founding(core: &Core) -> Option<FoundingRecord> {
     let told = core.lifecycle.founding.lock().clone();
     if told.is_some() {

@@ -1,11 +1,11 @@
-//! Restarts a cluster from one disk when most of the others are permanently lost (`floe log survive`).
+//! Restarts a cluster from a single disk after a majority of its disks is permanently lost (`floe log survive`).
 //!
-//! Every replica on the disk becomes the only member of its Raft group, including the metadata. The node then serves
-//! what it has, and other nodes start with empty disks and replicate from it. Whatever only the lost disks had is
-//! given up, so this never happens automatically.
+//! Every replica on the disk, including the metadata replica, becomes the only member of its Raft group. The node
+//! then serves the data that it has, and other nodes join with empty disks and replicate from it. Data that only
+//! the lost disks had is abandoned, so this never happens automatically.
 //!
 //! Invariants:
-//! - Afterwards no id, epoch, generation or committed offset refers to lost data (docs/adr/0043).
+//! - Afterwards no id, epoch, generation or committed offset refers to lost data (ADR 43).
 //! - The metadata is written last. Until then the node cannot serve, and an interrupted run can be repeated.
 
 mod offsets;
@@ -27,16 +27,17 @@ use parking_lot::Mutex;
 use crate::metadata::{MetadataMachine, MetadataWatch, publisher};
 use crate::offsets_partition::OffsetsMachine;
 
-/// What goes on from one disk, and what does not.
+/// Which data survives on the disk, and which is lost.
 #[derive(Clone, Debug, Default)]
 pub struct Survival {
     /// The node that the disk belongs to.
     pub node_id: NodeId,
-    /// Partitions that go on with the copy there.
+    /// The partitions that continue from their replica on the disk.
     pub kept: Vec<KeptPartition>,
-    /// Partitions without a readable replica there. Their records are lost, and they start again empty.
+    /// The partitions without a readable replica on the disk. Their records are lost, and they restart empty.
     pub lost: Vec<(TopicName, PartitionIndex)>,
-    /// Consumer groups of so many of the coordinators have lost their offsets.
+    /// The number of offsets partitions that are lost, together with the committed offsets of their consumer
+    /// groups.
     pub coordinators_lost: usize,
     /// Committed offsets that were beyond the end of the surviving log, and are reset to that end.
     pub reset_offsets: Vec<ResetOffset>,
@@ -57,26 +58,27 @@ pub struct ResetOffset {
     pub end: Offset,
 }
 
-/// A partition that goes on with one copy.
+/// A partition that continues from a single replica.
 #[derive(Clone, Debug)]
 pub struct KeptPartition {
     /// Its topic.
     pub topic: TopicName,
     /// Its index.
     pub partition: PartitionIndex,
-    /// The first offset that the copy does not have.
+    /// The log end offset of the replica.
     pub end: Offset,
-    /// When its last entry was appended, ms since 1970: what was acknowledged later is missing.
+    /// When the replica's last entry was appended, in milliseconds since the Unix epoch. Records acknowledged after
+    /// that are lost.
     pub last_appended_at_ms: Option<i64>,
 }
 
-/// Why a disk cannot go on alone.
+/// Why a cluster cannot be restarted from this disk.
 #[derive(Debug, thiserror::Error)]
 pub enum SurvivalError {
     /// The directory is in use, damaged as a whole, or cannot be read.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The disk has no readable metadata: nobody knows what the rest belongs to.
+    /// The disk has no readable metadata, so its logs cannot be mapped to topics.
     #[error("the directory has no readable metadata")]
     WithoutMetadata,
     /// A log cannot be read or written.
@@ -87,18 +89,19 @@ pub enum SurvivalError {
         /// The reason.
         source: io::Error,
     },
-    /// The store did not close.
+    /// The storage could not be closed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Lets a stopped node's disk go on without the others. With `is_question`, only tells what would be.
+/// Makes the data directory of a stopped node the only member of its cluster. A dry run only reports what would
+/// survive.
 ///
 /// # Errors
-/// See [`SurvivalError`]. Stopped halfway, it can be done again.
-pub async fn survive(dir: &Path, env: &Env, is_question: bool) -> Result<Survival, SurvivalError> {
+/// See [`SurvivalError`]. An interrupted run can be repeated.
+pub async fn survive(dir: &Path, env: &Env, is_dry_run: bool) -> Result<Survival, SurvivalError> {
     let mut journal = open_stopped(dir, env).await?;
-    if !is_question
+    if !is_dry_run
         && journal
             .damaged_groups()
             .iter()
@@ -108,7 +111,7 @@ pub async fn survive(dir: &Path, env: &Env, is_question: bool) -> Result<Surviva
         journal.shutdown().await?;
         journal = open_stopped(dir, env).await?;
     }
-    let survived = survive_in(&journal, env.clock.wall_ms(), is_question).await;
+    let survived = survive_in(&journal, env.clock.wall_ms(), is_dry_run).await;
     journal.shutdown().await?;
     survived
 }
@@ -116,7 +119,7 @@ pub async fn survive(dir: &Path, env: &Env, is_question: bool) -> Result<Surviva
 async fn survive_in(
     journal: &Journal,
     now_ms: i64,
-    is_question: bool,
+    is_dry_run: bool,
 ) -> Result<Survival, SurvivalError> {
     let metadata_log =
         readable(journal, RaftGroupId::METADATA).ok_or(SurvivalError::WithoutMetadata)?;
@@ -133,7 +136,7 @@ async fn survive_in(
         let reset = reset.map_err(io::Error::other).map_err(in_group(group))?;
         survival.reset_offsets.extend(reset);
     }
-    if is_question {
+    if is_dry_run {
         return Ok(survival);
     }
     let groups: Vec<_> = state.replica_sets().map(|set| set.raft_group).collect();
@@ -157,7 +160,7 @@ fn readable(journal: &Journal, group: RaftGroupId) -> Option<RaftGroupLog> {
         .filter(|log| log.is_damaged().is_none())
 }
 
-/// Lists what the disk has of each partition.
+/// Lists which partitions have a readable replica on the disk, and where their logs end.
 fn inventory(journal: &Journal, state: &State) -> Survival {
     let mut survival = Survival {
         node_id: journal.identity().node_id,

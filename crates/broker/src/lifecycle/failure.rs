@@ -1,4 +1,4 @@
-//! Why a node did not start, stopped by itself, or did not stop cleanly.
+//! The errors of starting, running and stopping a node.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,53 +11,55 @@ use floe_model::{ClusterId, Level, NodeId, NodeUuid};
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// A node id outside `1..=i32::MAX`.
-    #[error("node id {node_id} is not in 1..=2147483647")]
+    #[error("node id {node_id} must be between 1 and 2147483647")]
     InvalidNodeId {
-        /// As configured.
+        /// The configured value.
         node_id: NodeId,
     },
-    /// Two seeds with one node id or one address.
+    /// Two seeds have the same node id or the same address.
     #[error("seed {node_id} appears twice")]
     DuplicateSeed {
         /// The seed.
         node_id: NodeId,
     },
-    /// A listener would tell others an address that only means "here".
+    /// A listener has a wildcard address and no advertised address, so others could not connect to it.
     #[error("listen address {addr} is a wildcard; set the advertised address")]
     WildcardWithoutAdvertised {
-        /// As configured.
+        /// The configured value.
         addr: String,
     },
     /// A listener could not be bound.
     #[error("cannot listen on {addr}: {source}")]
     Listen {
-        /// As configured.
+        /// The configured value.
         addr: String,
-        /// What the system says; `AddrInUse` when another process has the port.
+        /// The operating system's error, such as `AddrInUse` if another process has the port.
         source: io::Error,
     },
     /// The data directory could not be opened.
     #[error("data directory {dir}: {source}")]
     Store {
-        /// As configured.
+        /// The configured value.
         dir: PathBuf,
         /// The reason.
         source: floe_journal::OpenError,
     },
-    /// The data belongs to another cluster than most seeds'.
+    /// The data directory belongs to a different cluster than a majority of the seeds.
     #[error("data directory belongs to cluster {ours}, the peers to {theirs}")]
     WrongCluster {
-        /// On our disk.
+        /// The cluster id in the data directory.
         ours: ClusterId,
-        /// At the seeds.
+        /// The cluster id of the seeds.
         theirs: ClusterId,
     },
-    /// The cluster of this disk was founded under another name than the configured one.
-    #[error("cluster.name is '{configured}', and this disk belongs to the cluster '{stored}'")]
+    /// The data directory has a different cluster name than the configuration.
+    #[error(
+        "cluster.name is '{configured}', but the data directory belongs to the cluster '{stored}'"
+    )]
     ClusterRenamed {
-        /// Our name.
+        /// The configured cluster name.
         configured: String,
-        /// The cluster's.
+        /// The cluster name in the data directory.
         stored: String,
     },
     /// The Raft layer did not start.
@@ -68,21 +70,21 @@ pub enum StartError {
 /// Why a running node must stop.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NodeFailure {
-    /// A sync or journal write failed; nothing is written any more.
+    /// A journal write or sync failed, and the storage accepts no more writes.
     #[error("the store failed: {cause}")]
     StorePoisoned {
         /// The first failure.
         cause: PoisonCause,
     },
-    /// The store refused what the node needs to take part in the cluster.
+    /// A storage operation failed that the node needs in order to join the cluster.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The data belongs to another cluster than the peers'.
+    /// The data directory belongs to a different cluster than the peers.
     #[error("data directory belongs to cluster {ours}, the peers to {theirs}")]
     WrongCluster {
-        /// On our disk.
+        /// The cluster id in the data directory.
         ours: ClusterId,
-        /// At the peer.
+        /// The cluster id of the peer.
         theirs: ClusterId,
     },
     /// A peer is configured with another cluster name.
@@ -90,39 +92,42 @@ pub enum NodeFailure {
     WrongClusterName {
         /// The peer.
         peer: NodeId,
-        /// Our name.
+        /// The configured cluster name.
         ours: String,
-        /// The peer's.
+        /// The peer's cluster name.
         theirs: String,
     },
-    /// The node runs on another disk, and this one is of before.
-    #[error("another disk has taken the place of node {node_id}: {theirs}; this one is {ours}")]
+    /// This disk is outdated, because the node has since registered with a different one.
+    #[error(
+        "node {node_id} is now registered with disk {theirs}, which replaced this disk, {ours}"
+    )]
     DiskReplaced {
         /// This node.
         node_id: NodeId,
         /// Its disk.
         ours: NodeUuid,
-        /// The disk that the cluster has for the node.
+        /// The disk that is currently registered for the node.
         theirs: NodeUuid,
-        /// When that one registered, ms since 1970; unknown when only peers told of it.
+        /// When the current disk was registered, in milliseconds since the Unix epoch. It is unknown if only peers
+        /// reported the conflict.
         since_ms: Option<i64>,
     },
-    /// A node of this id runs, and this disk was never part of a cluster.
-    #[error("node {node_id} runs already, on disk {theirs}")]
+    /// This disk is new, and another node with the same id is running.
+    #[error("node {node_id} is already running, on disk {theirs}")]
     NodeIdTaken {
         /// This node.
         node_id: NodeId,
-        /// The disk of the other.
+        /// The disk of the running node.
         theirs: NodeUuid,
     },
-    /// Another process of the node runs, on a copy of this disk or on the disk that this one copies.
-    #[error("node {node_id} runs already, on another copy of this disk")]
+    /// Another process is running as this node, on a copy of the same data directory.
+    #[error("node {node_id} is already running, on a copy of this data directory")]
     DiskInUse {
         /// This node.
         node_id: NodeId,
     },
-    /// A peer of a cluster that is not founded yet is configured with other seeds.
-    #[error("node {peer} is configured with other seeds")]
+    /// The cluster is not founded yet, and a peer is configured with different seeds.
+    #[error("node {peer} is configured with different seeds")]
     SeedsDiffer {
         /// The peer.
         peer: NodeId,
@@ -145,33 +150,37 @@ pub enum NodeFailure {
         /// Why.
         refusal: floe_metadata::Refusal,
     },
-    /// This node founded a cluster, and nodes of another one look for it: its disk was lost.
+    /// This node lost its disk and founded a new cluster, but members of its former cluster are trying to reach it.
     #[error(
-        "nodes of cluster {theirs} look for this node here, and it founded an empty cluster instead"
+        "this node founded an empty cluster, but members of cluster {theirs} expect one of their nodes at its address"
     )]
     SecondCluster {
-        /// The cluster that it was part of.
+        /// The node's former cluster.
         theirs: ClusterId,
     },
-    /// The cluster has risen to a level that this build cannot read.
-    #[error("the cluster is at level {level}, and this build reads up to level {newest}")]
+    /// The cluster's feature level is higher than this build supports.
+    #[error(
+        "the cluster is at feature level {level}, but this build supports only up to level {newest}"
+    )]
     TooOld {
-        /// That of the cluster.
+        /// The cluster's feature level.
         level: Level,
-        /// The newest that this build reads.
+        /// The highest feature level that this build supports.
         newest: Level,
     },
     /// The node was removed from the cluster.
-    #[error("node {node_id} was removed from the cluster, and its disk {node_uuid} may not return")]
+    #[error(
+        "node {node_id} was removed from the cluster, and its disk {node_uuid} must not be used again"
+    )]
     Removed {
         /// This node.
         node_id: NodeId,
         /// Its disk.
         node_uuid: NodeUuid,
     },
-    /// The cluster is closed, and whoever reaches this node's port for nodes would pass for a node.
+    /// The cluster requires authentication, but this node's peer port would accept any client as a node.
     #[error(
-        "the cluster is closed, and anybody could pass for a node at this one's port for nodes"
+        "the cluster requires authentication, but this node's peer port would accept any client as a node"
     )]
     Unguarded,
     /// The metadata log on this disk lacks entries that the node had acknowledged.
@@ -180,24 +189,24 @@ pub enum NodeFailure {
          an older snapshot or backup, or it is damaged"
     )]
     MetadataLost,
-    /// The replica of the metadata group ended by an error.
-    #[error("the replica of the metadata group ended by an error; the log says which")]
+    /// The metadata replica stopped because of an error.
+    #[error("the metadata replica stopped because of an error; see the log for details")]
     MetadataStopped,
     /// The replica of the metadata group on this disk cannot be opened.
     #[error("metadata: {0}")]
     Metadata(Arc<floe_raft::OpenRaftGroupError>),
 }
 
-/// Why a node did not stop cleanly. It is stopped all the same.
+/// Why a node did not shut down cleanly. The node is stopped regardless.
 #[derive(Debug, thiserror::Error)]
 pub enum ShutdownError {
-    /// Some work did not end in time and was abandoned.
-    #[error("not drained within {deadline_ms} ms")]
+    /// Some tasks did not finish before the deadline and were abandoned.
+    #[error("the shutdown did not finish within {deadline_ms} ms")]
     Deadline {
         /// The limit.
         deadline_ms: u64,
     },
-    /// The store did not close; what was acknowledged is on disk all the same.
+    /// The storage could not be closed. Acknowledged data is still on disk.
     #[error(transparent)]
     Store(#[from] StoreError),
 }

@@ -1,9 +1,10 @@
-//! How a node comes to its replica of the metadata group: founds the cluster, joins one, or
-//! finds what it had.
+//! Obtains a node's replica of the metadata Raft group, by founding a new cluster or by joining an existing one.
 //!
-//! Invariant: only the lowest seed founds, and only after every other configured seed answered
-//! that it has nothing, with the same cluster name and seeds. A node that meets a founded peer
-//! joins it. The cluster id is durable here before any other node can hear of it.
+//! Invariants:
+//! - Only the seed with the lowest node id founds a cluster. It does so only after every other seed has confirmed
+//!   that it belongs to no cluster and has the same cluster name and seeds.
+//! - A node that finds a seed with a cluster joins that cluster.
+//! - The cluster id is durable on the founder before any other node learns it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,18 +19,18 @@ use crate::NodeFailure;
 use crate::core::Core;
 use crate::lifecycle::seeds;
 
-/// Most metadata voters; with fewer seeds, the largest odd number that they can fill.
+/// The maximum number of metadata voters. With fewer seeds, the largest possible odd number of them vote.
 const VOTERS_MAX: usize = 5;
-/// Between two rounds of questions.
+/// The interval between rounds of seed probes.
 const POLL: Duration = Duration::from_millis(10);
-/// How long one node may take to answer.
+/// The timeout of a request to one node.
 const ANSWER: Duration = Duration::from_secs(1);
-/// How long a node that is configured alone waits for one that knows it.
+/// How long a node without other seeds waits to be contacted by an existing cluster before it founds a new one.
 const CALL_LIMIT: Duration = Duration::from_secs(2);
-/// How long the founder waits for the others to be ready to vote for it.
+/// How long the founder waits until the other seeds are ready to vote for it.
 const READY: Duration = Duration::from_secs(1);
 
-/// Finds out which replica of the metadata group this node is.
+/// Founds or joins the cluster, and returns this node's replica of the metadata group.
 pub(crate) async fn form_or_join(core: &Core) -> Result<RaftGroupSpec, NodeFailure> {
     loop {
         if let Some(spec) = round(core).await? {
@@ -62,7 +63,7 @@ async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
     }
     if let Some(founding) = agreed_founding(&answers)? {
         return match core.lifecycle.objections.is_id_taken(core.config.node_id) {
-            // To join would take the place of the disk that runs as this node.
+            // Joining would replace the disk of a running node that has the same node id.
             true => Ok(None),
             false => join(core, founding).await,
         };
@@ -76,8 +77,8 @@ async fn round(core: &Core) -> Result<Option<RaftGroupSpec>, NodeFailure> {
     Ok(None)
 }
 
-/// A node that is configured alone may have been in a cluster before its disk was lost. Nodes that know it
-/// call at least every second, so it waits and joins them instead of founding a second cluster.
+/// A node without other seeds may have belonged to a cluster before it lost its disk. That cluster's nodes
+/// reconnect at least once a second, so the node waits for them and joins instead of founding a second cluster.
 async fn wait_for_caller(core: &Core) {
     let mut caller = core.raft.caller();
     let called = caller.wait_for(Option::is_some);
@@ -86,7 +87,7 @@ async fn wait_for_caller(core: &Core) {
         && let Some(caller) = &*caller
         && !caller.peer_addr.is_empty()
     {
-        tracing::info!(node = %caller.node_id, "a node of a cluster knows this one: joining it");
+        tracing::info!(node = %caller.node_id, "contacted by a member of an existing cluster; joining that cluster");
         core.lifecycle
             .callers
             .lock()
@@ -95,8 +96,9 @@ async fn wait_for_caller(core: &Core) {
     core.raft.set_peers(core.seed_peers());
 }
 
-/// Stops a node that was just founded alone when another cluster looks for it: it lost its disk, and a second,
-/// empty cluster would pass for the one that people know. Nothing is lost with it.
+/// Stops a node that has just founded a single-node cluster if members of another cluster try to reach it. The node
+/// has then lost its disk, and clients could mistake the new, empty cluster for the real one. The node stops only
+/// while the new cluster has no data.
 pub(crate) async fn watch_for_seekers(core: Arc<Core>) {
     if !core.other_seeds().is_empty() {
         return;
@@ -104,7 +106,7 @@ pub(crate) async fn watch_for_seekers(core: Arc<Core>) {
     let ours = core.journal.identity().cluster_id;
     let (mut sought_by, mut caller) = (core.raft.sought_by(), core.raft.caller());
     while core.has_just_founded() {
-        // A peer that connected before this node belonged to a cluster was let in.
+        // A peer that connected before this node had a cluster id was accepted, so check its cluster id too.
         let called = caller
             .borrow_and_update()
             .as_ref()
@@ -114,7 +116,7 @@ pub(crate) async fn watch_for_seekers(core: Arc<Core>) {
             let either = async {
                 tokio::select! { _ = sought_by.changed() => {}, _ = caller.changed() => {} }
             };
-            // Running out is the ordinary case.
+            // A timeout is expected here.
             drop(tokio::time::timeout(CALL_LIMIT, either).await);
             continue;
         };
@@ -126,13 +128,13 @@ pub(crate) async fn watch_for_seekers(core: Arc<Core>) {
     }
 }
 
-/// Whether only programs on this machine reach an address.
+/// Whether an address is a loopback address.
 fn is_local(addr: &str) -> bool {
     let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
     matches!(host, "localhost" | "[::1]") || host.starts_with("127.")
 }
 
-/// The founding that the seeds know of, if any does.
+/// The cluster that the seeds already belong to, if any. Fails if they belong to different clusters.
 fn agreed_founding(answers: &[(NodeId, SeedState)]) -> Result<Option<FoundingRecord>, NodeFailure> {
     let known = answers
         .iter()
@@ -150,7 +152,7 @@ fn agreed_founding(answers: &[(NodeId, SeedState)]) -> Result<Option<FoundingRec
     Ok(agreed.map(|(_, founding)| founding.clone()))
 }
 
-/// Asks the other seeds what they know; those who do not answer are left out. Ascending.
+/// Probes the given seeds, and returns the responses ordered by node id. Seeds that do not respond are omitted.
 async fn probe(core: &Core, others: &[NodeId]) -> Vec<(NodeId, SeedState)> {
     let asked = others
         .iter()
@@ -191,8 +193,8 @@ async fn found(core: &Core, answers: &[(NodeId, SeedState)]) -> Result<RaftGroup
         founders,
     };
     *core.lifecycle.founding.lock() = Some(founding.clone());
-    // The other seeds learn of the founding when they next ask. Starting an election before they can vote
-    // costs an election timeout, so waiting longer than that gains nothing.
+    // The other seeds learn of the founding with their next probe. An election that starts before they can vote
+    // wastes one election timeout, so wait for them, but no longer than that.
     drop(tokio::time::timeout(READY, others_ready(core, &founding)).await);
     Ok(spec(core, ReplicaId(1), &founding))
 }
@@ -240,7 +242,7 @@ async fn join(core: &Core, founding: FoundingRecord) -> Result<Option<RaftGroupS
     Ok(Some(spec(core, replica_id, &founding)))
 }
 
-/// Registers with the controller, which answers with this disk's replica of the metadata group.
+/// Registers this node through the seeds, and returns the id of its replica in the metadata group.
 pub(crate) async fn ask_for_replica(core: &Core) -> Result<Option<ReplicaId>, NodeFailure> {
     let command = floe_metadata::Command::RegisterNode {
         node: core.lifecycle.registration.clone(),
@@ -270,14 +272,14 @@ pub(crate) async fn ask_for_replica(core: &Core) -> Result<Option<ReplicaId>, No
             Ok(Err(refusal)) => {
                 return Err(seeds::rejected(core, refusal));
             }
-            Ok(Ok(applied)) => tracing::error!(?applied, "a registration had another outcome"),
-            Err(error) => tracing::error!(%error, "unreadable outcome of a registration"),
+            Ok(Ok(applied)) => tracing::error!(?applied, "unexpected result of a registration"),
+            Err(error) => tracing::error!(%error, "could not decode the result of a registration"),
         }
     }
     Ok(None)
 }
 
-/// Makes this disk part of the cluster, durably.
+/// Durably records in the data directory that it belongs to this cluster.
 async fn adopt(core: &Core, cluster_id: ClusterId) -> Result<(), NodeFailure> {
     match core
         .journal

@@ -1,4 +1,4 @@
-//! The life of a node: start, serve, fail, stop.
+//! Starts and stops a node: binds its listeners, opens its storage, starts Raft and spawns the background tasks.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use crate::core::{ClusterClock, Core};
 use crate::health;
 use crate::lifecycle::bootstrap;
 use crate::lifecycle::cluster_check;
-use crate::lifecycle::cluster_handler::ClusterDesk;
+use crate::lifecycle::cluster_handler::PeerRequestHandler;
 use crate::metadata;
 use crate::native::listener;
 use crate::operations::upgrade;
@@ -27,7 +27,7 @@ use crate::security::audit;
 use crate::security::enforcement;
 use crate::{Broker, NodeConfig, NodeFailure, ShutdownError, StartError};
 
-/// Groups get as much time to close however short the deadline is.
+/// The minimum time that Raft groups get to close, however short the shutdown deadline is.
 const CLOSE_LIMIT_MIN: Duration = Duration::from_secs(1);
 
 /// A running node. Dropping it does not stop it cleanly; call [`Node::shutdown`].
@@ -37,11 +37,11 @@ pub struct Node {
     peer_addr: SocketAddr,
 }
 
-/// Starts a node and returns when it listens. Whether it serves yet is [`Broker::readiness`].
+/// Starts a node and returns once it is listening. [`Broker::readiness`] reports whether it can serve requests yet.
 ///
 /// # Errors
-/// One variant per bad input; see [`StartError`]. What turns out about the cluster later comes
-/// through [`Node::failed`].
+/// See [`StartError`]. Problems that appear only after the node has contacted its cluster are reported by
+/// [`Node::failed`].
 pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Node, StartError>> {
     Box::pin(async move {
         check(&config)?;
@@ -64,9 +64,9 @@ pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Nod
         let recovered_in = env.clock.now().saturating_sub(begun);
         let stored = journal.identity();
         let registration = registration(&config, &stored, client_addr, peer_addr);
-        let told_addr = registration.peer_addr.clone();
-        let identity = identity(&config, &stored, journal.level(), told_addr);
-        let desk = ClusterDesk::default();
+        let peer_advertised = registration.peer_addr.clone();
+        let identity = identity(&config, &stored, journal.level(), peer_advertised);
+        let handler = PeerRequestHandler::default();
         let clock = Arc::new(ClusterClock::new(env.clock.clone()));
         let stamping = Env {
             clock: clock.clone(),
@@ -78,7 +78,7 @@ pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Nod
             journal.clone(),
             identity.clone(),
             peer_listener,
-            Arc::new(desk.clone()),
+            Arc::new(handler.clone()),
         )?;
         let (publisher, view) = metadata::publisher();
         let core = Core::new(
@@ -94,7 +94,7 @@ pub fn start_node(config: NodeConfig, env: Env) -> BoxFuture<'static, Result<Nod
         );
         let core = Arc::new(core);
         core.raft.set_peers(core.seed_peers());
-        desk.open(&core);
+        handler.open(&core);
         core.spawn(listener::run(Arc::clone(&core), client_listener));
         start_background_tasks(&core);
         core.spawn_until_stop(bootstrap::run(Arc::clone(&core), publisher));
@@ -139,7 +139,7 @@ impl Node {
         self.peer_addr
     }
 
-    /// Resolves when the node can serve no more and must be stopped.
+    /// Resolves when the node has failed and must be stopped.
     pub async fn failed(&self) -> NodeFailure {
         let mut failure = self.core.failure.subscribe();
         let failed = failure
@@ -148,30 +148,30 @@ impl Node {
             .map(|failure| failure.clone());
         match failed {
             Ok(Some(failure)) => failure,
-            // The sender lives in the core, which this node holds.
+            // The channel cannot close, because this node holds the core that owns the sender.
             Ok(None) | Err(_) => std::future::pending().await,
         }
     }
 
-    /// Stops the node: no new work, leaders handed over, work drained, store closed. Takes about
-    /// `deadline` at most.
+    /// Stops the node gracefully: refuses new requests, transfers leadership, finishes pending work and closes the
+    /// storage. This takes at most about `deadline`.
     ///
     /// # Errors
     /// The node is stopped, but not cleanly.
     pub fn shutdown(self, deadline: Duration) -> BoxFuture<'static, Result<(), ShutdownError>> {
         Box::pin(async move {
             let core = self.core;
-            // 1. Requests that begin now are refused; readiness says so.
+            // 1. Refuse new requests, and report the node as not ready.
             core.draining.cancel();
-            // 2. Others lead what this node led, so that its clients go on elsewhere. What was
-            //    proposed here is answered meanwhile.
+            // 2. Transfer leadership, so that clients can continue on other nodes. Pending proposals complete
+            // meanwhile.
             core.raft.transfer_all(deadline / 3).await;
-            // 3. Connections and background tasks end; every one of them watches `stop`.
+            // 3. Stop connections and background tasks. All of them watch the `stop` token.
             core.stop.cancel();
             core.tasks.close();
             let drained = tokio::time::timeout(deadline / 3, core.tasks.wait()).await;
-            // 4. No replica is in use any more: groups close, then the store under them. One that waits
-            //    for space on a full disk ends only with the store.
+            // 4. Close the Raft groups and then the storage. A group that is waiting for space on a full disk ends
+            // only when the storage closes.
             core.partitions.clear();
             core.coordinators.clear();
             let patience = (deadline / 3).max(CLOSE_LIMIT_MIN);
@@ -182,7 +182,7 @@ impl Node {
             if closed.is_err() {
                 drop(tokio::time::timeout(patience, closing).await);
             }
-            // What waited for an outcome that only the end of its group brings is done now.
+            // Tasks that were waiting for a proposal can finish now that its Raft group is closed.
             let drained = match drained {
                 Ok(()) => Ok(()),
                 Err(_) => tokio::time::timeout(CLOSE_LIMIT_MIN, core.tasks.wait()).await,
@@ -194,7 +194,7 @@ impl Node {
     }
 }
 
-/// Turns the first failure of the store into the failure of the node.
+/// Makes the node fail as soon as its storage fails.
 async fn watch_store(core: Arc<Core>) {
     let mut status = core.journal.status();
     let poisoned = status
@@ -226,7 +226,7 @@ fn check(config: &NodeConfig) -> Result<(), StartError> {
     Ok(())
 }
 
-/// The listener at `addr`, if others can find it.
+/// Returns the listener, unless binding failed or its address is a wildcard without an advertised address.
 fn reachable(
     bound: io::Result<Box<dyn Listener>>,
     addr: &str,
@@ -237,7 +237,7 @@ fn reachable(
         Ok(listener) => listener,
         Err(source) => return Err(StartError::Listen { addr, source }),
     };
-    // A wildcard has many spellings; the system has understood it.
+    // A wildcard can be written in many ways, so check the address that was actually bound.
     let bound = listener.local_addr().ip().to_canonical();
     if bound.is_unspecified() && advertised.is_none() {
         return Err(StartError::WildcardWithoutAdvertised { addr });
@@ -245,14 +245,15 @@ fn reachable(
     Ok(listener)
 }
 
-/// How the node registers: advertised addresses, else the configured ones, else what was bound.
+/// The node's registration. Each address is the advertised one if set, otherwise the configured one, or the bound
+/// one if the configured port is 0.
 fn registration(
     config: &NodeConfig,
     stored: &NodeIdentity,
     client_addr: SocketAddr,
     peer_addr: SocketAddr,
 ) -> NodeRegistration {
-    let told = |advertised: &Option<String>, listen: &str, bound: SocketAddr| {
+    let address_of = |advertised: &Option<String>, listen: &str, bound: SocketAddr| {
         let chosen_by_system = listen.ends_with(":0");
         let listen = if chosen_by_system {
             bound.to_string()
@@ -265,12 +266,12 @@ fn registration(
         node_id: config.node_id,
         node_uuid: stored.node_uuid,
         incarnation: stored.incarnation,
-        client_addr: told(
+        client_addr: address_of(
             &config.client_advertised,
             &config.client_listen,
             client_addr,
         ),
-        peer_addr: told(&config.peer_advertised, &config.peer_listen, peer_addr),
+        peer_addr: address_of(&config.peer_advertised, &config.peer_listen, peer_addr),
         kafka_addr: config.kafka_advertised.clone(),
         http_addr: config.http_advertised.clone(),
         rack: config.rack.clone(),

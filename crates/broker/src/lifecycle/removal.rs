@@ -1,7 +1,7 @@
-//! Ends a node that its operator removed from the cluster while it ran.
+//! Stops a running node after it has been removed from the cluster.
 //!
-//! The node normally learns of its removal from metadata. A node that was cut off at the time gets no more
-//! metadata, so it asks.
+//! A node normally learns of its removal from the metadata. A node that was disconnected at that time receives no
+//! more metadata, so it finds out by trying to register again.
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ use crate::lifecycle::formation::ask_for_replica;
 /// Runs until it is dropped.
 pub(crate) async fn watch(core: Arc<Core>) {
     let failure = tokio::select! {
-        failure = told(&core) => failure,
-        failure = refused(&core) => failure,
+        failure = removed_from_metadata(&core) => failure,
+        failure = registration_refused(&core) => failure,
     };
     core.fail(failure);
 }
 
-/// Waits for metadata without this node.
-async fn told(core: &Core) -> NodeFailure {
+/// Waits until the metadata shows that this node was removed.
+async fn removed_from_metadata(core: &Core) -> NodeFailure {
     let (node_id, node_uuid) = (core.config.node_id, core.lifecycle.identity.node_uuid);
     let is_removed = |state: &State| state.node(node_id).is_none() && state.is_retired(&node_uuid);
     let removed = core.metadata.wait_for(|view| is_removed(&view.state));
@@ -29,8 +29,8 @@ async fn told(core: &Core) -> NodeFailure {
     NodeFailure::Removed { node_id, node_uuid }
 }
 
-/// Registers again whenever the metadata here cannot be brought up to date, until that is refused.
-async fn refused(core: &Core) -> NodeFailure {
+/// Registers again whenever the local metadata cannot be confirmed, and returns when the registration is refused.
+async fn registration_refused(core: &Core) -> NodeFailure {
     loop {
         tokio::time::sleep(core.config.steward.succeeded_after).await;
         if core.confirmer.confirm(METADATA_TIMEOUT).await.is_err()

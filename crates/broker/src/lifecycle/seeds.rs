@@ -1,7 +1,8 @@
-//! What the other seeds hold against this node: its cluster, its name, its disk.
+//! Probes the other seeds, and evaluates their reasons for refusing this node: a different cluster id, a different
+//! cluster name, or a conflicting disk.
 //!
-//! A seed that refuses this node may itself be misconfigured. If most seeds refuse it, this node is at fault
-//! and stops; until then its readiness reports their objections.
+//! A single seed that refuses this node may itself be misconfigured. The node stops only if a majority of the seeds
+//! refuses it. Until then, its readiness check reports the refusals.
 
 use std::time::Duration;
 
@@ -13,11 +14,12 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use crate::core::{Core, MissingSeed, Objection};
 use crate::{NodeFailure, NotReadyReason};
 
-/// How long one seed may take to answer.
+/// The timeout of a probe.
 const ANSWER: Duration = Duration::from_secs(1);
-/// A process that just ended is believed to run until its connections are given up.
+/// How long a conflict with another process of this node is tolerated. Peers consider a process that has just
+/// exited to be running until its connections time out.
 const REPLACED_LIMIT: Duration = Duration::from_secs(3);
-/// Nodes that are started together need this long to find each other; the log is quiet until then.
+/// Missing seeds are logged only after this delay, because nodes that start together need a moment to connect.
 const MISSING_LOGGED_AFTER: Duration = Duration::from_secs(2);
 
 /// A seed that this node needs in order to found or join a cluster.
@@ -28,7 +30,7 @@ pub(crate) struct AwaitedSeed {
     pub(crate) why: String,
 }
 
-/// Asks a seed what it is and what it knows; nothing when it is silent or refuses.
+/// Probes a seed for its identity and cluster. Returns `None` if the seed is unreachable or refuses this node.
 pub(crate) async fn ask(core: &Core, seed: NodeId) -> Option<SeedState> {
     let request = ClusterRequest::ProbeSeed {
         cluster_name: core.config.cluster_name.clone(),
@@ -40,7 +42,7 @@ pub(crate) async fn ask(core: &Core, seed: NodeId) -> Option<SeedState> {
         Ok(_) => (None, None),
         Err(CallError::Refused { refusal, .. }) => (None, Some(refusal)),
         Err(error) => {
-            tracing::debug!(%seed, %error, "seed did not answer");
+            tracing::debug!(%seed, %error, "seed did not respond");
             (None, None)
         }
     };
@@ -51,7 +53,7 @@ pub(crate) async fn ask(core: &Core, seed: NodeId) -> Option<SeedState> {
     state
 }
 
-/// Remembers whether a seed answered, and logs each new cause for which the founding waits for it.
+/// Records whether a seed responded. While the founding waits for the seed, each new cause is logged once.
 fn note_answer(core: &Core, seed: NodeId, has_answered: bool) {
     let missing_seeds = &core.health.missing_seeds;
     if has_answered {
@@ -76,7 +78,7 @@ fn note_answer(core: &Core, seed: NodeId, has_answered: bool) {
 
 /// The seeds that keep this node from founding or joining a cluster.
 pub(crate) fn awaited(core: &Core) -> Vec<AwaitedSeed> {
-    // The first controller needs every seed once more, to record the founding.
+    // The first controller needs another response from every seed in order to record the founding.
     let is_founding = core.controller.is_here() && core.metadata.state().formation().is_none();
     if core.journal.identity().cluster_id.is_some() && !is_founding {
         return Vec::new();
@@ -108,7 +110,7 @@ pub(crate) fn awaited(core: &Core) -> Vec<AwaitedSeed> {
         .collect()
 }
 
-/// Asks the other seeds until it is clear whether this node must stop.
+/// Probes the other seeds until it is clear whether a majority refuses this node.
 pub(crate) async fn check(core: &Core) -> Option<NodeFailure> {
     let others = core.other_seeds().into_iter();
     let mut asked: FuturesUnordered<_> = others.map(|seed| ask(core, seed)).collect();
@@ -122,7 +124,7 @@ pub(crate) async fn check(core: &Core) -> Option<NodeFailure> {
     None
 }
 
-/// Why this node must stop, by what the seeds said last.
+/// The failure with which this node must stop, if the latest responses of a majority of the seeds refuse it.
 pub(crate) fn verdict(core: &Core) -> Option<NodeFailure> {
     let now = core.env.clock.now();
     let by_seed = core.lifecycle.objections.all();
@@ -156,8 +158,8 @@ pub(crate) fn reasons(core: &Core) -> Vec<NotReadyReason> {
     refusals.chain(awaited.into_iter().map(waiting)).collect()
 }
 
-/// What a refusal says of this node, if it is at fault. Either side may have been the one that
-/// refused.
+/// The failure that a refused handshake means for this node, or `None` if the refusal does not indicate a fault of
+/// this node. Either side may have refused the handshake.
 fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> {
     let node_id = core.config.node_id;
     match refusal {
@@ -199,7 +201,7 @@ fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> 
         Refusal::ForeignDisk { .. }
         | Refusal::DiskInUse { .. }
         | Refusal::UnsupportedVersion { .. }
-        // The level is followed elsewhere.
+        // Feature level conflicts are handled in `operations::upgrade`.
         | Refusal::OldBuild { .. }
         | Refusal::Unsealed { .. }
         | Refusal::WrongNode { .. }
@@ -214,7 +216,7 @@ fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> 
     }
 }
 
-/// What it means that the controller refuses this node.
+/// Converts the controller's refusal of this node's registration into a node failure.
 pub(crate) fn rejected(core: &Core, refusal: floe_metadata::Refusal) -> NodeFailure {
     let (node_id, node_uuid) = (core.config.node_id, core.lifecycle.identity.node_uuid);
     match refusal {

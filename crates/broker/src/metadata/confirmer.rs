@@ -1,8 +1,11 @@
-//! One confirmation of the metadata for all who need it.
+//! Provides linearizable reads of the metadata, and shares each round trip to the controller among concurrent
+//! callers.
 //!
-//! A request is served only by a round to the controller that began after the request: what the
-//! controller acknowledged before is then applied here. Rounds begin when somebody waits, one at
-//! a time and at most one in [`ROUND_INTERVAL`].
+//! *Confirmed* metadata contains every change that the controller acknowledged before the call.
+//!
+//! Invariants:
+//! - A caller is served only by a round that began after its call.
+//! - Rounds run one at a time, only while a caller is waiting, and at most once per [`ROUND_INTERVAL`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +17,14 @@ use super::controller_client::ControllerClient;
 use crate::error::Error;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(10);
-/// A round that takes longer has failed, and its callers may ask again.
+/// A round that takes longer than this fails, and its callers can retry.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Default)]
 struct Rounds {
     /// Number of rounds begun.
     begun: u64,
-    /// The last round that ended, and with what.
+    /// The number of the last finished round. `state` is its result.
     ended: u64,
     state: Option<Arc<State>>,
 }
@@ -40,7 +43,7 @@ impl Confirmer {
         }
     }
 
-    /// The metadata, with everything acknowledged before this call.
+    /// Returns metadata that contains every change acknowledged before this call.
     pub(crate) async fn confirm(&self, timeout: Duration) -> Result<Arc<State>, Error> {
         let mut rounds = self.rounds.subscribe();
         let next = rounds.borrow().begun + 1;
@@ -51,7 +54,7 @@ impl Confirmer {
             Ok(Err(_)) | Err(_) => Err(Error::NotController(None)),
         }
     }
-    /// Makes the rounds. Runs until it is dropped.
+    /// Runs a round whenever a caller is waiting. Runs until it is dropped.
     pub(crate) async fn run(&self, controller: &ControllerClient) {
         loop {
             self.wanted.notified().await;

@@ -1,9 +1,12 @@
-//! Changes the metadata from any node: proposes to the controller, wherever it is.
+//! Sends metadata commands from any node to the controller, and serves them on the controller.
 //!
-//! A command is repeated until its outcome is known or time is up, so it may be in the log twice, and
-//! an attempt may get there long after the call: it is a request with an id, which metadata carries
-//! out once, or it compares before it sets, and its proposer reads the second refusal as the success
-//! of the first. When a call returns, the outcome is applied on this node, too.
+//! A command is retried until its outcome is known or the timeout expires. It can therefore appear in the log
+//! twice, or long after the call has returned.
+//!
+//! Invariants:
+//! - Every command is safe to repeat. Either it has a request id, by which the state machine deduplicates it, or it
+//!   is conditional and its caller treats the refusal of a repetition as success.
+//! - When a call succeeds, the command has also been applied on this node.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -19,9 +22,9 @@ use floe_rpc::{
 use super::view::{MetadataView, MetadataWatch};
 use crate::error::{Error, timed_out};
 
-/// How long one node may take to answer before the leader is looked up again.
+/// The timeout of one attempt, after which the controller is looked up again.
 const ATTEMPT: Duration = Duration::from_secs(2);
-/// Between two attempts when nothing else says that the leader changed.
+/// The delay between attempts, unless a change of leader is noticed earlier.
 const RETRY: Duration = Duration::from_millis(20);
 
 /// Why a command did not take effect.
@@ -30,7 +33,7 @@ pub(crate) enum ProposalError {
     /// The state machine refused it.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// It did not get there, or its outcome is unknown.
+    /// The command did not reach the controller, or its outcome is unknown.
     #[error("no outcome: {0}")]
     NoOutcome(#[from] Error),
 }
@@ -44,7 +47,7 @@ impl From<ProposalError> for Error {
     }
 }
 
-/// The way to the controller.
+/// A client for the current controller, which may be this node.
 pub(crate) struct ControllerClient {
     node_id: NodeId,
     raft: RaftNode,
@@ -63,14 +66,14 @@ impl ControllerClient {
         }
     }
 
-    /// Hands over the node's replica of the metadata group.
+    /// Sets this node's replica of the metadata group once it is open.
     pub(crate) fn set_group(&self, group: RaftGroup) {
         assert_eq!(
             group.id(),
             RaftGroupId::METADATA,
             "only metadata has a controller"
         );
-        // A second call would bring the same group: the journal has one per id.
+        // A second call can be ignored, because a node has only one metadata replica.
         drop(self.group.set(group));
     }
 
@@ -83,7 +86,7 @@ impl ControllerClient {
         self.group.get()?.role().leader
     }
 
-    /// Whether this node is the controller and may act as such.
+    /// Whether this node is the controller and can serve requests.
     pub(crate) fn is_here(&self) -> bool {
         self.group
             .get()
@@ -101,8 +104,8 @@ impl ControllerClient {
         self.propose_encoded(bytes.into(), timeout).await
     }
 
-    /// [`propose`](Self::propose) for a command that is carried out once, in however many calls and
-    /// through however many nodes it is proposed with this id.
+    /// Like [`propose`](Self::propose), but the command takes effect only once, however often and through whichever
+    /// nodes it is proposed with this id.
     pub(crate) async fn propose_request(
         &self,
         id: RequestId,
@@ -144,7 +147,7 @@ impl ControllerClient {
         match floe_metadata::decode_outcome(&outcome) {
             Ok(outcome) => Ok(outcome?),
             Err(error) => {
-                tracing::error!(%error, "unreadable metadata outcome");
+                tracing::error!(%error, "could not decode the result of a metadata command");
                 Err(Error::Internal.into())
             }
         }
@@ -161,7 +164,7 @@ impl ControllerClient {
         }
     }
 
-    /// Waits until the state here holds everything acknowledged before the call.
+    /// Waits until the local metadata contains every change acknowledged before this call.
     pub(crate) async fn confirm(&self, timeout: Duration) -> Result<MetadataView, Error> {
         let attempts = async {
             loop {
@@ -177,7 +180,7 @@ impl ControllerClient {
             .unwrap_or_else(|_| Err(timed_out(WaitTarget::Controller, timeout)))
     }
 
-    /// Answers another node's proposal. Only the controller does, and only what every node reads.
+    /// Serves a proposal on the controller. Commands above the cluster's feature level are refused.
     pub(crate) async fn propose_here(&self, command: Bytes) -> Result<(LogIndex, Bytes), Error> {
         self.check_readable(&command)?;
         let group = self.group.get().ok_or(Error::NotController(None))?;
@@ -192,7 +195,7 @@ impl ControllerClient {
 
     fn check_readable(&self, command: &Bytes) -> Result<(), Error> {
         let (_, command) = floe_metadata::decode(command).map_err(|error| {
-            tracing::warn!(%error, "unreadable metadata command refused");
+            tracing::warn!(%error, "refused a metadata command that could not be decoded");
             Error::InvalidRequest(None)
         })?;
         let (current, wanted) = (self.view.state().level(), command.level());
@@ -202,7 +205,8 @@ impl ControllerClient {
         Ok(())
     }
 
-    /// Answers another node's read: how far its state must be. Only the controller does.
+    /// Serves a read index request on the controller: returns the log index that the caller must apply before it
+    /// reads.
     pub(crate) async fn read_index_here(&self) -> Result<Option<LogIndex>, Error> {
         let group = self.group.get().ok_or(Error::NotController(None))?;
         match group.read_index().await {
@@ -226,7 +230,7 @@ impl ControllerClient {
         }
     }
 
-    /// Answers whoever asks for the state of the group. Only the controller does.
+    /// Describes the metadata quorum. Only the controller serves this request.
     pub(crate) fn describe_here(&self) -> Result<MetadataGroup, Error> {
         let group = self.group.get().ok_or(Error::NotController(None))?;
         let epoch = group.role().serving_epoch();
@@ -288,14 +292,14 @@ impl ControllerClient {
             })
     }
 
-    /// Waits for another leader, or a little.
+    /// Waits for a change of leader, but no longer than `RETRY`.
     async fn pause(&self) {
-        // Running out is the ordinary case.
+        // A timeout is expected here.
         drop(tokio::time::timeout(RETRY, self.role_changed()).await);
     }
 
-    /// Waits until this node's replica changes its role from what it is now. Pending for ever
-    /// without a replica, and when it closed: callers wait for something else as well.
+    /// Waits for the next role change of the local metadata replica. It never completes if the replica is missing
+    /// or closed, so callers must also wait for something else.
     pub(crate) async fn role_changed(&self) {
         let Some(group) = self.group.get() else {
             return std::future::pending().await;

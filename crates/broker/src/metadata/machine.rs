@@ -1,4 +1,4 @@
-//! The metadata state machine behind Raft. Every applied entry publishes a new view.
+//! Connects the metadata state machine to Raft, and publishes a new view after every applied entry.
 
 use std::sync::Arc;
 
@@ -11,9 +11,8 @@ use floe_record::{Entry, EntryBody};
 use super::sessions::{extend_to_deleted_users, requested_revocations, snapshot_revocations};
 use super::view::{MetadataPublisher, MetadataWatch};
 
-/// Handles an entry that this build cannot read. At the first level it is skipped, as the first release does,
-/// because no such entry matters there. At later levels a newer build wrote it, and a replica that skipped it
-/// would silently diverge.
+/// Handles an entry that this build cannot decode. At feature level 1 the entry is skipped, as in the first
+/// release. At higher levels it was written by a newer build, and a replica that skipped it would silently diverge.
 ///
 /// # Errors
 /// The replica must stop before the entry.
@@ -23,11 +22,16 @@ fn skip_or_stop_at(level: Level, entry: &Entry, reason: &str) -> Result<(), Unre
         let reason = reason.to_owned();
         return Err(UnreadableEntry { log_id, reason });
     }
-    tracing::error!(?log_id, reason, "unreadable entry skipped");
+    tracing::error!(
+        ?log_id,
+        reason,
+        "skipped a log entry that could not be decoded"
+    );
     Ok(())
 }
 
-/// The same for a group whose log does not say where the cluster's level rose.
+/// Like `skip_or_stop_at`, for Raft groups other than the metadata group. Their logs do not record the feature
+/// level, so the current one is used.
 pub(crate) fn skip_or_stop(
     metadata: &MetadataWatch,
     entry: &Entry,
@@ -59,7 +63,7 @@ impl StateMachine for MetadataMachine {
                 Ok((_, Command::RaiseLevel { level, .. })) if level > Level::NEWEST => {
                     return Err(UnreadableEntry {
                         log_id: entry.log_id(),
-                        reason: format!("the cluster rises to level {level} here"),
+                        reason: format!("this entry raises the feature level to {level}"),
                     });
                 }
                 Ok((request, command)) => {

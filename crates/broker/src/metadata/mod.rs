@@ -1,4 +1,4 @@
-//! The cluster's metadata on this node: the replicated state, and the way to change it.
+//! This node's replica of the cluster metadata, and the client that sends changes to the controller.
 
 mod confirmer;
 mod controller_client;
@@ -14,5 +14,5 @@ pub(crate) use machine::{MetadataMachine, skip_or_stop};
 pub(crate) use sessions::TrackedSession;
 pub(crate) use view::{MetadataPublisher, MetadataWatch, publisher};
 
-/// How long the node itself waits for a metadata change before it tries anew.
+/// The timeout of a metadata change that the node proposes on its own behalf.
 pub(crate) const METADATA_TIMEOUT: Duration = Duration::from_secs(10);

@@ -84,7 +84,7 @@ impl Sessions {
     }
 }
 
-/// The deletions among `edits`. A credential that is removed as part of a password change is not one, because a
+/// The sessions that `edits` revoke. Removing a credential as part of a password change revokes none, because a
 /// password change leaves connections open.
 pub(crate) fn requested_revocations(edits: &[AccessEdit]) -> Vec<Revocation> {
     let with_new_password = edits.iter().filter_map(|edit| match edit {

@@ -1,6 +1,6 @@
-//! The metadata as applied on this node, for everybody to read and to wait on.
+//! Publishes the locally applied metadata, so that other tasks can read it and wait for changes.
 //!
-//! A view is immutable and consistent; a newer one replaces it whole.
+//! Invariant: a view is an immutable, consistent snapshot. A change replaces the whole view.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -19,7 +19,7 @@ pub(crate) struct MetadataView {
     pub(crate) state: Arc<State>,
 }
 
-/// Where the metadata state machine publishes.
+/// The sending side, which the metadata state machine owns.
 pub(crate) struct MetadataPublisher {
     view: watch::Sender<MetadataView>,
     access: Arc<KnownPhase>,
@@ -34,15 +34,15 @@ pub(crate) struct MetadataWatch(
     Arc<Sessions>,
 );
 
-/// The access phase and whether there are quotas, cached because every request needs them. The phase stays
-/// unknown until the metadata here is known to be current: the cluster may have been closed while this node
-/// was away.
+/// The access phase and whether any quota is set, cached because every request needs them. The phase is unknown
+/// until the local metadata is known to be current, because authentication may have become required while this node
+/// was offline.
 #[derive(Default)]
 struct KnownPhase {
     phase: AtomicU8,
     is_trusted: watch::Sender<bool>,
-    /// The same, read with every request.
-    is_told: AtomicBool,
+    /// A copy of `is_trusted` that is cheap to read in every request.
+    is_trusted_flag: AtomicBool,
 }
 
 impl KnownPhase {
@@ -50,12 +50,12 @@ impl KnownPhase {
     const OPEN: u8 = 1;
     const PREPARED: u8 = 2;
     const CLOSED: u8 = 3;
-    /// Beside one of them.
+    /// A flag that is combined with one of the phases above.
     const HAS_QUOTAS: u8 = 4;
 
     fn set(&self, state: &State) {
         let phase = match state.access().phase() {
-            // A state without a cluster says nothing about the one that this node is about to join.
+            // The metadata of a node that has not joined yet says nothing about the cluster that it will join.
             _ if state.formation().is_none() => Self::UNKNOWN,
             Phase::Open => Self::OPEN,
             Phase::Prepared => Self::PREPARED,
@@ -69,7 +69,7 @@ impl KnownPhase {
     }
 
     fn get(&self) -> Option<Phase> {
-        if !self.is_told.load(Ordering::Acquire) {
+        if !self.is_trusted_flag.load(Ordering::Acquire) {
             return None;
         }
         match self.phase.load(Ordering::Acquire) & !Self::HAS_QUOTAS {
@@ -106,8 +106,8 @@ impl MetadataPublisher {
         self.view.send_replace(MetadataView { applied, state });
     }
 
-    /// Publishes a state that was read from a snapshot. The index comes with the first entry behind it:
-    /// until then waits go on.
+    /// Publishes a state that was restored from a snapshot. The applied index is updated only with the next entry,
+    /// so tasks that wait for an index keep waiting until then.
     pub(crate) fn restored(&self, state: Arc<State>) {
         self.access.set(&state);
         self.view.send_modify(|view| view.state = state);
@@ -115,7 +115,7 @@ impl MetadataPublisher {
 }
 
 impl MetadataWatch {
-    /// How far the cluster has come with users and rules; `None` until this node knows its cluster.
+    /// Whether the cluster is open, prepared or closed, or `None` while that is unknown.
     pub(crate) fn access_phase(&self) -> Option<Phase> {
         self.1.get()
     }
@@ -125,18 +125,18 @@ impl MetadataWatch {
         &self.2
     }
 
-    /// Whether anybody has a quota.
+    /// Whether any quota is set.
     pub(crate) fn has_quotas(&self) -> bool {
         self.1.has_quotas()
     }
 
-    /// Tells from now on what the metadata here say about users and rules.
+    /// Marks the local users and ACLs as current, so that `access_phase` starts returning the phase.
     pub(crate) fn trust_access(&self) {
-        self.1.is_told.store(true, Ordering::Release);
+        self.1.is_trusted_flag.store(true, Ordering::Release);
         self.1.is_trusted.send_replace(true);
     }
 
-    /// [`access_phase`](Self::access_phase) as soon as it is known. Callers bound the time.
+    /// Waits until the [`access_phase`](Self::access_phase) is known. Callers must apply a timeout.
     pub(crate) async fn known_access_phase(&self) -> Phase {
         let mut is_trusted = self.1.is_trusted.subscribe();
         // The sender lives as long as this reader.
@@ -159,12 +159,12 @@ impl MetadataWatch {
         self.0.borrow().clone()
     }
 
-    /// The newest state, which this reader has then seen.
+    /// Returns the newest state and marks it as seen by this reader.
     pub(crate) fn seen(&mut self) -> Arc<State> {
         Arc::clone(&self.0.borrow_and_update().state)
     }
 
-    /// Waits for a view that this reader has not seen. Pending for ever once nobody publishes.
+    /// Waits for a view that this reader has not seen. It never completes after the publisher is dropped.
     pub(crate) async fn changed(&mut self) -> Arc<State> {
         if self.0.changed().await.is_err() {
             std::future::pending::<()>().await;
@@ -172,7 +172,8 @@ impl MetadataWatch {
         Arc::clone(&self.0.borrow_and_update().state)
     }
 
-    /// Waits until `wanted` holds. Pending for ever once nobody publishes: callers bound it.
+    /// Waits until `wanted` returns true. It never completes after the publisher is dropped, so callers must apply
+    /// a timeout.
     pub(crate) async fn wait_for(&self, wanted: impl Fn(&MetadataView) -> bool) -> MetadataView {
         let mut receiver = self.0.clone();
         let found = receiver

@@ -1,8 +1,7 @@
-//! The states of nodes for an operator, and the operator's orders: to leave, to stay, to spread replicas
-//! evenly.
+//! Handles requests to drain, remove or keep a node and to balance the cluster, and lists the state of all nodes.
 //!
-//! An order is checked on a copy of confirmed metadata before it is given: what could not be carried out
-//! to its end is not begun. The controller's steward carries it out.
+//! A request only records the desired state, and the controller loop performs the reassignments. The request is
+//! first simulated on a copy of confirmed metadata, and is refused if some replica would have nowhere to go.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,16 +19,16 @@ use crate::cluster::node_facts;
 use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
 
-/// Moves that one answer names.
+/// The maximum number of planned reassignments in one response.
 const MOVES_NAMED: usize = 10_000;
-/// Replicas that cannot leave, as far as one answer names them.
+/// The maximum number of unmovable replicas in one response.
 const STUCK_NAMED: usize = 100;
 
 impl Broker {
-    /// All nodes as their operator looks at them.
+    /// The state of every node, as `floe node list` shows it.
     ///
     /// # Errors
-    /// The controller did not answer: what is left on a node must not be guessed.
+    /// The controller did not respond. Stale metadata could wrongly show a node as empty, so it is not used.
     pub async fn node_states(&self) -> Result<Vec<NodeState>, Error> {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
@@ -37,11 +36,11 @@ impl Broker {
         let state_of = |info: floe_rpc::NodeInfo| {
             let node = info.node;
             let own = (node == core.config.node_id).then(|| (node_facts::own(core), 0));
-            let said = own.or_else(|| {
+            let reported = own.or_else(|| {
                 let heard = core.cluster.peer_facts.get(node)?;
                 Some((heard.facts, heard.clock_offset_ms))
             });
-            let facts = said.as_ref().map(|(facts, _)| facts);
+            let facts = reported.as_ref().map(|(facts, _)| facts);
             let disk = facts.filter(|facts| facts.disk_size_bytes > 0);
             let silence = core.cluster.peer_facts.silence(node, now);
             NodeState {
@@ -56,7 +55,7 @@ impl Broker {
                 build: facts.map(|facts| facts.build.clone()),
                 disk_size_bytes: disk.map(|facts| facts.disk_size_bytes),
                 disk_free_bytes: disk.map(|facts| facts.disk_free_bytes),
-                clock_offset_ms: said.as_ref().map(|&(_, offset_ms)| offset_ms),
+                clock_offset_ms: reported.as_ref().map(|&(_, offset_ms)| offset_ms),
                 leaders: info.leaders,
                 copies: u32::try_from(state.hosted_by(node).count()).unwrap_or(u32::MAX),
                 votes: state.votes_on_metadata(node),
@@ -65,11 +64,11 @@ impl Broker {
         Ok(self.node_infos(&state).into_iter().map(state_of).collect())
     }
 
-    /// Gives an order that moves replicas, unless some could not leave their node, and returns the planned
-    /// moves. A dry run of an order already in force returns the moves that remain.
+    /// Starts a drain, removal or rebalance unless some replica cannot be moved, and returns the planned
+    /// reassignments. A dry run of an operation that is already in progress returns the remaining ones.
     ///
     /// # Errors
-    /// There is no such node, or the controller did not answer.
+    /// The node does not exist, or the controller did not respond.
     pub async fn order_moves(&self, request: OrderMoves) -> Result<MovePlan, Error> {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
@@ -84,7 +83,7 @@ impl Broker {
         apply(&mut wanted, command.clone())?;
         let wanted = Arc::new(wanted);
         let mut forecast = inventory::plan(core, &wanted, plan::forecast).await?;
-        // The controller carries the order out, and an older build does not even out counts.
+        // The controller executes the plan, and an older build does not balance replica and leader counts.
         let controller = core
             .live_controller()
             .and_then(|it| core.raft.process_at(it));
@@ -109,24 +108,24 @@ impl Broker {
         Ok(())
     }
 
-    /// Forgets a node that is silent and has nothing left.
+    /// Removes an unreachable node that has no replicas and no metadata vote (Kafka's UnregisterBroker).
     ///
     /// # Errors
-    /// There is no such node, it runs, it has replicas or a vote, or the controller did not answer.
+    /// The node is unknown, is running, or still has replicas or a vote, or the controller did not respond.
     pub async fn unregister_node(&self, node_id: NodeId) -> Result<(), Error> {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
         let node = state.node(node_id);
         let node = node.ok_or(Refusal::UnknownNode { node_id })?;
         let instead = |why: &str| {
-            let text = format!("node {node_id} {why}; type: floe node remove {node_id}");
+            let text = format!("node {node_id} {why}; use floe node remove {node_id}");
             Error::invalid_request(text)
         };
         if core.is_running(node_id) {
-            return Err(instead("runs"));
+            return Err(instead("is running"));
         }
         if state.is_in_use(node_id) {
-            return Err(instead("still has copies or a vote on metadata"));
+            return Err(instead("still has replicas or a metadata vote"));
         }
         let command = Command::RemoveNode {
             node_id,
@@ -154,7 +153,7 @@ fn order_of(wish: NodeWish) -> NodeOrder {
     }
 }
 
-/// What of a forecast an order brings about.
+/// Converts a forecast to a plan that contains only the reassignments caused by this request.
 fn described(state: &State, what: MoveOrder, forecast: Forecast) -> MovePlan {
     let Forecast {
         mut moves,

@@ -1,5 +1,5 @@
-//! Moves of replicas between nodes, as administrative clients order and watch them. The leaders of
-//! the partitions carry them out: see `membership`.
+//! Starts, cancels and lists partition reassignments. The partition leaders execute them; see
+//! `replicas/reconfiguration.rs`.
 
 use std::time::Duration;
 
@@ -11,28 +11,28 @@ use crate::error::Error;
 use crate::metadata::ProposalError;
 use crate::topics::plan::{LIMIT_MAX, LIMIT_MIN};
 
-/// A partition whose replicas are on the move.
+/// A reassignment that is in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMove {
     /// Its topic.
     pub topic: TopicName,
     /// Its index.
     pub partition: PartitionIndex,
-    /// The nodes that are to have a replica, preferred leader first, then those that it leaves.
+    /// The target replicas, preferred leader first, followed by the replicas that are being removed.
     pub replicas: Vec<NodeId>,
-    /// Those that had none before.
+    /// The nodes that are receiving a new replica.
     pub adding: Vec<NodeId>,
-    /// Those that it leaves.
+    /// The nodes whose replica is being removed.
     pub removing: Vec<NodeId>,
 }
 
 impl Broker {
-    /// Moves the replicas of a partition to these nodes, preferred leader first, or back to where
-    /// they were before the move under way. Returns when the move is decided; the partition goes on
-    /// meanwhile. `false` when there was no move to cancel.
+    /// Reassigns a partition to `nodes`, preferred leader first, or cancels its reassignment if `nodes` is `None`.
+    /// Returns once the metadata has recorded the target; the partition stays available while its replicas move.
+    /// The result is `false` if there was no reassignment to cancel.
     ///
     /// # Errors
-    /// There is no such partition, its replicas cannot go there, or the controller did not answer.
+    /// The partition does not exist, the target is invalid, or the controller did not respond.
     pub async fn move_replicas(
         &self,
         topic: &TopicName,
@@ -56,10 +56,10 @@ impl Broker {
         }
     }
 
-    /// The moves under way, with every change acknowledged before this call.
+    /// The reassignments in progress, according to metadata that the controller has confirmed.
     ///
     /// # Errors
-    /// The controller did not answer: a move that is not known here must not pass for finished.
+    /// The controller did not respond. Stale metadata could make a reassignment appear finished, so it is not used.
     pub async fn moves(&self) -> Result<Vec<PartitionMove>, Error> {
         let state = self.confirmed_metadata().await?;
         let moves = state.topics_by_name().flat_map(|topic| {
@@ -70,8 +70,8 @@ impl Broker {
     }
 }
 
-/// The move of a partition, if any. A cancelled move is reported as over, even before the leader has finished
-/// undoing it.
+/// The reassignment of a partition, if any. A canceled reassignment is reported as finished even before the leader
+/// has undone it.
 fn moving(topic: &Topic, partition: &Partition) -> Option<PartitionMove> {
     let set = &partition.replica_set;
     let leaving = &set.moving.as_ref()?.leaving;

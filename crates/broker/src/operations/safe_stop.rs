@@ -1,8 +1,9 @@
-//! Whether a node may stop now: one at a time, and only while the others have everything.
+//! Decides whether a node can stop without making a partition unavailable (`/stopz`).
 //!
-//! The controller gives a node its turn, and remembers that until the node stops or for a minute. After that
-//! any controller can see that no other node may stop, because the stopped node's replicas lag until it is
-//! back and has caught up.
+//! A rolling restart is safe if nodes stop one at a time, and only while the replicas on all other nodes are in
+//! sync. The controller gives one node the *turn* to stop, and keeps the turn in memory until that node stops or a
+//! minute has passed. The turn need not be durable: once the node has stopped, its replicas are out of sync until
+//! it has caught up, and any controller then refuses other nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,18 +18,18 @@ use crate::Broker;
 use crate::core::{Core, Turn};
 use crate::error::Error;
 
-/// For what one node is asked by the controller.
+/// The timeout of the controller's request to each node.
 const ANSWER: Duration = Duration::from_secs(2);
-/// For the controller, who asks all others.
+/// The timeout of the request to the controller, which in turn queries all nodes.
 const VERDICT: Duration = Duration::from_secs(5);
-/// Entries that a replica may lack and still count: some are always on their way.
+/// How many entries a replica may lack and still count as in sync, because some entries are always in flight.
 const LAG_MAX: u64 = 100;
-/// A group with fewer replicas pauses whenever one of its nodes is away.
+/// A Raft group with fewer replicas is unavailable whenever one of its nodes stops, so it never blocks a stop.
 const REPLICAS_MIN: usize = 3;
 
 impl Broker {
-    /// Whether this node may stop now, by what the controller knows; with `takes_turn` no other may for a
-    /// while then.
+    /// Asks the controller whether this node can stop now. With `takes_turn`, a positive response also reserves the
+    /// turn, so that other nodes are refused.
     ///
     /// # Errors
     /// The controller is not known or did not answer.
@@ -46,7 +47,7 @@ impl Broker {
             Ok(ClusterReply::MayStop(verdict)) => Ok(verdict),
             Ok(_) => Err(Error::Internal),
             Err(error) => {
-                tracing::info!(%controller, %error, "not told whether this node may stop");
+                tracing::info!(%controller, %error, "could not ask the controller whether this node can stop");
                 Err(Error::NotController(None))
             }
         }
@@ -54,7 +55,7 @@ impl Broker {
 }
 
 impl Core {
-    /// Answers a node that wants to stop. Only the controller does.
+    /// Decides whether a node can stop. Only the controller serves this request.
     pub(crate) async fn judge_stop(
         &self,
         principal: &PeerIdentity,
@@ -81,11 +82,11 @@ impl Core {
             incarnation: principal.incarnation,
             since: now,
         };
-        // Before the others are asked: of all who ask at once only one goes on.
+        // Take the turn before querying the other nodes, so that only one of several concurrent requests proceeds.
         if takes_turn && let Err(other) = self.cluster.stop_turn.take(turn) {
             return Ok(of_another(other));
         }
-        let verdict = self.look_at_others(principal.node_id).await;
+        let verdict = self.check_other_nodes(principal.node_id).await;
         if takes_turn && !verdict.is_yes() {
             self.cluster.stop_turn.give_back(turn);
         }
@@ -106,8 +107,8 @@ impl Core {
             || process().is_some_and(|process| process.levels.newest >= Level::OPERATIONS)
     }
 
-    /// Whether everybody but `leaving` has what it should, by what each leader says.
-    async fn look_at_others(&self, leaving: NodeId) -> StopVerdict {
+    /// Asks every leader whether all replicas on nodes other than `leaving` are in sync.
+    async fn check_other_nodes(&self, leaving: NodeId) -> StopVerdict {
         let state = self.metadata.state();
         let nodes = state.nodes().map(|node| node.registration.node_id);
         let nodes: Vec<_> = nodes.filter(|&node| self.is_alive(node)).collect();
@@ -141,8 +142,8 @@ impl Core {
         }
     }
 
-    /// Nodes that lack something of what this one leads, and itself while its own replicas are not all
-    /// there.
+    /// The nodes with an out-of-sync replica in a Raft group that this node leads. The list includes this node
+    /// while it is opening replicas, has damaged ones, or is stopping.
     pub(crate) fn nodes_behind(&self) -> Vec<NodeId> {
         let state = self.metadata.state();
         let groups = self.raft.groups().into_iter();
@@ -157,7 +158,7 @@ impl Core {
         behind.into_iter().collect()
     }
 
-    /// The nodes whose replicas of a group led here are away, do not vote, or lack entries.
+    /// For a Raft group that this node leads, the nodes whose replica is unreachable, lagging or not a voter yet.
     fn lacking_in(&self, state: &State, group: &RaftGroup) -> Vec<NodeId> {
         let members = group.members();
         let end = group.log().last_log_id().map_or(0, |last| last.index.0);
@@ -169,7 +170,7 @@ impl Core {
             let Some(set) = state.replica_set(group.id()) else {
                 return Vec::new();
             };
-            // One that a move brings has never counted.
+            // The group does not depend yet on a replica that a reassignment is adding.
             let kept = set
                 .replicas
                 .iter()
@@ -177,7 +178,7 @@ impl Core {
             let place = |one: &Replica| (one.replica_id, one.node_id);
             kept.map(place).collect()
         };
-        // A hundred large entries can take many seconds to copy.
+        // Also use the time-based lag report, because `LAG_MAX` large entries can take many seconds to replicate.
         let lagging = self.health.report_of(self.config.node_id).lagging;
         let is_whole = |replica: ReplicaId, node: NodeId| {
             let member = members.iter().find(|one| one.replica.replica_id == replica);

@@ -1,9 +1,13 @@
-//! The cluster's level: disks are marked for it first, then it rises.
+//! Raises the cluster's feature level (ADR 29).
 //!
-//! A node marks its disk when it meets one that is, and when it is asked to. A marked disk refuses builds
-//! that would skip what is of the level, and a node with one talks to none of them. Only when every node
-//! has answered is `RaiseLevel` proposed, behind which commands of that level may stand. A rise that was
-//! interrupted is begun again; marks stay.
+//! An older build would skip or misread entries of a newer level. Each node therefore first marks its data
+//! directory for the new level, on request or when it connects to a marked peer. Older builds refuse to open a
+//! marked directory, and a marked node refuses connections from them.
+//!
+//! Invariants:
+//! - `RaiseLevel` is proposed only after every node has marked its directory.
+//! - Commands of a level appear in the log only after its `RaiseLevel`.
+//! - Marks are never removed, so an interrupted upgrade can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -18,10 +22,10 @@ use crate::core::{Core, METADATA_TIMEOUT};
 use crate::error::Error;
 use crate::{Broker, NodeFailure};
 
-/// How long a node may take to mark its disk.
+/// The timeout for a node to mark its data directory.
 const SEAL_LIMIT: Duration = Duration::from_secs(10);
 
-/// Marks the disk when another node's is marked for a higher level. Runs until it is dropped.
+/// Marks the data directory whenever a peer is marked for a higher feature level. Runs until it is dropped.
 pub(crate) async fn follow(core: Arc<Core>) {
     let mut met = core.raft.level_met();
     let stored = core.journal.level();
@@ -37,7 +41,7 @@ pub(crate) async fn follow(core: Arc<Core>) {
     }
 }
 
-/// Marks this node's disk for a level, and cuts off the peers that cannot read it.
+/// Marks the data directory for a feature level, and disconnects the peers that do not support it.
 pub(crate) async fn seal(core: &Core, level: Level) -> Result<(), NodeFailure> {
     let newest = core.config.level_newest;
     if level > newest {
@@ -45,24 +49,24 @@ pub(crate) async fn seal(core: &Core, level: Level) -> Result<(), NodeFailure> {
     }
     if core.journal.level() < level {
         core.journal.seal(level).await?;
-        tracing::info!(cluster_level = %level, "the disk is marked for this level: older builds refuse it from now on");
+        tracing::info!(cluster_level = %level, "marked the data directory for this feature level; older builds can no longer open it");
     }
     core.raft.set_level(level);
     Ok(())
 }
 
-/// Why the level cannot rise.
+/// Why a node prevents raising the feature level.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Obstacle {
-    /// The node is silent, so that nobody knows what it reads.
-    Silent,
-    /// Its build does not read the level.
+    /// The node is unreachable, so the levels that it supports are unknown.
+    Unreachable,
+    /// The node's build supports only up to this level.
     Reads(Level),
-    /// It did not mark its disk.
+    /// The node failed to mark its data directory.
     Unsealed,
 }
 
-/// The nodes that are in the way of a rise, and why.
+/// The nodes that prevent raising the feature level, with the reasons.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Obstacles(pub(crate) BTreeMap<NodeId, Obstacle>);
 
@@ -71,21 +75,23 @@ impl fmt::Display for Obstacles {
         for (place, (node, obstacle)) in self.0.iter().enumerate() {
             let comma = if place > 0 { "; " } else { "" };
             match obstacle {
-                Obstacle::Silent => write!(f, "{comma}node {node} is silent")?,
+                Obstacle::Unreachable => write!(f, "{comma}node {node} is unreachable")?,
                 Obstacle::Reads(level) => {
                     write!(
                         f,
-                        "{comma}node {node} runs a build that reads up to level {level}"
+                        "{comma}node {node} runs a build that supports only up to feature level {level}"
                     )?;
                 }
-                Obstacle::Unsealed => write!(f, "{comma}node {node} did not mark its disk")?,
+                Obstacle::Unsealed => {
+                    write!(f, "{comma}node {node} could not mark its data directory")?
+                }
             }
         }
         Ok(())
     }
 }
 
-/// The nodes that could not read a level, but for those in `without`.
+/// The nodes that are not known to support a feature level, except those in `without`.
 pub(crate) fn obstacles(
     core: &Core,
     state: &State,
@@ -103,24 +109,25 @@ fn obstacle(core: &Core, node: NodeId, level: Level) -> Option<Obstacle> {
         true => core.config.level_newest,
         false => match core.raft.process_at(node).filter(|_| core.is_alive(node)) {
             Some(process) => process.levels.newest,
-            None => return Some(Obstacle::Silent),
+            None => return Some(Obstacle::Unreachable),
         },
     };
     (newest < level).then_some(Obstacle::Reads(newest))
 }
 
 impl Broker {
-    /// The cluster's level, raised to the newest that this node reads unless that was only a question.
+    /// Raises the feature level to the highest that this node supports, unless the request is a dry run. Returns
+    /// the resulting level.
     ///
     /// # Errors
-    /// Nodes are in the way; the failure names them.
+    /// Some nodes prevent the upgrade. The error names them.
     pub async fn upgrade_cluster(&self, request: UpgradeCluster) -> Result<ClusterLevel, Error> {
         self.check_serving()?;
         let core = &self.core;
         let newest = core.config.level_newest;
         let without: BTreeSet<NodeId> = request.without.into_iter().collect();
         if let Some(alive) = without.iter().find(|&&node| core.is_alive(node)) {
-            let reason = format!("node {alive} is alive: update it, or stop it first");
+            let reason = format!("node {alive} is running: upgrade it, or stop it first");
             return Err(refused(reason));
         }
         while !request.is_question && core.metadata.state().level() < newest {
@@ -167,10 +174,11 @@ fn node_level(core: &Core, node: NodeId) -> NodeLevel {
     }
 }
 
-/// Raises the cluster's level, without the nodes named: they may never come back with an older build.
+/// Raises the feature level without waiting for the nodes in `without`. Those nodes can afterwards return only with
+/// a build that supports the level.
 ///
 /// # Errors
-/// Names the nodes that prevent it. Disks that were marked stay marked.
+/// The nodes that prevent the upgrade. Directories that were already marked stay marked.
 pub(crate) async fn raise(
     core: &Core,
     level: Level,
@@ -183,22 +191,24 @@ pub(crate) async fn raise(
     }
     let nodes = state.nodes().map(|node| node.registration.node_id);
     let mut nodes: Vec<NodeId> = nodes.filter(|node| !without.contains(node)).collect();
-    // The controller first: what it writes must reach no older build from then on.
+    // Mark the controller first, so that its log entries no longer reach any older build.
     let controller = core.controller.leader();
     nodes.sort_by_key(|&node| Some(node) != controller);
     for node in nodes {
         let request = ClusterRequest::Seal { level };
         let asked = core.raft.cluster_call(node, request, SEAL_LIMIT).await;
         if !matches!(asked, Ok(ClusterReply::Done)) {
-            tracing::warn!(%node, ?asked, "disk not marked for the next level");
+            tracing::warn!(%node, ?asked, "a node could not mark its data directory for the next feature level");
             return Err(Obstacles([(node, Obstacle::Unsealed)].into()));
         }
     }
     let at_ms = core.env.clock.wall_ms();
     let command = Command::RaiseLevel { level, at_ms };
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
-        Ok(_) => tracing::info!(cluster_level = %level, "the cluster has risen to this level"),
-        Err(error) => tracing::warn!(cluster_level = %level, %error, "level not raised yet"),
+        Ok(_) => tracing::info!(cluster_level = %level, "raised the feature level"),
+        Err(error) => {
+            tracing::warn!(cluster_level = %level, %error, "could not raise the feature level")
+        }
     }
     Ok(())
 }

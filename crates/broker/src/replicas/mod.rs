@@ -1,4 +1,4 @@
-//! Keeps the replicas on this node, and the Raft membership of those it leads, in line with the metadata.
+//! Keeps this node's replicas, and the Raft membership of the groups that it leads, consistent with the metadata.
 
 pub(crate) mod reconciler;
 pub(crate) mod reconfiguration;

@@ -1,10 +1,8 @@
-//! Follows the metadata: peers, and the replicas that this node should hold.
+//! Opens the replicas that the metadata assigns to this node, and deletes those that it no longer assigns.
 //!
-//! A pass examines only the Raft groups that the metadata changed. It examines all of them at the start, after a
-//! failure, and when a replica here ended. It opens what is placed here and deletes what has no place any
-//! more. A damaged replica is closed and told to the controller; when
-//! metadata names its successor, that one takes its place with an empty log and learns from its
-//! peers.
+//! A pass normally examines only the Raft groups whose metadata changed. It examines all groups at startup, after
+//! an error, and when a local replica has stopped. A damaged replica is closed and reported to the controller. Once
+//! the metadata names a successor, that replica starts with an empty log and catches up from the leader.
 
 mod deletion;
 mod opening;
@@ -18,45 +16,46 @@ use floe_model::{NodeId, RaftGroupId, ReplicaId};
 use floe_raft::{OpenRaftGroupError, PeerAddr};
 use futures::stream::{self, StreamExt as _};
 
-use self::opening::{Place, open, roll_of};
+use self::opening::{AssignedReplica, open, roll_of};
 use crate::core::{Core, METADATA_TIMEOUT};
 use crate::replicas::throttle;
 
 pub(crate) use self::opening::reopen;
 
-/// Groups opened or deleted at once: each waits for a journal write that they all share.
+/// How many Raft groups are opened or deleted concurrently, so that they share journal writes.
 const CONCURRENT: usize = 128;
-/// Between two attempts after something failed.
+/// The interval between attempts after an error.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
-    let mut follower = Follower {
+    let mut reconciler = Reconciler {
         core,
         opened: BTreeMap::new(),
-        told: BTreeMap::new(),
+        reported_damaged: BTreeMap::new(),
     };
-    let node = Arc::clone(&follower.core);
-    let mut metadata = follower.core.metadata.clone();
+    let node = Arc::clone(&reconciler.core);
+    let mut metadata = reconciler.core.metadata.clone();
     let mut cursor = LayoutCursor::default();
     loop {
-        let state = follower.core.metadata.state();
-        follow_peers(&follower.core);
+        let state = reconciler.core.metadata.state();
+        follow_peers(&reconciler.core);
         if !cursor.is_at(&state) {
             let changes = cursor.advance(&state);
-            if !follower.follow_layout(&state, changes).await {
+            if !reconciler.follow_layout(&state, changes).await {
                 cursor = LayoutCursor::default();
             }
         }
-        let looked_at = state.layout_version();
+        let examined_version = state.layout_version();
         let is_done = cursor.is_at(&state);
         let changed = async {
             match is_done {
                 true => drop(metadata.changed().await),
-                // Something failed: changes of other kinds are no reason to try again at once.
+                // The pass failed. Retry after a delay, or earlier only if the assignment of replicas changes.
                 false => {
-                    let other = metadata.wait_for(|view| view.state.layout_version() != looked_at);
-                    // Running out is the ordinary case.
+                    let other =
+                        metadata.wait_for(|view| view.state.layout_version() != examined_version);
+                    // A timeout is expected here.
                     drop(tokio::time::timeout(RETRY, other).await);
                 }
             }
@@ -68,26 +67,26 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Bytes and milliseconds after which a partition segment is closed; `None` is the node's own.
+/// The size in bytes and the age in milliseconds at which a segment is rolled. `None` means the node's default.
 type Roll = (Option<u64>, Option<i64>);
 
-/// The other nodes where they registered or, if they moved since, where they say that they are or the
-/// configuration has them.
+/// The addresses of the other nodes. Each has its registered address, and an alternative if the node has announced
+/// a new address or the configuration lists a different one.
 fn peers_of(core: &Core, state: &State) -> BTreeMap<NodeId, PeerAddr> {
     let mut peers = core.seed_peers();
     let registrations = state.nodes().map(|node| &node.registration);
     for registration in registrations.filter(|one| one.node_id != core.config.node_id) {
         let addr = registration.peer_addr.clone();
         let configured = peers.remove(&registration.node_id).map(|peer| peer.addr);
-        let told = core.lifecycle.relocations.of(registration);
+        let announced = core.lifecycle.relocations.of(registration);
         let peer = PeerAddr {
-            other_addr: told
+            other_addr: announced
                 .or(configured)
                 .filter(|other| *other != addr)
                 .map(|other| (other, registration.node_uuid)),
             addr,
-            // Which disk a replica is on is checked with every Raft message. The link lets any disk of
-            // the node in, or one that replaces another could never register.
+            // The connection accepts any disk of the node, because a replacement disk could otherwise never
+            // register. Each Raft message still checks the disk of its replica.
             node_uuid: None,
         };
         peers.insert(registration.node_id, peer);
@@ -95,11 +94,11 @@ fn peers_of(core: &Core, state: &State) -> BTreeMap<NodeId, PeerAddr> {
     peers
 }
 
-struct Follower {
+struct Reconciler {
     core: Arc<Core>,
     opened: BTreeMap<RaftGroupId, ReplicaId>,
-    /// The damaged replicas that the controller knows of from this process.
-    told: BTreeMap<RaftGroupId, ReplicaId>,
+    /// The damaged replicas that this process has reported to the controller.
+    reported_damaged: BTreeMap<RaftGroupId, ReplicaId>,
 }
 
 fn follow_peers(core: &Core) {
@@ -111,8 +110,8 @@ fn follow_peers(core: &Core) {
     }
 }
 
-impl Follower {
-    /// Opens and deletes; tells whether nothing is left to do.
+impl Reconciler {
+    /// Opens and deletes replicas as the metadata requires. Returns whether everything succeeded.
     async fn follow_layout(&mut self, state: &Arc<State>, changes: LayoutChanges) -> bool {
         if state.formation().is_none() {
             return true;
@@ -126,37 +125,39 @@ impl Follower {
         };
         self.core.count_examined(topics.len() + groups.len());
         self.follow_rolls(&topics);
-        // Before a new replica of the same group is opened here.
+        // Delete removed replicas first, because a new replica of the same group may be opened below.
         let all_left = self.delete_left(state, &groups).await;
         let wanted = self.wanted(state, &groups);
         let mut remaining = wanted.len();
         self.core.replicas.unopened.send_replace(Some(remaining));
         let core = &self.core;
         let mut openings = stream::iter(wanted)
-            .map(|place| async move { (place, open(core, state, place).await) })
+            .map(|assigned| async move { (assigned, open(core, state, assigned).await) })
             .buffer_unordered(CONCURRENT);
         let mut damaged = Vec::new();
-        while let Some((place, opened)) = openings.next().await {
+        while let Some((assigned, opened)) = openings.next().await {
             match opened {
                 Ok(()) => {
-                    self.opened.insert(place.group, place.replica);
-                    self.told.remove(&place.group);
+                    self.opened.insert(assigned.group, assigned.replica);
+                    self.reported_damaged.remove(&assigned.group);
                     remaining -= 1;
                     core.replicas.unopened.send_replace(Some(remaining));
-                    // Leaders on nodes that joined meanwhile wait to be known.
+                    // Opening many replicas takes a while, and nodes that have joined meanwhile need to connect.
                     follow_peers(core);
                 }
                 Err(OpenRaftGroupError::ShuttingDown) => return false,
                 Err(OpenRaftGroupError::Damaged { group, damage }) => {
-                    let replica = place.replica;
-                    tracing::error!(%group, %replica, %damage, "damaged: to be replaced from its peers");
+                    let replica = assigned.replica;
+                    tracing::error!(%group, %replica, %damage, "the replica is damaged and will be rebuilt from the other replicas");
                     damaged.push((group, replica));
                 }
-                Err(error) => tracing::error!(group = %place.group, %error, "replica not opened"),
+                Err(error) => {
+                    tracing::error!(group = %assigned.group, %error, "could not open the replica")
+                }
             }
         }
         drop(openings);
-        remaining -= self.tell_damaged(damaged).await;
+        remaining -= self.report_damaged(damaged).await;
         self.core.replicas.unopened.send_replace(Some(remaining));
         self.delete_dead(state, &groups).await && all_left && remaining == 0
     }
@@ -169,9 +170,9 @@ impl Follower {
         groups.chain(self.core.journal.groups()).collect()
     }
 
-    /// The replicas placed on this disk that are not open. Damaged ones that the controller knows
-    /// of wait for their successors.
-    fn wanted(&mut self, state: &State, groups: &BTreeSet<RaftGroupId>) -> Vec<Place> {
+    /// The replicas that are assigned to this disk but not open yet. Damaged replicas that were already reported
+    /// are omitted until they have a successor.
+    fn wanted(&mut self, state: &State, groups: &BTreeSet<RaftGroupId>) -> Vec<AssignedReplica> {
         let core = &self.core;
         let (node_id, disk) = (core.config.node_id, core.lifecycle.identity.node_uuid);
         for &group in groups {
@@ -187,25 +188,27 @@ impl Follower {
             (replica.node_uuid == disk).then_some((set.raft_group, replica.replica_id))
         });
         let missing = placed.filter(|(group, replica)| {
-            let known = [self.opened.get(group), self.told.get(group)];
+            let known = [self.opened.get(group), self.reported_damaged.get(group)];
             !known.contains(&Some(replica))
         });
         missing
             .map(|(group, replica)| {
                 // A lost replica has no stored id, so prefer the id that this process reported as damaged.
-                let told = self.told.get(&group).copied();
+                let reported_damaged = self.reported_damaged.get(&group).copied();
                 let stored = || core.raft.stored_spec(group).map(|spec| spec.replica_id);
-                Place {
+                AssignedReplica {
                     group,
                     replica,
-                    succeeds: told.or_else(stored).is_some_and(|former| former < replica),
+                    succeeds: reported_damaged
+                        .or_else(stored)
+                        .is_some_and(|former| former < replica),
                 }
             })
             .collect()
     }
 
-    /// Tells the controller of damaged replicas; answers of how many it knows then.
-    async fn tell_damaged(&mut self, damaged: Vec<(RaftGroupId, ReplicaId)>) -> usize {
+    /// Reports damaged replicas to the controller, and returns how many were reported successfully.
+    async fn report_damaged(&mut self, damaged: Vec<(RaftGroupId, ReplicaId)>) -> usize {
         if damaged.is_empty() {
             return 0;
         }
@@ -219,18 +222,18 @@ impl Follower {
         match core.controller.propose(&command, METADATA_TIMEOUT).await {
             Ok(_) => {
                 let count = damaged.len();
-                self.told.extend(damaged);
+                self.reported_damaged.extend(damaged);
                 count
             }
             // The node may not be registered yet.
             Err(error) => {
-                tracing::info!(%error, "damage not reported yet");
+                tracing::info!(%error, "could not report damaged replicas; retrying");
                 0
             }
         }
     }
 
-    /// Tells the replicas here when the settings of their topic changed.
+    /// Applies the segment size and age settings of these topics to their local replicas.
     fn follow_rolls(&self, topics: &[&Topic]) {
         for topic in topics {
             let roll = roll_of(topic);

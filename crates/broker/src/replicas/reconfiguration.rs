@@ -1,13 +1,13 @@
-//! Brings the Raft membership of the groups led here to what metadata wants.
+//! Changes the Raft membership of the groups that this node leads until it matches the metadata.
 //!
-//! Metadata says what should be, the Raft membership what is, and only a group's leader moves
-//! it: new replicas learn, catch up and then vote in place of those they succeed; what is wanted
-//! no more is removed; the result is reported. In the metadata group the first founding places
-//! vote and every other node learns.
+//! This is how a reassignment is executed. The leader adds each new replica as a learner, promotes it to a voter
+//! once it has caught up, removes the old replicas, and reports the result to the controller. In the metadata
+//! group, the chosen nodes are voters and all other nodes are learners.
 //!
-//! A replica that left is deleted once its leader reports a move as over, so no leader may take it
-//! for wanted afterwards. None does: a leader acts only on metadata confirmed since it leads, and
-//! reports only after a majority confirmed that nobody led since it had seen the move.
+//! A removed replica is deleted as soon as the reassignment is reported as complete, so no later leader may add it
+//! again. Two invariants ensure that:
+//! - A leader acts only on metadata that it has confirmed since it became the leader.
+//! - A leader reports completion only after a majority has confirmed that it is still the leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,16 +22,18 @@ use futures::stream::{self, StreamExt as _};
 
 use crate::core::{Core, METADATA_TIMEOUT};
 
-/// Groups changed at once.
+/// How many Raft groups are reconfigured concurrently.
 const CONCURRENT: usize = 32;
-/// Between two looks while something is to be done: first, and at most, when a node stays away.
+/// The initial and the maximum interval between checks while a change is pending. The interval grows while a node
+/// is unreachable.
 const PROGRESS: Duration = Duration::from_millis(100);
 const PROGRESS_MAX: Duration = Duration::from_secs(2);
-/// Leaders come in swarms, when a node dies or returns: one look serves all of them.
-const SWARM: Duration = Duration::from_millis(50);
-/// A step that takes longer is begun again.
+/// The delay after this node becomes a leader. Many groups change leaders together when a node fails or returns,
+/// and one check then covers them all.
+const ELECTION_BATCH_DELAY: Duration = Duration::from_millis(50);
+/// A step that takes longer than this is canceled and retried.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Entries that a learner may lack when it becomes a voter.
+/// How many entries a learner may still lack when it is promoted to a voter.
 const CAUGHT_UP_ENTRIES: u64 = 100;
 
 /// Runs until it is dropped.
@@ -42,7 +44,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut suspects = BTreeSet::new();
     let mut pause = PROGRESS;
     loop {
-        // Taken before the state is read, so that the state knows all of these groups.
+        // Collect the groups before reading the metadata, so that the metadata contains all of them.
         suspects.extend(core.leadership.role_changes.take_newly_led());
         let state = metadata.seen();
         match cursor.advance(&state) {
@@ -53,15 +55,15 @@ pub(crate) async fn run(core: Arc<Core>) {
             LayoutChanges::Only { groups, .. } => suspects.extend(groups),
         }
         core.count_examined(suspects.len());
-        let open = unequal(&core, &state, &suspects);
+        let open = pending_groups(&core, &state, &suspects);
         suspects = open.iter().map(|&(group, _)| group).collect();
-        let done = bring_all(&core, open).await;
+        let done = reconfigure_all(&core, open).await;
         let layout_version = state.layout_version();
         let changed = async {
             let layout = metadata.wait_for(|view| view.state.layout_version() != layout_version);
             tokio::select! {
                 _ = layout => {}
-                () = core.leadership.role_changes.led() => tokio::time::sleep(SWARM).await,
+                () = core.leadership.role_changes.led() => tokio::time::sleep(ELECTION_BATCH_DELAY).await,
             }
         };
         if done {
@@ -69,7 +71,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             pause = PROGRESS;
             continue;
         }
-        // Running out is the ordinary case.
+        // A timeout is expected here.
         let waited = tokio::time::timeout(pause, changed).await;
         pause = match waited {
             Ok(()) => PROGRESS,
@@ -78,9 +80,9 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Groups led here whose membership is not what is wanted, as it was last reported or as a former leader
-/// left it, in the middle of a change or unreported, and the epochs.
-fn unequal(
+/// The groups led by this node that need work, with tsuccessor leader epochs. A group needs work if its actual or
+/// reported membership differs from the target, or if a change is unfinished.
+fn pending_groups(
     core: &Core,
     state: &State,
     suspects: &BTreeSet<RaftGroupId>,
@@ -107,8 +109,8 @@ fn unequal(
     sets.filter_map(open).collect()
 }
 
-/// Does what can be done now for each group; tells whether nothing is left.
-async fn bring_all(core: &Core, open: Vec<(RaftGroupId, LeaderEpoch)>) -> bool {
+/// Advances the reconfiguration of each group, and returns whether all of them are complete.
+async fn reconfigure_all(core: &Core, open: Vec<(RaftGroupId, LeaderEpoch)>) -> bool {
     if open.is_empty() {
         return true;
     }
@@ -119,26 +121,26 @@ async fn bring_all(core: &Core, open: Vec<(RaftGroupId, LeaderEpoch)>) -> bool {
     stream::iter(open)
         .map(|(group, epoch)| async move {
             let step = step(core, state, group, epoch);
-            // One that hangs must not hold up the others.
+            // A step that hangs must not delay the other groups.
             tokio::time::timeout(STEP_TIMEOUT, step)
                 .await
                 .unwrap_or(false)
         })
         .buffer_unordered(CONCURRENT)
-        // All of them, also behind one that is not done.
+        // Unlike `all`, `fold` does not stop at the first unfinished group.
         .fold(true, async |all, done| all && done)
         .await
 }
 
-/// What metadata wants of one group.
+/// The membership that the metadata requires for one Raft group.
 struct TargetMembership {
     voters: BTreeSet<ReplicaId>,
     all: Vec<Voter>,
 }
 
 impl TargetMembership {
-    /// Damaged replicas are wanted no more, as long as the others are a majority of the voters:
-    /// metadata names a successor once the group goes on without them.
+    /// Damaged replicas are excluded if the other voters form a majority. The controller assigns a successor after
+    /// the damaged replica has been removed.
     fn of(state: &State, set: &ReplicaSet) -> Self {
         let voting = if set.raft_group == RaftGroupId::METADATA {
             state.metadata_votes()
@@ -181,7 +183,7 @@ fn is_reported(wanted: &TargetMembership, set: &ReplicaSet) -> bool {
     voters == wanted.voters && learners == wanted.learners()
 }
 
-/// Whether the metadata group has the membership that is wanted, as its leader here sees it.
+/// Whether the metadata group has reached its target membership. Only its leader can tell.
 pub(crate) fn is_metadata_settled(core: &Core, state: &State) -> bool {
     let group = core.controller.group();
     let Some((raft, set)) = group.zip(state.replica_set(RaftGroupId::METADATA)) else {
@@ -191,7 +193,7 @@ pub(crate) fn is_metadata_settled(core: &Core, state: &State) -> bool {
     !raft.is_joint() && votes.collect::<BTreeSet<_>>() == TargetMembership::of(state, set).voters
 }
 
-/// Groups in which the replica on `node` is to vote and does not, as far as was reported.
+/// The number of Raft groups in which the replica on `node` should be a voter but has not been reported as one.
 pub(crate) fn not_voting_yet(state: &State, node: NodeId) -> usize {
     let sets = state
         .hosted_by(node)
@@ -210,27 +212,27 @@ pub(crate) fn not_voting_yet(state: &State, node: NodeId) -> usize {
     sets.filter(is_short).count()
 }
 
-/// How far a change of the membership came.
+/// The result of one reconfiguration step.
 enum Progress {
-    /// It is as wanted.
+    /// The membership matches the target.
     Reached,
-    /// Another replica leads now and goes on.
+    /// Leadership was transferred, and the new leader continues the change.
     HandedOver,
     /// A replica is not ready yet.
     Waiting,
 }
 
-/// Does what can be done now; tells whether nothing is left.
+/// Advances the reconfiguration of one group, and returns whether this node has nothing left to do for it.
 async fn step(core: &Core, state: &State, group: RaftGroupId, epoch: LeaderEpoch) -> bool {
     let Some((set, raft)) = state.replica_set(group).zip(core.raft.group(group)) else {
         return true;
     };
-    // Not led here any more: the next leader goes on.
+    // This node is no longer the leader, so the next leader continues the change.
     if raft.role().serving_epoch() != Some(epoch) {
         return true;
     }
     let wanted = TargetMembership::of(state, set);
-    tracing::debug!(%group, %epoch, "membership is to change");
+    tracing::debug!(%group, %epoch, "changing the membership");
     let outcome = match change(core, &raft, epoch, &wanted).await {
         Ok(Progress::Reached) => {
             let number = set.moving.as_ref().map(|moving| moving.number);
@@ -243,16 +245,17 @@ async fn step(core: &Core, state: &State, group: RaftGroupId, epoch: LeaderEpoch
     match outcome {
         Ok(is_done) => is_done,
         Err(ChangeError::ShuttingDown) => true,
-        // Refused while leadership is in doubt; no role change need follow when it is not lost.
+        // The change is also refused while leadership is only in doubt. No role change follows then, so the step
+        // must be retried.
         Err(ChangeError::NotLeader { .. }) => raft.role().serving_epoch() != Some(epoch),
         Err(error) => {
-            tracing::info!(%group, %error, "membership not changed yet");
+            tracing::info!(%group, %error, "could not change the membership; retrying");
             false
         }
     }
 }
 
-/// One step towards the wanted membership.
+/// Takes one step towards the target membership.
 async fn change(
     core: &Core,
     raft: &RaftGroup,
@@ -271,9 +274,9 @@ async fn change(
         .map(|one| one.replica.replica_id)
         .collect();
     let mut next = wanted.voters.clone();
-    // A leader that is to leave stays a member until a remaining replica leads.
+    // A leader that is being removed stays a voter until it has transferred leadership to a remaining replica.
     let leaves = next.insert(raft.replica_id());
-    // Of a joint membership these are the voters of both halves.
+    // During joint consensus, `voters` is the union of the old and the new voters.
     if voters != next || raft.is_joint() {
         let end = raft
             .log()
@@ -305,29 +308,29 @@ async fn change(
     Ok(Progress::Reached)
 }
 
-/// Lets the first of the wanted voters lead that is alive.
+/// Transfers leadership to the first target voter that is reachable.
 async fn hand_over(
     core: &Core,
     raft: &RaftGroup,
     wanted: &TargetMembership,
 ) -> Result<Progress, ChangeError> {
-    let is_heir =
+    let is_successor =
         |one: &&Voter| wanted.voters.contains(&one.replica_id) && core.is_alive(one.node_id);
-    let Some(heir) = wanted.all.iter().find(is_heir) else {
+    let Some(successor) = wanted.all.iter().find(is_successor) else {
         return Ok(Progress::Waiting);
     };
-    raft.transfer_to(heir.node_id).await?;
+    raft.transfer_to(successor.node_id).await?;
     Ok(Progress::HandedOver)
 }
 
-/// Whether a member of a group has nearly all of a log that ends there.
+/// Whether a member is within `CAUGHT_UP_ENTRIES` of the log end `end`.
 pub(crate) fn is_caught_up(member: &Member, end: LogIndex) -> bool {
     member
         .matching
         .is_some_and(|at| at.index.0 + CAUGHT_UP_ENTRIES >= end.0)
 }
 
-/// Reports the membership, and the move of this number as over.
+/// Reports the membership to the controller. If `moved` is set, also reports that reassignment as complete.
 async fn report(
     core: &Core,
     raft: &RaftGroup,
@@ -336,7 +339,7 @@ async fn report(
 ) -> Result<bool, ChangeError> {
     let group = raft.id();
     if let Err(error) = raft.read_index().await {
-        tracing::info!(%group, %error, "membership not reported yet");
+        tracing::info!(%group, %error, "could not report the membership; retrying");
         return Ok(false);
     }
     let members = raft.settled_members().await?;
@@ -367,7 +370,7 @@ async fn report(
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
         Ok(_) => Ok(true),
         Err(error) => {
-            tracing::info!(%group, %error, "membership not reported yet");
+            tracing::info!(%group, %error, "could not report the membership; retrying");
             Ok(false)
         }
     }

@@ -1,6 +1,6 @@
-//! The most that copies of replicas may take of a node, as an operator says it while the cluster runs.
+//! Stores the replication throttles that an operator sets at runtime, for example with `kafka-reassign-partitions`.
 //!
-//! The node that sends a copy keeps to it (`raft/src/recovery.rs`), below what it judges to be harmless itself.
+//! The sending node enforces the limit, in addition to its own adaptive throttle (`raft/src/recovery.rs`).
 
 use floe_metadata::{Command, MoveRate, State};
 use floe_model::NodeId;
@@ -18,16 +18,17 @@ impl Broker {
         nodes.filter_map(|node| ceiling(&state, node)).min()
     }
 
-    /// What was said of a node, or with `None` of all that have no rates of their own.
+    /// The throttles that are set for a node, or the cluster default if `node` is `None`.
     #[must_use]
     pub fn copy_rate(&self, node: Option<NodeId>) -> MoveRate {
-        said_of(&self.core.metadata.state(), node)
+        configured_rate(&self.core.metadata.state(), node)
     }
 
-    /// Changes that. What has no rate is left to the node's own judgement.
+    /// Changes the throttles of a node, or the cluster default. Without a limit, only the adaptive throttle
+    /// applies.
     ///
     /// # Errors
-    /// There is no such node, or the controller did not answer.
+    /// The node does not exist, or the controller did not respond.
     pub async fn edit_copy_rate(
         &self,
         node: Option<NodeId>,
@@ -35,7 +36,7 @@ impl Broker {
     ) -> Result<(), Error> {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
-        let before = said_of(&state, node);
+        let before = configured_rate(&state, node);
         let mut rate = before;
         edit(&mut rate);
         if rate == before {
@@ -50,13 +51,13 @@ impl Broker {
     }
 }
 
-fn said_of(state: &State, node: Option<NodeId>) -> MoveRate {
+fn configured_rate(state: &State, node: Option<NodeId>) -> MoveRate {
     let rates = &state.operations().move_rates;
     rates.get(&node).copied().unwrap_or_default()
 }
 
-/// The most that a node may send a second. A sender cannot see what others send to the same node, so it
-/// keeps to the least that any of them may take.
+/// The maximum rate in bytes per second at which a node may send recovery traffic. A sender cannot see what other
+/// nodes send to the same receiver, so it uses the lowest receive limit of any other node.
 pub(crate) fn ceiling(state: &State, me: NodeId) -> Option<u64> {
     let sent = state.move_rate(me).and_then(|rate| rate.sent_bytes);
     let others = state.nodes().map(|node| node.registration.node_id);

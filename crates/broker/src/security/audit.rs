@@ -73,7 +73,7 @@ impl AuditedChange {
         })
     }
 
-    /// Logs nothing if the request is no change after all, such as a dry run.
+    /// Suppresses the audit line if the request changes nothing, as in a dry run.
     pub fn unless(mut self, is_no_change: bool) -> Self {
         self.origin.take_if(|_| is_no_change);
         self

@@ -1,8 +1,11 @@
-//! Who comes in: logins of clients of every protocol, checked against what this node knows of the users.
+//! Verifies client passwords against the users in the metadata, for all protocols.
 //!
-//! Invariants: a right proof counts at once; a wrong one is refused only when the controller has confirmed that
-//! there is nothing newer to check it against, and after a pause, so that guessing takes time. Nobody is ever
-//! locked out. Passwords are hashed beside the event loop, few at a time.
+//! Invariants:
+//! - A correct password is accepted without contacting the controller.
+//! - A wrong password is rejected only after the controller has confirmed that no newer credential exists, and
+//!   after a delay that slows down guessing.
+//! - Failed attempts never lock a user out.
+//! - Passwords are hashed on blocking threads, a limited number at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,21 +19,21 @@ use floe_model::to_hex;
 
 use crate::Broker;
 
-/// Between a wrong proof and its refusal, at least, and as much again at random.
+/// The minimum delay before a wrong password is rejected. A random delay of up to the same length is added.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Why a password did not let anybody in.
+/// Why password authentication failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoginRefusal {
-    /// There is no such user, or the password is another.
+    /// The user does not exist, or the password is wrong.
     Wrong,
-    /// Nobody knows: the controller does not answer, and the user may be newer than what is known here.
+    /// The result is unknown: the controller did not respond, and the local credentials may be stale.
     Unsure,
 }
 
 impl Broker {
-    /// Lets everybody who knows this password do everything through this node, for as long as it runs. Only the
-    /// first call counts.
+    /// Sets the local administrator's password, which grants full access through this node until it stops. Only the
+    /// first call has an effect.
     pub fn admit_local_administrator(&self, password: &Secret) {
         let salt = self.core.env.rng.bytes16();
         let iterations = ScramRecord::ITERATIONS_MIN;
@@ -52,8 +55,8 @@ impl Broker {
         secret
     }
 
-    /// Notes that a user authenticated without TLS on a port that has it. `floe access status` lists the user if
-    /// closing the cluster makes the port require TLS.
+    /// Records that a user authenticated without TLS on a port that offers it. `floe access status` lists such
+    /// users if closing the cluster would make the port require TLS.
     pub fn note_plaintext_login(&self, principal: &Principal, port: &dyn Tls) {
         if port.is_required_when_closed() && self.access_phase() != Some(Phase::Closed) {
             let wall_ms = self.core.env.clock.wall_ms();
@@ -64,20 +67,21 @@ impl Broker {
         }
     }
 
-    /// How long a login counts; then the client logs in anew. For ever, unless that is configured.
+    /// How long an authentication stays valid before the client must reauthenticate. `None` means no limit.
     #[must_use]
     pub fn session_lifetime(&self) -> Option<Duration> {
         self.core.config.session_lifetime
     }
 
-    /// 128 random bits as text, for one login.
+    /// A SCRAM nonce: 128 random bits in hexadecimal.
     #[must_use]
     pub fn login_nonce(&self) -> String {
         to_hex(&self.core.env.rng.bytes16())
     }
 
-    /// Whether a proof that did not fit `used` fits nothing newer either. Where it may, the client is not
-    /// refused but cut off: it comes again, and by then more is known here. Takes its time.
+    /// Whether a proof that failed against the credential `used` is definitely wrong. If a newer credential may
+    /// exist, the caller should close the connection instead of rejecting the client, which then retries. The call
+    /// includes the delay against guessing.
     pub async fn is_refused_for_sure(
         &self,
         user: &str,
@@ -104,16 +108,17 @@ impl Broker {
         !is_newer
     }
 
-    /// The users that a refusal can rest on: none while this node has yet to make the first one, who may come at once.
+    /// Confirmed users, on which a rejection can be based. Returns `None` if the controller is unreachable, or if
+    /// this node is about to create the first user.
     async fn settled_access(&self) -> Option<Arc<Access>> {
         let newest = self.newest_access().await.ok()?;
         (newest.had_users() || self.core.config.first_user.is_empty()).then_some(newest)
     }
 
-    /// Logs in whoever sends the password itself.
+    /// Authenticates a client that sends its password in plain text.
     ///
     /// # Errors
-    /// The password is wrong, or nobody knows.
+    /// The password is wrong, or it could not be verified.
     pub async fn log_in_plain(
         &self,
         user: &str,
@@ -125,20 +130,27 @@ impl Broker {
             Ok((user, Credential { mechanism, record }))
         };
         let known = found(&self.access(), user);
-        if self.fits(known.clone(), password.clone()).await {
+        if self
+            .is_password_correct(known.clone(), password.clone())
+            .await
+        {
             return verified(known);
         }
         let newest = self.settled_access().await.ok_or(LoginRefusal::Unsure)?;
         let newest = found(&newest, user);
         let is_newer = newest.1.is_known && newest.1.record != known.1.record;
-        if is_newer && self.fits(newest.clone(), password).await {
+        if is_newer && self.is_password_correct(newest.clone(), password).await {
             return verified(newest);
         }
         self.pause().await;
         Err(LoginRefusal::Wrong)
     }
 
-    async fn fits(&self, (mechanism, record): (Mechanism, FoundRecord), password: Secret) -> bool {
+    async fn is_password_correct(
+        &self,
+        (mechanism, record): (Mechanism, FoundRecord),
+        password: Secret,
+    ) -> bool {
         let core = &self.core;
         let Ok(_turn) = core.security.logins.hashing.acquire().await else {
             return false;
@@ -156,7 +168,7 @@ impl Broker {
     }
 }
 
-/// What a user's password is checked against, by the way to log in that the user has.
+/// The credential against which to verify a user's password, for a mechanism that the user has.
 pub(crate) fn found(access: &Access, user: &str) -> (Mechanism, FoundRecord) {
     let records = Mechanism::ALL.map(|one| (one, access.scram_record(user, one)));
     let [first, second] = records;

@@ -1,8 +1,10 @@
-//! Authorization of the requests that this node serves.
+//! Checks requests against the ACLs.
 //!
-//! An open cluster checks nothing. A prepared one allows everything and counts what it would refuse. A closed
-//! one refuses, but not because its metadata is stale: it first has the controller confirm the metadata here,
-//! once for all the rights that a request needs.
+//! An open cluster checks nothing. A prepared cluster allows every request, but counts those that the ACLs would
+//! deny. A closed cluster enforces the ACLs.
+//!
+//! Invariant: a request is never reported as denied because of stale metadata. Before denying it, the node confirms
+//! its metadata with the controller, once per request. If that fails, the client gets a retriable error.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,20 +15,20 @@ use crate::Broker;
 use crate::core::LetThroughRequest;
 use crate::error::Error;
 
-/// How long a refusal waits for the controller.
+/// How long a denial waits for the controller to confirm the metadata.
 pub(crate) const CONFIRM_LIMIT: Duration = Duration::from_millis(2_500);
 
-/// Why somebody may not do something.
+/// A permission that a principal lacks.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{principal} is not allowed: {operation} on {resource}")]
 pub struct Denial {
-    /// Who asked.
+    /// The principal.
     pub principal: String,
-    /// What he wanted to do.
+    /// The denied operation.
     pub operation: Operation,
-    /// With what.
+    /// The resource.
     pub resource: String,
-    /// Whether the controller confirmed the refusal. An unconfirmed one may rest on stale metadata.
+    /// Whether the controller confirmed the metadata. An unconfirmed denial may be based on stale ACLs.
     pub is_certain: bool,
 }
 
@@ -39,30 +41,30 @@ impl From<Denial> for Error {
     }
 }
 
-/// Which of several needs are met.
+/// Which of several required permissions a principal has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Authorization {
-    /// All.
+    /// The principal has all of them.
     All,
-    /// Those that are true here, in the order of the needs.
+    /// The principal may lack some of them.
     Some {
-        /// By need.
+        /// Whether each permission is granted, in the order of the request.
         are_met: Vec<bool>,
-        /// Whether the controller confirmed the refusal. An unconfirmed one may rest on stale metadata.
+        /// Whether the controller confirmed the metadata. An unconfirmed denial may be based on stale ACLs.
         is_certain: bool,
     },
 }
 
 impl Broker {
-    /// Users, rules and quotas as this node knows them.
+    /// The users, ACLs and quotas in the local metadata.
     #[must_use]
     pub fn access(&self) -> Arc<Access> {
         Arc::clone(self.core.metadata.state().access())
     }
 
-    /// Whether the cluster is open, prepared or closed; `None` while this node waits for its metadata. A node
-    /// without a cluster counts as open unless it is configured to start closed: it has nothing to protect,
-    /// and can tell any client why it does not serve.
+    /// Whether the cluster is open, prepared or closed, or `None` while this node waits for current metadata. A
+    /// node without a cluster counts as open unless it is configured to start closed. It has no data to protect,
+    /// and can then tell any client why it is not ready.
     #[must_use]
     pub fn access_phase(&self) -> Option<Phase> {
         let core = &self.core;
@@ -72,7 +74,7 @@ impl Broker {
         known.or_else(|| is_without_cluster().then_some(Phase::Open))
     }
 
-    /// The same, as soon as it is known. Callers bound the time.
+    /// Waits until the access phase is known. Callers must apply a timeout.
     pub async fn known_access_phase(&self) -> Phase {
         match self.access_phase() {
             Some(phase) => phase,
@@ -80,19 +82,20 @@ impl Broker {
         }
     }
 
-    /// Users, rules and quotas with every change acknowledged before this call.
+    /// The users, ACLs and quotas, including every change acknowledged before this call.
     ///
     /// # Errors
-    /// The controller does not answer.
+    /// The controller did not respond.
     pub async fn newest_access(&self) -> Result<Arc<Access>, Error> {
         let state = self.core.confirmer.confirm(CONFIRM_LIMIT).await?;
         Ok(Arc::clone(state.access()))
     }
 
-    /// Whether the principal may do this. What an open or prepared cluster lets through is allowed.
+    /// Checks that the principal may perform an operation on a resource. Open and prepared clusters allow
+    /// everything.
     ///
     /// # Errors
-    /// The principal lacks the right.
+    /// The principal lacks the permission.
     pub async fn authorize(
         &self,
         principal: &Principal,
@@ -103,22 +106,26 @@ impl Broker {
             .await
     }
 
-    /// Whether the principal has at least one of these rights.
+    /// Checks that the principal has at least one of these permissions.
     ///
     /// # Errors
     /// The principal has none of them; the denial names the first.
     pub async fn authorize_one(
         &self,
         principal: &Principal,
-        needs: &[RequiredPermission<'_>],
+        permissions: &[RequiredPermission<'_>],
     ) -> Result<(), Denial> {
-        let allows = |access: &Access| needs.iter().any(|&need| meets(access, principal, need));
-        let Some((access, is_closed)) = self.rules_in_force() else {
+        let allows = |access: &Access| {
+            permissions
+                .iter()
+                .any(|&required| is_granted(access, principal, required))
+        };
+        let Some((access, is_closed)) = self.acls_in_force() else {
             return Ok(());
         };
-        if needs
+        if permissions
             .iter()
-            .any(|&need| self.holds_for_now(&access, principal, need))
+            .any(|&required| self.is_granted_locally(&access, principal, required))
         {
             return Ok(());
         }
@@ -130,30 +137,30 @@ impl Broker {
                 Err(_) => is_certain = false,
             }
         }
-        let Some(&need) = needs.first() else {
+        let Some(&required) = permissions.first() else {
             return Ok(());
         };
-        self.note_denied(principal, need, is_closed);
+        self.note_denied(principal, required, is_closed);
         let denial = Denial {
             principal: principal.to_string(),
-            operation: need.operation(),
-            resource: need.resource(),
+            operation: required.operation(),
+            resource: required.resource(),
             is_certain,
         };
         if is_closed { Err(denial) } else { Ok(()) }
     }
 
-    /// Which of these the principal may do, each by itself.
+    /// Checks each of these permissions separately.
     pub async fn authorize_each(
         &self,
         principal: &Principal,
-        needs: &[RequiredPermission<'_>],
+        permissions: &[RequiredPermission<'_>],
     ) -> Authorization {
-        let Some((access, is_closed)) = self.rules_in_force() else {
+        let Some((access, is_closed)) = self.acls_in_force() else {
             return Authorization::All;
         };
-        let known = needs.iter();
-        let known = known.map(|&need| self.holds_for_now(&access, principal, need));
+        let known = permissions.iter();
+        let known = known.map(|&required| self.is_granted_locally(&access, principal, required));
         let (mut are_met, mut is_certain) = (known.collect::<Vec<_>>(), true);
         if are_met.iter().all(|&is_met| is_met) {
             return Authorization::All;
@@ -162,15 +169,20 @@ impl Broker {
             match self.newest_access().await {
                 Ok(newest) if newest.phase() != Phase::Closed => return Authorization::All,
                 Ok(newest) => {
-                    let needs = needs.iter();
-                    are_met = needs.map(|&need| meets(&newest, principal, need)).collect();
+                    let permissions = permissions.iter();
+                    are_met = permissions
+                        .map(|&required| is_granted(&newest, principal, required))
+                        .collect();
                 }
                 Err(_) => is_certain = false,
             }
         }
-        let denied = needs.iter().zip(&are_met).filter(|&(_, &is_met)| !is_met);
-        for (&need, _) in denied {
-            self.note_denied(principal, need, is_closed);
+        let denied = permissions
+            .iter()
+            .zip(&are_met)
+            .filter(|&(_, &is_met)| !is_met);
+        for (&required, _) in denied {
+            self.note_denied(principal, required, is_closed);
         }
         match is_closed {
             true => Authorization::Some {
@@ -181,15 +193,15 @@ impl Broker {
         }
     }
 
-    /// Whether the principal may do this according to the local metadata, for callers that cannot wait. It counts
-    /// what a prepared cluster would refuse. The caller must confirm a refusal with
-    /// [`authorize`](Self::authorize).
+    /// Checks a permission against the local metadata only, for callers that cannot wait. If the result is false,
+    /// the caller must confirm the denial with [`authorize`](Self::authorize). A prepared cluster counts the denial
+    /// and returns true.
     #[must_use]
-    pub fn allows_for_now(&self, principal: &Principal, need: RequiredPermission<'_>) -> bool {
-        match self.rules_in_force() {
-            Some((access, is_closed)) if !self.holds_for_now(&access, principal, need) => {
+    pub fn allows_for_now(&self, principal: &Principal, required: RequiredPermission<'_>) -> bool {
+        match self.acls_in_force() {
+            Some((access, is_closed)) if !self.is_granted_locally(&access, principal, required) => {
                 if !is_closed {
-                    self.note_denied(principal, need, false);
+                    self.note_denied(principal, required, false);
                 }
                 !is_closed
             }
@@ -197,7 +209,8 @@ impl Broker {
         }
     }
 
-    /// Whether a listing shows this to the principal. It neither asks the controller nor counts a denial.
+    /// Whether a resource appears in a listing for this principal. This uses the local metadata and does not count
+    /// as a denial.
     #[must_use]
     pub fn sees(
         &self,
@@ -205,8 +218,8 @@ impl Broker {
         operation: Operation,
         resource: Resource<'_>,
     ) -> bool {
-        match self.rules_in_force() {
-            Some((access, true)) => self.holds_for_now(
+        match self.acls_in_force() {
+            Some((access, true)) => self.is_granted_locally(
                 &access,
                 principal,
                 RequiredPermission::On(operation, resource),
@@ -215,17 +228,17 @@ impl Broker {
         }
     }
 
-    /// The rules, and whether they are enforced; `None` while there is nothing to check.
-    fn rules_in_force(&self) -> Option<(Arc<Access>, bool)> {
+    /// The ACLs and whether they are enforced, or `None` in an open cluster.
+    fn acls_in_force(&self) -> Option<(Arc<Access>, bool)> {
         match self.access_phase() {
             Some(Phase::Open) => None,
             Some(Phase::Prepared) => Some((self.access(), false)),
-            // A node that knows no cluster knows no user either, and lets nobody in.
+            // While the phase is unknown, assume that the cluster is closed.
             Some(Phase::Closed) | None => Some((self.access(), true)),
         }
     }
 
-    /// Whether anybody may describe the cluster while this node does not know yet if it is closed. The last
+    /// Whether any client may describe the cluster while this node does not know the current access phase. The last
     /// known phase decides, because operators need the status most when there is no controller.
     #[must_use]
     pub fn allows_anonymous_describe(&self) -> bool {
@@ -243,47 +256,59 @@ impl Broker {
         self.core.config.starts_closed || self.access().phase() == Phase::Closed
     }
 
-    /// Whether the local metadata allows this. Until the node hears from the controller, a user may have been
-    /// deleted or a rule removed without its knowledge, so it allows only describe operations.
-    fn holds_for_now(
+    /// Whether the local metadata grants a permission. After a restart, users and ACLs may be stale until the node
+    /// has reached the controller, so only describe operations are allowed until then.
+    fn is_granted_locally(
         &self,
         access: &Access,
         principal: &Principal,
-        need: RequiredPermission<'_>,
+        required: RequiredPermission<'_>,
     ) -> bool {
-        let only_looks = matches!(
-            need.operation(),
+        let is_describe = matches!(
+            required.operation(),
             Operation::Describe | Operation::DescribeConfigs
         );
         match self.access_phase() {
-            Some(_) => meets(access, principal, need),
+            Some(_) => is_granted(access, principal, required),
             None => {
-                only_looks && (meets(access, principal, need) || self.allows_anonymous_describe())
+                is_describe
+                    && (is_granted(access, principal, required) || self.allows_anonymous_describe())
             }
         }
     }
 
-    fn note_denied(&self, principal: &Principal, need: RequiredPermission<'_>, is_refused: bool) {
+    fn note_denied(
+        &self,
+        principal: &Principal,
+        required: RequiredPermission<'_>,
+        is_refused: bool,
+    ) {
         let core = &self.core;
-        core.metrics.not_allowed(need.operation(), is_refused);
+        core.metrics.not_allowed(required.operation(), is_refused);
         if is_refused {
-            self.audit_denial(principal, need.operation().name(), &need.resource(), "");
+            self.audit_denial(
+                principal,
+                required.operation().name(),
+                &required.resource(),
+                "",
+            );
         } else {
             let (now, wall_ms) = (core.env.clock.now(), core.env.clock.wall_ms());
             core.security
                 .access_log
-                .let_pass(principal, need, now, wall_ms);
+                .let_pass(principal, required, now, wall_ms);
         }
     }
 
-    /// What a closed cluster would have refused on this node since it started, the first of it.
+    /// The requests since this node started that the ACLs would have denied. The list has a size limit.
     #[must_use]
     pub fn let_through(&self) -> Vec<LetThroughRequest> {
         self.core.security.access_log.let_through()
     }
 }
 
-/// Whether the ACLs allow this. A connection whose user was deleted has no rights, whoever has the name now.
-fn meets(access: &Access, principal: &Principal, need: RequiredPermission<'_>) -> bool {
-    !principal.has_session_ended() && access.grants(principal, need)
+/// Whether the ACLs grant a permission. The connection of a deleted user has none, even if the name has been
+/// reused.
+fn is_granted(access: &Access, principal: &Principal, required: RequiredPermission<'_>) -> bool {
+    !principal.has_session_ended() && access.grants(principal, required)
 }

@@ -1,6 +1,6 @@
 //! Authorizes, proposes and audits changes of users, ACLs, quotas and the access mode.
 //!
-//! Invariant: the requests of every protocol pass through [`Broker::alter_access`], which checks them against
+//! Invariant: every such change, from any protocol, passes through `change_access`, which authorizes it against
 //! metadata that the controller has confirmed.
 
 use std::sync::Arc;
@@ -19,16 +19,16 @@ use crate::security::authorization::CONFIRM_LIMIT;
 use crate::security::enforcement::refused;
 use crate::{AuditedChange, Broker, SESSION_ENDED};
 
-/// A cluster of this age may still be at the feature level that it was founded with.
+/// A cluster younger than this may still be raising its initial feature level.
 const NEW_CLUSTER_MS: i64 = 60_000;
-/// How long a change waits for that level to rise.
+/// How long a change waits for a new cluster to raise its feature level.
 const FIRST_LEVEL_LIMIT: Duration = Duration::from_secs(3);
 
 impl Broker {
-    /// Changes users, ACLs and quotas, all or nothing, together with the edits that these imply.
+    /// Changes users, ACLs and quotas atomically, together with any changes that the edits imply.
     ///
     /// # Errors
-    /// The principal is not authorized, an edit is refused, or the controller did not answer.
+    /// The principal is not authorized, an edit is refused, or the controller did not respond.
     pub async fn alter_access(
         &self,
         principal: &Principal,
@@ -60,7 +60,8 @@ impl Broker {
         self.await_level(Level::ACCESS).await;
         let confirmed = self.confirmed_for(principal, &edits).await;
         let access = confirmed.inspect_err(|failure| {
-            // Anybody can cause these failures, so only those of a principal that appears authorized are logged.
+            // Any client can cause this failure, so it is audited only if the local metadata authorizes the
+            // principal.
             let local = self.access();
             let allowed = edits
                 .iter()
@@ -70,7 +71,7 @@ impl Broker {
             }
         })?;
         let own_password = self.authorize_edits(&access, principal, &edits)?;
-        // An empty list of edits passes the check without any right, so it must not reach the metadata log.
+        // An empty list needs no permission, so it must not be written to the metadata log.
         if edits.is_empty() {
             return Ok(());
         }
@@ -86,8 +87,9 @@ impl Broker {
         result
     }
 
-    /// The confirmed users and ACLs. Shared confirmations are rate-limited, because anybody can cause them. A
-    /// principal that appears to be authorized gets its own, so that it can make changes one after the other quickly.
+    /// Returns confirmed users and ACLs. Any client can trigger a confirmation, so confirmations are normally
+    /// shared and rate-limited. A principal that the local metadata authorizes gets its own, so that consecutive
+    /// changes are fast.
     async fn confirmed_for(
         &self,
         principal: &Principal,
@@ -102,8 +104,8 @@ impl Broker {
         self.newest_access().await
     }
 
-    /// Checks the principal's rights. Returns the user and the current credential if the edits are allowed only
-    /// because they change that user's own password.
+    /// Authorizes the edits. If they are allowed only because they change the principal's own password, returns the
+    /// user and its current credential.
     fn authorize_edits(
         &self,
         access: &Access,
@@ -156,7 +158,8 @@ impl Broker {
         Ok(())
     }
 
-    /// A cluster that was founded a moment ago is about to rise to the feature level that a change requires.
+    /// Waits briefly for a feature level if the cluster is new, because a new cluster raises its level within
+    /// moments.
     async fn await_level(&self, level: Level) {
         let core = &self.core;
         let state = core.metadata.state();
@@ -170,7 +173,7 @@ impl Broker {
     }
 }
 
-/// The principal and its credential, if it was authenticated by a password and the edits only replace that.
+/// The user and its credential, if it authenticated with a password and the edits only change that password.
 fn own_password_change(
     principal: &Principal,
     edits: &[AccessChange],
@@ -190,7 +193,7 @@ fn denial_reason(access: &Access, principal: &Principal, edit: &AccessChange) ->
     let is_quota = matches!(edit.plain(), Some(AccessEdit::SetQuota { .. }));
     match access.phase() {
         Phase::Open => {
-            "the cluster has no superuser yet; make the first one on the machine of a node:  \
+            "the cluster has no superuser yet; create the first one on the host of a node:  \
              floe user create NAME --superuser --local DATA_DIR"
                 .to_owned()
         }
@@ -198,12 +201,14 @@ fn denial_reason(access: &Access, principal: &Principal, edit: &AccessChange) ->
             "an anonymous client cannot change quotas once a superuser exists: authenticate first"
                 .to_owned()
         }
-        Phase::Prepared => format!("{principal} is no superuser; only they change users and rules"),
+        Phase::Prepared => format!(
+            "{principal} is not a superuser, and only superusers can change users and ACLs until ACLs are enforced"
+        ),
         Phase::Closed if is_quota => {
             format!("{principal} is not allowed: AlterConfigs on the cluster")
         }
         Phase::Closed => format!(
-            "{principal} is not allowed: rules and users take Alter on the cluster, superusers a superuser"
+            "{principal} is not allowed: changing ACLs and users requires the Alter permission for the cluster, and only a superuser can change superusers or the access mode"
         ),
     }
 }

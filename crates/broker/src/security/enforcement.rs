@@ -1,8 +1,11 @@
-//! How a cluster closes: from its first moment, where its founders say so, or by a superuser while it runs.
+//! Turns on mandatory authentication and ACL enforcement ("closes" the cluster), either at its founding or at a
+//! superuser's request. Also describes users, ACLs and quotas to native clients.
 //!
-//! Invariants: before a node knows that the cluster was not closed while it was away, as far as anybody can tell it,
-//! strangers only see how the cluster is, and that only where it was not closed before. A closed cluster has no node whose port for nodes is open to whoever reaches it, since
-//! nodes may do everything: closing is refused because of it, and later such a node stops.
+//! Invariants:
+//! - Until a restarted node has current metadata, anonymous clients can at most describe the cluster, and only if
+//!   it was not closed before.
+//! - In a closed cluster every peer port is protected, because peers have full access. Closing is refused while a
+//!   node's peer port is unprotected, and such a node stops if it joins later.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -21,17 +24,17 @@ use crate::{AuditedChange, Broker, NodeFailure};
 
 /// How long a node without a controller waits before it trusts its own metadata, if that metadata has no users.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two attempts.
+/// The interval between attempts.
 const RETRY: Duration = Duration::from_millis(200);
-/// A founder that is started again so soon completes what it began.
+/// A node that restarts within this time after the founding still completes the initial setup.
 const FOUNDING_MS: i64 = 600_000;
 /// An `AccessReport` cannot represent an address range. Omitting such an ACL, or showing only its network address,
 /// would misstate who has access, so the request fails instead.
 const RANGES_NOT_LISTED: &str = "the cluster has ACLs for address ranges, which this request cannot list: \
                                  upgrade floe, or use Admin::acls and Admin::quotas in floe-client";
 
-/// Learns whether the cluster is closed, sets a new one up, and watches that this node may be part of it. Runs
-/// until it is dropped.
+/// Determines the access phase at startup and creates the first user of a new cluster. Afterwards, stops the node
+/// if the cluster is closed while its peer port is unprotected. Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let formed = core
         .metadata
@@ -54,7 +57,8 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Waits until the metadata here are as new as the controller's, or nobody can tell.
+/// Waits until the controller has confirmed the local metadata. Gives up after `PATIENCE` if the cluster has never
+/// had users.
 async fn catch_up(core: &Core) {
     let begun = core.env.clock.now();
     while core.confirmer.confirm(PATIENCE).await.is_err() {
@@ -73,7 +77,7 @@ fn is_founding(core: &Core) -> bool {
     core.config.starts_closed && is_new && state.access().version() == 0
 }
 
-/// Makes the first superuser, and closes a cluster that is to begin so.
+/// Creates the first superuser, and also closes the cluster if `closes` is set.
 async fn set_up(broker: &Broker, closes: bool) {
     let core = &broker.core;
     let can_be_written = |level: Level| level >= Level::ACCESS;
@@ -88,25 +92,27 @@ async fn set_up(broker: &Broker, closes: bool) {
     while !broker.access().had_users() {
         match broker.alter_access(&owner(), edits.clone()).await {
             Ok(()) if closes => {
-                tracing::info!("the cluster is closed from its first moment");
+                tracing::info!("the new cluster requires authentication and enforces ACLs");
                 return;
             }
             Ok(()) => {
-                tracing::info!("the first superuser was made");
+                tracing::info!("created the first superuser");
                 return;
             }
-            Err(failure) => tracing::debug!(%failure, "users not set up yet"),
+            Err(failure) => {
+                tracing::debug!(%failure, "could not create the first superuser; retrying")
+            }
         }
         tokio::time::sleep(RETRY).await;
     }
     if !core.config.first_user.is_empty() {
         tracing::info!(
-            "access.first_user_file counts once, and the cluster has had users: floe user passwd changes a password"
+            "ignoring access.first_user_file, because the cluster already has or once had users; use floe user passwd to change a password"
         );
     }
 }
 
-/// Whoever configures this node.
+/// The local administrator, on whose behalf the node applies its own configuration.
 fn owner() -> Principal {
     Principal {
         is_local_administrator: true,
@@ -115,7 +121,7 @@ fn owner() -> Principal {
 }
 
 impl Broker {
-    /// Waits until the cluster is closed, or is not.
+    /// Waits until the cluster is closed if `is_closed` is true, or until it is not closed otherwise.
     pub async fn until_closed(&self, is_closed: bool) {
         let metadata = &self.core.metadata;
         let holds = |phase: Phase| (phase == Phase::Closed) == is_closed;
@@ -124,7 +130,7 @@ impl Broker {
             .await;
     }
 
-    /// Who may do what, as this node knows it.
+    /// Describes the access phase and the users, and optionally the ACLs and quotas.
     ///
     /// # Errors
     /// The node is stopping.
@@ -132,7 +138,7 @@ impl Broker {
         self.access_report(question, None).await
     }
 
-    /// The same without ACLs and quotas, and with only this user, if it exists.
+    /// Like [`Self::describe_access`], but omits ACLs and quotas and lists only this user, if it exists.
     ///
     /// # Errors
     /// The node is stopping.
@@ -161,7 +167,7 @@ impl Broker {
         only: Option<&UserName>,
     ) -> Result<AccessReport, Error> {
         self.check_serving()?;
-        // An answer that is behind is better than none.
+        // A stale response is better than none.
         let access = self.newest_access().await.unwrap_or_else(|_| self.access());
         let users: Vec<_> = match only {
             Some(name) => only.zip(access.user(name)).into_iter().collect(),
@@ -202,11 +208,11 @@ impl Broker {
         })
     }
 
-    /// Changes users, rules and quotas for a native client. Only a logged-in client may close the cluster, so
-    /// that it does not lock itself out.
+    /// Changes users, ACLs and quotas for a native client. Only an authenticated user can close the cluster, so
+    /// that the operator is not locked out.
     ///
     /// # Errors
-    /// Those of [`Broker::alter_access`]; a node's peer port is unguarded.
+    /// The errors of [`Broker::alter_access`], or an unprotected peer port.
     pub(crate) async fn alter_or_close(
         &self,
         principal: &Principal,
@@ -214,7 +220,7 @@ impl Broker {
     ) -> Result<(), Error> {
         if edits.contains(&AccessEdit::SetClosed { is_closed: true }) {
             if principal.user.is_none() {
-                let reason = "who closes a cluster logs in as a superuser, or would be locked out";
+                let reason = "authenticate as a superuser to close the cluster, so that you are not locked out";
                 self.audit_denial(principal, "close_cluster", "the cluster", reason);
                 return Err(refused(reason));
             }
@@ -248,8 +254,8 @@ pub(crate) fn refused(reason: impl Into<String>) -> Error {
 }
 
 impl Core {
-    /// What protects this node's peer port from outsiders. A certificate that the other nodes would refuse is
-    /// no protection, because the node then talks without TLS.
+    /// How this node's peer port is protected. A certificate that other nodes would reject is no protection,
+    /// because the node then communicates without TLS.
     pub(crate) fn peer_guard(&self) -> PeerGuard {
         let tls = self.env.net.tls(Port::Peer);
         let has_tls = tls.is_some_and(|tls| tls.is_offered());
@@ -281,18 +287,19 @@ impl Core {
         open.map(|(node, _)| node).collect()
     }
 
-    /// Why the cluster cannot be closed: its nodes would take strangers for nodes, or no longer each other.
+    /// Checks that every peer port is protected, and that all nodes can still connect to each other once TLS is
+    /// required.
     fn check_guards(&self) -> Result<(), String> {
         let guards = self.guards();
         let find = |wanted| guards.iter().find(|(_, guard)| *guard == wanted);
         if let Some((node, _)) = find(PeerGuard::Nothing) {
             return Err(format!(
-                "whoever reaches the port for nodes of node {node} passes for a node: set tls.cert, tls.key and tls.ca there, or tls.peer = 'off' if nobody else reaches it"
+                "the peer port of node {node} accepts any client as a node: set tls.cert, tls.key and tls.ca on that node, or set tls.peer = 'off' if only nodes can reach the port"
             ));
         }
         match (find(PeerGuard::Certificates), find(PeerGuard::Network)) {
             (Some((with, _)), Some((without, _))) => Err(format!(
-                "node {with} would talk to no other without TLS any more, and node {without} knows none: give all nodes certificates, or tls.peer = 'off'"
+                "node {with} would require TLS from its peers, but node {without} has it disabled: give all nodes certificates, or set tls.peer = 'off' on all of them"
             )),
             _ => Ok(()),
         }

@@ -1,4 +1,4 @@
-//! Counts what clients take of this node against their quotas.
+//! Measures each client's usage of this node against its quotas, and computes how long to throttle it.
 
 use std::net::IpAddr;
 use std::pin::pin;
@@ -9,14 +9,14 @@ use floe_access::{QuotaKey, QuotaRate, QuotaShare};
 use crate::Broker;
 
 impl Broker {
-    /// Whether anybody has a quota.
+    /// Whether any quota is set.
     #[must_use]
     pub fn has_quotas(&self) -> bool {
         self.core.metadata.has_quotas()
     }
 
-    /// Counts what a client used: bytes, or percent of a processor times seconds. Returns how long to stop
-    /// reading from the client. An amount of 0 only queries that time.
+    /// Charges usage to a client's quota: bytes, or CPU percent multiplied by seconds. Returns how long to stop
+    /// reading from the client. An amount of 0 only queries that delay.
     #[must_use]
     pub fn charge(&self, key: QuotaKey, user: &str, client_id: &str, amount: f64) -> Duration {
         match self.access().client_quota(key, user, client_id) {
@@ -25,8 +25,8 @@ impl Broker {
         }
     }
 
-    /// How much of `bytes_max` one fetch gets: a second's worth of the quota. Waits are short, so that a large
-    /// answer would never be paid for.
+    /// Limits the size of one fetch to one second of the client's quota. Throttling delays are capped, so a larger
+    /// response would let the client exceed its quota.
     #[must_use]
     pub fn fetch_bytes_max(&self, user: &str, client_id: &str, bytes_max: u32) -> u32 {
         if !self.has_quotas() {
@@ -40,7 +40,7 @@ impl Broker {
         })
     }
 
-    /// Carries something out, and tells for how long its own code ran.
+    /// Runs a future and returns the time spent polling it, which approximates its CPU time.
     pub async fn timed<R>(&self, work: impl Future<Output = R>) -> (R, Duration) {
         let clock = &self.core.env.clock;
         let (mut work, mut busy) = (pin!(work), Duration::ZERO);
@@ -54,8 +54,8 @@ impl Broker {
         (outcome, busy)
     }
 
-    /// Counts a new connection. If the address exceeds its rate, returns how long that will last; the connection
-    /// is then not counted, so that a client that keeps retrying gets in again.
+    /// Charges a new connection to its address's quota, and returns how long the address must wait if it exceeds
+    /// the rate. A delayed connection is not charged, so that a client that keeps retrying is eventually accepted.
     #[must_use]
     pub fn charge_connection(&self, address: IpAddr) -> Duration {
         let share = QuotaShare {

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use crate::Broker;
 use crate::metadata::{MetadataWatch, TrackedSession};
 
-/// What clients are told when their session ends.
+/// The error message for requests of a session that has ended.
 pub const SESSION_ENDED: &str = "the session has ended because its user was deleted";
 
 /// How long the connection of an ended session may stay open to deliver pending responses, such as the

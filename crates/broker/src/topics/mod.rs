@@ -1,4 +1,4 @@
-//! Topics: make, describe, change, delete; and who leads their partitions.
+//! Creates, describes, alters and deletes topics, and handles requests to elect partition leaders.
 
 pub(crate) mod plan;
 pub(crate) mod replication_factor;
@@ -20,16 +20,16 @@ use crate::core::METADATA_TIMEOUT;
 use crate::error::{Error, timed_out};
 use crate::topics::reserved_names::{is_reserved, refuse_reserved};
 
-/// Longest wait that a request may ask for.
+/// The upper limit on the timeout of a request.
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
-/// How long one node may take to hand its leaders over.
+/// The timeout for one node to transfer its leaderships.
 const TRANSFER: Duration = Duration::from_secs(5);
 
 impl Broker {
-    /// Layout of some or all topics.
+    /// The partitions, replicas and leaders of some or all topics.
     ///
     /// # Errors
-    /// The node is stopping, or a missing topic could not be made.
+    /// The node is stopping, or a missing topic could not be created.
     pub async fn topics(&self, request: TopicsRequest) -> Result<Topics, Error> {
         self.check_serving()?;
         if let Some(names) = &request.names {
@@ -55,21 +55,21 @@ impl Broker {
         })
     }
 
-    /// Makes a topic that a Kafka client asked for, if it is missing and the node's configuration allows
-    /// it.
+    /// Creates a missing topic that a Kafka client requested, if automatic topic creation is enabled.
     ///
     /// # Errors
-    /// The node is stopping, or the topic could not be made.
+    /// The node is stopping, or the topic could not be created.
     pub async fn create_for_kafka(&self, name: &TopicName) -> Result<(), Error> {
         self.check_serving()?;
         let creates = self.core.config.creates_topics_for_kafka();
         self.find_missing(std::slice::from_ref(name), creates).await
     }
 
-    /// Makes a topic; answers when each partition has a leader that can be written.
+    /// Creates a topic, and returns once every partition has a leader.
     ///
     /// # Errors
-    /// It exists, its layout or settings are refused, or time is up; then it may appear yet.
+    /// The topic exists, its layout or settings are invalid, or the request timed out. After a timeout the topic
+    /// may still be created.
     pub async fn create_topic(&self, request: CreateTopic) -> Result<TopicInfo, Error> {
         self.check_serving()?;
         refuse_reserved(&request.name)?;
@@ -92,7 +92,7 @@ impl Broker {
             at_ms: self.core.clock.wall_ms(),
             if_not_exists: request.if_not_exists,
         });
-        // One request, one topic: the id serves for both.
+        // The topic id is unique to this request, so it also serves as the request id.
         let request_id = RequestId(topic_id.0);
         let controller = &self.core.controller;
         let proposed = controller.propose_request(request_id, &command, limit);
@@ -100,17 +100,17 @@ impl Broker {
             Ok(MetadataEffect::TopicCreated { topic_id, .. }) => topic_id,
             Ok(_) => return Err(Error::Internal),
             Err(rejected) => {
-                tracing::info!(topic = %name, reason = %rejected, "topic not created");
+                tracing::info!(topic = %name, reason = %rejected, "could not create the topic");
                 return Err(rejected.into());
             }
         };
         self.when_led(topic_id).await
     }
 
-    /// The command that makes a topic.
+    /// The metadata command that creates a topic.
     pub(crate) fn topic_creation(&self, topic: NewTopic) -> Command {
         let state = self.core.metadata.state();
-        match self.places_without_dead(&state, topic.partitions, topic.replication) {
+        match self.assign_to_reachable_nodes(&state, topic.partitions, topic.replication) {
             Some(nodes) => Command::CreateTopicAt { topic, nodes },
             None => Command::CreateTopic(topic),
         }
@@ -128,7 +128,7 @@ impl Broker {
         let placed = placed.and_then(|(topic, count)| {
             let present = u32::try_from(topic.partitions.len()).ok()?;
             let added = count.checked_sub(present)?;
-            let nodes = self.places_without_dead(&state, added, Some(topic.replication))?;
+            let nodes = self.assign_to_reachable_nodes(&state, added, Some(topic.replication))?;
             Some((count, nodes))
         });
         match placed {
@@ -146,9 +146,9 @@ impl Broker {
         }
     }
 
-    /// Places new partitions on live nodes while a node is dead, if there are enough of them. A partition
-    /// that starts with a replica missing may be unable to elect a leader.
-    fn places_without_dead(
+    /// Assigns new partitions to reachable nodes only, if some node is unreachable and enough others remain. A
+    /// partition that starts with a missing replica may be unable to elect a leader.
+    fn assign_to_reachable_nodes(
         &self,
         state: &State,
         partitions: u32,
@@ -162,10 +162,10 @@ impl Broker {
         places_alive(state, partitions, replication, is_alive)
     }
 
-    /// Changes settings or adds partitions; answers when each partition has a leader.
+    /// Changes settings or adds partitions, and returns once every partition has a leader.
     ///
     /// # Errors
-    /// There is no such topic, the change is refused, or time is up.
+    /// The topic does not exist, the change is invalid, or the request timed out.
     pub async fn alter_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
         self.check_serving()?;
         let topic_id = self.current_topic(&request.name).await?;
@@ -181,7 +181,7 @@ impl Broker {
     /// Deletes a topic and its records.
     ///
     /// # Errors
-    /// There is no such topic, or the controller did not answer.
+    /// The topic does not exist, or the controller did not respond.
     pub async fn delete_topic(&self, topic: TopicName) -> Result<TopicId, Error> {
         self.check_serving()?;
         let topic_id = self.current_topic(&topic).await?;
@@ -189,10 +189,10 @@ impl Broker {
         Ok(topic_id)
     }
 
-    /// Moves leadership to the preferred replicas, or to one node. Answers how many moved.
+    /// Transfers leadership to the preferred replicas or to a given node. Returns the number of transfers.
     ///
     /// # Errors
-    /// There is no such topic or partition.
+    /// The topic or partition does not exist.
     pub async fn elect_leaders(&self, request: ElectLeaders) -> Result<u32, Error> {
         self.check_serving()?;
         let state = self.core.metadata.state();
@@ -215,7 +215,8 @@ impl Broker {
                 continue;
             }
             let set = &partition.replica_set;
-            // A node that is dead takes over nothing, and its group would wait for it.
+            // Skip an unreachable target, because the partition would be unavailable while it waited for the
+            // transfer.
             let target = request.to.or_else(|| set.preferred_leader());
             let target = target.filter(|&target| self.core.is_alive(target));
             let Some((target, leader)) = target.zip(self.leader_of(&state, set.raft_group)) else {
@@ -241,7 +242,8 @@ impl Broker {
         Ok(moved)
     }
 
-    /// Tells a node that it was chosen to lead these groups: else it would give them back.
+    /// Tells a node that an operator chose it to lead these groups. Otherwise it would return them to their
+    /// preferred leaders.
     async fn keep_on(&self, node: NodeId, groups: Vec<RaftGroupId>) {
         let process = self.core.raft.process_at(node);
         if node == self.core.config.node_id {
@@ -249,7 +251,7 @@ impl Broker {
         } else if process.is_some_and(|process| process.levels.newest >= Level::OPERATIONS) {
             let request = ClusterRequest::KeepLeaders { groups };
             if let Err(error) = self.core.raft.cluster_call(node, request, TRANSFER).await {
-                tracing::warn!(%node, %error, "leaders may be given back");
+                tracing::warn!(%node, %error, "could not pin the chosen leader; leadership may return to the preferred replicas");
             }
         }
     }
@@ -263,7 +265,7 @@ impl Broker {
             Ok(ClusterReply::Transferred { count }) => count,
             Ok(_) => 0,
             Err(error) => {
-                tracing::warn!(%node, %error, "leaders not moved");
+                tracing::warn!(%node, %error, "leadership transfer failed");
                 0
             }
         }
@@ -305,7 +307,7 @@ impl Broker {
             .metadata
             .wait_for(|view| view.state.topic(&topic_id).is_none_or(led));
         let state = view.await.state;
-        // Deleted meanwhile.
+        // The topic may have been deleted in the meantime.
         let topic = state
             .topic(&topic_id)
             .ok_or(Error::UnknownTopicOrPartition)?;
@@ -365,7 +367,7 @@ impl Broker {
         }
     }
 
-    /// Who leads a group and in which epoch, as far as this node knows.
+    /// The leader of a Raft group and its epoch, as far as this node knows.
     pub(crate) fn leader_of(
         &self,
         state: &State,

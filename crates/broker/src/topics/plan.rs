@@ -1,8 +1,8 @@
-//! Topics as administrative clients change them: planned or carried out, placed by hand, with
-//! settings edited one by one.
+//! Topic operations for Kafka's admin API: dry runs, explicit replica assignments and incremental changes of
+//! settings.
 //!
-//! A plan is the command applied to a copy of confirmed metadata: it is refused exactly when the
-//! command would be.
+//! Invariant: a dry run applies the real command to a copy of confirmed metadata, so it fails exactly when the
+//! command would.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,48 +19,48 @@ use crate::metadata::ProposalError;
 use crate::topics::reserved_names::refuse_reserved;
 use crate::{Broker, NodeConfig};
 
-/// Shortest and longest time that a change of the metadata gets, whatever is asked.
+/// The lower and upper limits on the timeout of a metadata change, whatever the client requests.
 pub(crate) const LIMIT_MIN: Duration = Duration::from_secs(2);
 pub(crate) const LIMIT_MAX: Duration = Duration::from_secs(120);
 
-/// A topic to be made.
+/// A topic to create.
 #[derive(Clone, Debug)]
 pub struct TopicPlan {
     /// Its name.
     pub name: TopicName,
     /// How many partitions; `None` is the node's default.
     pub partitions: Option<u32>,
-    /// Replicas of each; `None` is the default.
+    /// The replication factor, or `None` for the default.
     pub replication: Option<u32>,
-    /// The nodes of each partition, preferred leader first; says how many partitions and
-    /// replicas there are. `None` leaves it to the placement.
+    /// The replica assignment of each partition, preferred leader first. It also determines the number of
+    /// partitions and the replication factor. With `None`, replicas are placed automatically.
     pub nodes: Option<Vec<Vec<NodeId>>>,
     /// Settings that differ from the default.
     pub configs: BTreeMap<String, String>,
 }
 
-/// A topic as it was made, or would be.
+/// A topic that was created, or that a dry run would create.
 #[derive(Clone, Debug)]
 pub struct PlannedTopic {
-    /// Its id; of a plan, one that no topic will have.
+    /// The topic id. The id from a dry run is never used for a real topic.
     pub topic_id: TopicId,
     /// Partitions.
     pub partitions: u32,
-    /// Replicas of each.
+    /// The replication factor.
     pub replication: u32,
     /// Its settings.
     pub config: TopicConfig,
 }
 
-/// Whether a change is carried out.
+/// Whether a change is applied or only validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
-    /// It is, within this time.
+    /// Apply the change.
     CarryOut {
-        /// The client's patience.
+        /// The client's timeout.
         limit: Duration,
     },
-    /// It is only checked.
+    /// Only validate the change.
     Check,
 }
 
@@ -78,11 +78,11 @@ impl Broker {
         state.topic_named(name).map(|topic| topic.config.clone())
     }
 
-    /// The settings of a topic with every change acknowledged before this call, as far as the
-    /// controller can be asked; else as this node knows them.
+    /// The settings of a topic from confirmed metadata, or from the local metadata if the controller is
+    /// unreachable.
     ///
     /// # Errors
-    /// There is no such topic.
+    /// The topic does not exist.
     pub async fn newest_topic_config(&self, name: &TopicName) -> Result<TopicConfig, Error> {
         self.check_serving()?;
         let confirmed = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await;
@@ -97,11 +97,11 @@ impl Broker {
         Ok(topic.config.clone())
     }
 
-    /// Makes a topic, or checks that it could be made. A topic that was made is a success whether
-    /// or not all its partitions have found a leader in time.
+    /// Creates a topic, or validates its creation. The call succeeds once the topic exists, even if some partitions
+    /// have not elected a leader in time.
     ///
     /// # Errors
-    /// It exists, its layout or settings are refused, or the controller did not answer.
+    /// The topic exists, its layout or settings are invalid, or the controller did not respond.
     pub async fn make_topic(&self, plan: TopicPlan, intent: Intent) -> Result<PlannedTopic, Error> {
         self.check_serving()?;
         refuse_reserved(&plan.name)?;
@@ -129,11 +129,11 @@ impl Broker {
         }
     }
 
-    /// Adds partitions until there are `count`, on the nodes named if they are, or checks that
-    /// it could be done.
+    /// Increases the number of partitions to `count`, or validates that change. `nodes` optionally assigns the
+    /// replicas of the new partitions.
     ///
     /// # Errors
-    /// There is no such topic, the change is refused, or the controller did not answer.
+    /// The topic does not exist, the change is refused, or the controller did not respond.
     pub async fn add_partitions(
         &self,
         name: &TopicName,
@@ -155,11 +155,11 @@ impl Broker {
         Ok(())
     }
 
-    /// Edits the settings of a topic, or checks that it could be done. With `replace`, settings
-    /// that are not named return to their defaults.
+    /// Changes the settings of a topic, or validates the change. With `replace`, settings that are not listed are
+    /// reset to their defaults.
     ///
     /// # Errors
-    /// There is no such topic, an edit is refused, or the controller did not answer.
+    /// The topic does not exist, an edit is refused, or the controller did not respond.
     pub async fn edit_topic_config(
         &self,
         name: &TopicName,
@@ -178,10 +178,10 @@ impl Broker {
         Ok(())
     }
 
-    /// Deletes the topic with this id and its records; answers its name.
+    /// Deletes a topic and its records, and returns its name.
     ///
     /// # Errors
-    /// There is no such topic, or the controller did not answer.
+    /// The topic does not exist, or the controller did not respond.
     pub async fn delete_topic_with_id(&self, topic_id: TopicId) -> Result<TopicName, Error> {
         self.check_serving()?;
         let mut state = self.core.metadata.state();
@@ -200,13 +200,13 @@ impl Broker {
             .propose(&command, METADATA_TIMEOUT)
             .await
         {
-            // It was there: an earlier attempt, or somebody else at the same time, deleted it.
+            // The topic existed a moment ago, so an earlier attempt or a concurrent request has deleted it.
             Ok(_) | Err(ProposalError::Refused(Refusal::UnknownTopic { .. })) => Ok(name),
             Err(rejected) => Err(rejected.into()),
         }
     }
 
-    /// The id of a topic; that there is none is believed only when the controller confirms it.
+    /// The id of a topic. A topic is reported as unknown only after the controller has confirmed that.
     pub async fn known_topic(&self, name: &TopicName) -> Result<TopicId, Error> {
         if let Some(topic_id) = self.topic_id_named(name) {
             return Ok(topic_id);
@@ -218,11 +218,10 @@ impl Broker {
         Ok(topic.topic_id)
     }
 
-    /// The name of the topic with this id; that there is none is believed only when the controller confirms
-    /// it.
+    /// The name of a topic. A topic is reported as unknown only after the controller has confirmed that.
     ///
     /// # Errors
-    /// There is no such topic, or the controller did not answer.
+    /// The topic does not exist, or the controller did not respond.
     pub async fn known_topic_name(&self, topic_id: &TopicId) -> Result<TopicName, Error> {
         let state = self.core.metadata.state();
         if let Some(topic) = state.topic(topic_id) {
@@ -234,9 +233,8 @@ impl Broker {
         Ok(topic.name.clone())
     }
 
-    /// The id of the topic that has this name in confirmed metadata, for callers about to change it. A node
-    /// that was away may know only a deleted topic of the same name, and would change or delete the wrong
-    /// one.
+    /// The id of a topic according to confirmed metadata, for callers that are about to change it. Stale metadata
+    /// could name a deleted topic of the same name instead.
     pub(crate) async fn current_topic(&self, name: &TopicName) -> Result<TopicId, Error> {
         let state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;
         let topic = state
@@ -245,7 +243,7 @@ impl Broker {
         Ok(topic.topic_id)
     }
 
-    /// The metadata after `command`: proposed, or applied to a copy.
+    /// Proposes `command`, or applies it to a copy in a dry run, and returns the resulting metadata.
     async fn carry_out(
         &self,
         command: &Command,
@@ -270,7 +268,8 @@ impl Broker {
         }
     }
 
-    /// Waits a while, so that a client that was told of a topic can write to it at once.
+    /// Waits up to `limit` for the partitions' first leaders, so that the client can produce to a new topic
+    /// immediately.
     async fn wait_for_leaders(&self, topic_id: TopicId, limit: Duration) {
         let led = |state: &State| {
             state.topic(&topic_id).is_none_or(|topic| {
@@ -281,7 +280,7 @@ impl Broker {
         let metadata = self.core.metadata.clone();
         let all_led = metadata.wait_for(|view| led(&view.state));
         if tokio::time::timeout(limit, all_led).await.is_err() {
-            tracing::info!(%topic_id, "topic made; some partitions have no leader yet");
+            tracing::info!(%topic_id, "created the topic, but some partitions have no leader yet");
         }
     }
 }
@@ -289,7 +288,7 @@ impl Broker {
 fn planned(state: &State, topic_id: &TopicId) -> Result<PlannedTopic, Error> {
     let topic = state
         .topic(topic_id)
-        // Deleted meanwhile.
+        // The topic may have been deleted in the meantime.
         .ok_or(Error::UnknownTopicOrPartition)?;
     Ok(PlannedTopic {
         topic_id: topic.topic_id,

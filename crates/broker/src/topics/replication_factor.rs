@@ -1,4 +1,4 @@
-//! Changes how many replicas a topic has.
+//! Changes the replication factor of a topic.
 
 use floe_metadata::{Command, Refusal, replication};
 use floe_model::TopicIdPartition;
@@ -9,11 +9,12 @@ use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
 
 impl Broker {
-    /// Gives every partition of a topic so many replicas. Answers how many partitions change; their leaders
-    /// carry it out.
+    /// Sets the replication factor by starting a reassignment for each partition that needs one. Returns the number
+    /// of those partitions.
     ///
     /// # Errors
-    /// There is no such topic, there are too few nodes, or its settings promise more.
+    /// The topic does not exist, too few nodes are reachable, or `min.insync.replicas` would exceed a majority of
+    /// the replicas.
     pub async fn set_replication(&self, request: SetReplication) -> Result<u32, Error> {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;

@@ -1,5 +1,5 @@
-//! Names that no topic gets. A Kafka broker keeps groups, transactions and metadata in topics of
-//! these names, and clients take what they find there for that; here it is kept elsewhere.
+//! Refuses the names of Kafka's internal topics. Floe stores groups and metadata elsewhere, and clients would
+//! misinterpret an ordinary topic with such a name.
 
 use floe_model::TopicName;
 
@@ -16,12 +16,11 @@ pub(crate) fn is_reserved(name: &TopicName) -> bool {
     NAMES.contains(&name.as_str())
 }
 
-/// Refuses to make a topic of a reserved name.
+/// Fails if the name is reserved.
 pub(crate) fn refuse_reserved(name: &TopicName) -> Result<(), Error> {
     if !is_reserved(name) {
         return Ok(());
     }
-    let text =
-        "the name is reserved for a Kafka broker's own state, which is not kept in topics here";
+    let text = "the name is reserved for one of Kafka's internal topics, which Floe does not use";
     Err(Error::InvalidTopicName(text))
 }

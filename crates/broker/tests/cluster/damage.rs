@@ -120,7 +120,7 @@ async fn the_only_replica_of_a_partition_stays_closed_when_it_is_damaged() {
     .await;
     let lost = finding(&broker, "records_lost").unwrap();
     assert_eq!(lost.severity, Severity::Error);
-    assert!(lost.what.contains("copy of orders-0"), "{lost:?}");
+    assert!(lost.what.contains("replica of orders-0"), "{lost:?}");
     // Everything else is served.
     create_topic(&broker, "others", 1).await;
     assert_eq!(placed(&broker, PARTITION, node), former);

@@ -54,10 +54,10 @@ async fn each_node_that_dies_is_named_with_what_its_death_stops_or_endangers() {
 
     cluster.kill_node(NodeId(3)).await;
     found(&broker, "nodes_silent", Severity::Warning, &["node 3 is"]).await;
-    let stops = "one more failure stops orders-0";
+    let stops = "one more failure would make orders-0 unavailable";
     let why = "node 3 has 1 of";
     found(&broker, "at_risk", Severity::Warning, &[stops, why]).await;
-    let votes = ["node 3 votes", "no more failures"];
+    let votes = ["node 3 is a voter", "cannot tolerate another"];
     found(&broker, "metadata_at_risk", Severity::Warning, &votes).await;
     assert!(is_counted(&broker, "warning"));
 
@@ -88,7 +88,7 @@ async fn a_topic_with_one_copy_is_named_while_there_are_nodes_for_more() {
         topic_id: None,
     };
     broker.create_topic(single).await.unwrap();
-    let few = ["drafts has only 1 copy"];
+    let few = ["drafts has replication factor 1"];
     found(&broker, "few_replicas", Severity::Warning, &few).await;
     cluster.stop().await;
 }
@@ -153,7 +153,7 @@ async fn a_topic_with_records_from_the_future_is_named() {
     });
     let placed = produce(&broker, key, builder.build()).await;
     assert_eq!(placed.unwrap(), Offset(1));
-    let ahead = ["orders has records that are dated in the future"];
+    let ahead = ["orders has records with timestamps in the future"];
     found(&broker, "dated_ahead", Severity::Warning, &ahead).await;
     cluster.stop().await;
 }

@@ -51,7 +51,7 @@ async fn nodes_are_updated_one_by_one_and_can_go_back_until_the_level_rises() {
     assert!(
         refused
             .to_string()
-            .contains("node 3 runs a build that reads up to level 1")
+            .contains("node 3 runs a build that supports only up to feature level 1")
     );
 
     cluster.stop_node(NodeId(3)).await;
@@ -97,7 +97,7 @@ async fn a_dead_node_is_left_behind_only_when_it_is_named() {
     }
     let refused = upgrade(&cluster, 2, &[]).await.unwrap_err();
     assert!(
-        refused.to_string().contains("node 3 is silent"),
+        refused.to_string().contains("node 3 is unreachable"),
         "{refused}"
     );
     let refused = upgrade(&cluster, 2, &[1, 3]).await.unwrap_err();

@@ -15,7 +15,7 @@ async fn a_node_that_runs_is_not_forgotten_and_the_answer_names_the_command() {
     assert_eq!(runs.error_code, KafkaError::INVALID_REQUEST);
     let text = runs.error_message.unwrap();
     assert!(
-        text.contains("node 3 runs; type: floe node remove 3"),
+        text.contains("node 3 is running; use floe node remove 3"),
         "{text}"
     );
     for broker_id in [-1, 9] {

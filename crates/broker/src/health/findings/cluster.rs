@@ -1,4 +1,5 @@
-//! What is wrong with the cluster as a whole: its metadata, its nodes, and how many replicas topics have.
+//! Findings about the cluster as a whole: the metadata quorum, unreachable nodes, outdated builds and low
+//! replication factors.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use floe_raft::RaftGroup;
 use super::finding::{Finding, MetadataVotes, Names};
 use crate::core::Core;
 
-/// Replicas that a partition needs to bear a failure.
+/// The replication factor that a partition needs in order to tolerate a failure.
 const REPLICAS_SAFE: u32 = 3;
 
 impl MetadataVotes {
@@ -17,38 +18,38 @@ impl MetadataVotes {
     pub(crate) fn of(core: &Core) -> Option<Self> {
         let voters = core.controller.group().map(RaftGroup::voters)?;
         let voters: Vec<_> = voters.iter().map(|voter| voter.node_id).collect();
-        let silent = voters.iter().filter(|&&node| !core.is_running(node));
+        let unreachable = voters.iter().filter(|&&node| !core.is_running(node));
         Some(Self {
-            silent: silent.copied().collect(),
+            unreachable: unreachable.copied().collect(),
             voters,
         })
     }
 
     /// How many more voters may fail.
     pub(crate) fn failures_tolerated(&self) -> usize {
-        let alive = self.voters.len() - self.silent.len();
+        let alive = self.voters.len() - self.unreachable.len();
         alive.saturating_sub(self.voters.len() / 2 + 1)
     }
 }
 
-pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
+pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
     let mut findings = Vec::new();
-    findings.extend(look_at_metadata(core, state));
+    findings.extend(check_metadata(core, state));
     let nodes = state.nodes().map(|node| node.registration.node_id);
-    let silent: Vec<_> = nodes.filter(|&node| !core.is_running(node)).collect();
-    if !silent.is_empty() {
-        findings.push(Finding::NodesSilent(silent));
+    let unreachable: Vec<_> = nodes.filter(|&node| !core.is_running(node)).collect();
+    if !unreachable.is_empty() {
+        findings.push(Finding::NodesUnreachable(unreachable));
     }
     let links = core.broken_links().into_iter();
     findings.extend(links.map(|(one, other)| Finding::LinkDown(one, other)));
-    findings.extend(look_at_topics(state));
-    findings.extend(look_at_builds(core, state));
+    findings.extend(check_topics(state));
+    findings.extend(check_builds(core, state));
     findings
 }
 
-fn look_at_metadata(core: &Core, state: &State) -> Option<Finding> {
+fn check_metadata(core: &Core, state: &State) -> Option<Finding> {
     let votes = MetadataVotes::of(core)?;
-    let has_majority = 2 * votes.silent.len() < votes.voters.len();
+    let has_majority = 2 * votes.unreachable.len() < votes.voters.len();
     let Some(controller) = core.running_controller().filter(|_| has_majority) else {
         return Some(Finding::WithoutController(votes));
     };
@@ -56,14 +57,14 @@ fn look_at_metadata(core: &Core, state: &State) -> Option<Finding> {
         let node = core.config.node_id;
         return Some(Finding::ControllerUnreachable { node, controller });
     }
-    // A node that is alone has chosen to be.
-    let bears_nothing = votes.voters.len() < 3 && state.nodes().count() > 1;
-    let is_short = bears_nothing || !votes.silent.is_empty();
+    // A single-node cluster is assumed to be intentional.
+    let has_too_few_voters = votes.voters.len() < 3 && state.nodes().count() > 1;
+    let is_short = has_too_few_voters || !votes.unreachable.is_empty();
     is_short.then_some(Finding::MetadataAtRisk(votes))
 }
 
-/// Nodes that read less than this one does, while the cluster waits for them.
-fn look_at_builds(core: &Core, state: &State) -> Option<Finding> {
+/// Finds the nodes whose older builds prevent raising the feature level.
+fn check_builds(core: &Core, state: &State) -> Option<Finding> {
     let (level, newest) = (state.level(), core.config.level_newest);
     let is_older = |node: &NodeId| {
         let process = core.raft.process_at(*node);
@@ -74,8 +75,8 @@ fn look_at_builds(core: &Core, state: &State) -> Option<Finding> {
     (level < newest && !nodes.is_empty()).then_some(Finding::OldBuilds { nodes, level })
 }
 
-/// Topics with too few replicas to bear a failure, where there are nodes for more.
-fn look_at_topics(state: &State) -> impl Iterator<Item = Finding> {
+/// Finds the topics that tolerate no failure, although the cluster has enough nodes for more replicas.
+fn check_topics(state: &State) -> impl Iterator<Item = Finding> {
     let nodes = u32::try_from(state.nodes().count()).unwrap_or(u32::MAX);
     let possible = nodes.min(REPLICAS_SAFE);
     let mut few: BTreeMap<u32, Names> = BTreeMap::new();

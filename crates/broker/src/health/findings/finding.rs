@@ -1,4 +1,4 @@
-//! What can be wrong, with the facts that tell how.
+//! The kinds of findings, with their severities and their stable names.
 
 use std::fmt;
 
@@ -8,12 +8,12 @@ use floe_rpc::Severity;
 use crate::core::{ClockDifference, UnresolvedName};
 use crate::lifecycle::seeds::AwaitedSeed;
 
-/// Something that is wrong.
+/// A problem of a node or of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Finding {
-    /// The metadata has no leader that is alive, or no majority: nothing about the cluster can change.
+    /// The metadata quorum has no running leader or no majority, so the metadata cannot change.
     WithoutController(MetadataVotes),
-    /// Nobody leads these groups: they can be neither written nor read.
+    /// These Raft groups have no leader, so they can be neither written nor read.
     WithoutLeader(Shortage),
     /// These groups have a leader, but it cannot commit until a lagging replica has caught up.
     CannotCommit(Shortage),
@@ -71,15 +71,15 @@ pub(crate) enum Finding {
     },
     /// This node's data directory is on a file system that exists in memory only.
     DataInMemory(NodeId),
-    /// One more failure stops these groups.
+    /// These Raft groups are under-replicated, and one more failure would make them unavailable.
     AtRisk(Shortage),
-    /// These groups lack replicas, and bear another failure all the same.
+    /// These Raft groups are under-replicated, but can still tolerate another failure.
     ReplicasMissing(Shortage),
-    /// The metadata bears no failure, or fewer than its voters are for.
+    /// The metadata quorum has an unreachable voter, or too few voters to tolerate a failure.
     MetadataAtRisk(MetadataVotes),
-    /// Nodes that are not heard.
-    NodesSilent(Vec<NodeId>),
-    /// Topics that a single failure stops, though there are nodes for more replicas.
+    /// Unreachable nodes.
+    NodesUnreachable(Vec<NodeId>),
+    /// Topics that tolerate no failure, although the cluster has enough nodes for more replicas.
     FewReplicas {
         /// The topics.
         topics: Names,
@@ -90,73 +90,73 @@ pub(crate) enum Finding {
     },
     /// A write or sync failed: the node serves nothing until it is restarted.
     StoreFailed(NodeId),
-    /// The disk has less than its reserve.
+    /// The free disk space is below `storage.disk_reserve`.
     DiskFull {
-        /// Whose.
+        /// The node.
         node: NodeId,
-        /// Whether the node leads partitions, which nobody can write now.
+        /// Whether the node leads partitions, which then reject produce requests.
         leads: bool,
     },
-    /// The disk has less room than it should.
+    /// The disk is nearly full.
     DiskFilling {
-        /// Whose.
+        /// The node.
         node: NodeId,
         /// How much of it is used.
         used_percent: u64,
         /// What is free.
         free_bytes: u64,
     },
-    /// The journal has only its reserve left, whatever the disk has.
+    /// The journal is full, although the disk has free space.
     JournalFull {
-        /// Whose.
+        /// The node.
         node: NodeId,
-        /// Whether the node leads partitions, which nobody can write now.
+        /// Whether the node leads partitions, which then reject produce requests.
         leads: bool,
     },
-    /// Damaged replicas that are replaced from their peers.
+    /// Damaged replicas that are being rebuilt from other replicas.
     ReplicasDamaged {
         /// On which node.
         node: NodeId,
         /// How many.
         replicas: usize,
     },
-    /// Damaged replicas without a majority of others to replace them from.
+    /// Damaged replicas that cannot be rebuilt, because the other replicas are not a majority.
     RecordsLost {
         /// On which node.
         node: NodeId,
         /// The groups.
         groups: Names,
     },
-    /// Topics with records that are dated in the future.
+    /// Topics with record timestamps in the future.
     DatedAhead(Names),
-    /// A clock that differs from the others.
+    /// A node's clock differs from those of the other nodes.
     ClockOff {
-        /// Whose.
+        /// The node.
         node: NodeId,
-        /// How far, and whether it is the one that is wrong.
+        /// The offset, and whether it is clear which clock is wrong.
         difference: ClockDifference,
     },
-    /// A certificate that is over or ends soon.
+    /// A certificate has expired or expires soon.
     CertificateEnds {
-        /// Who shows it.
+        /// The node that presents it.
         node: NodeId,
         /// Its file.
         file: String,
-        /// What is left; negative when it is over.
+        /// The days until it expires. Negative if it has expired.
         days_left: i64,
     },
-    /// New files that cannot take the place of a certificate.
+    /// A renewed certificate cannot be used, so the node keeps the old one.
     CertificateKept {
-        /// Whose.
+        /// The node.
         node: NodeId,
         /// Why not.
         fault: String,
     },
     /// This node has a peer certificate but cannot use it, so its peer connections are unencrypted.
     PeerUnencrypted(NodeId),
-    /// Whoever reaches this node's console can change topics, groups and records.
+    /// Any client that can reach this node's console can change topics, groups and records without authenticating.
     ConsoleExposed(NodeId),
-    /// Nodes whose builds keep the cluster's level down.
+    /// Nodes whose older builds prevent raising the feature level.
     OldBuilds {
         /// The nodes.
         nodes: Vec<NodeId>,
@@ -190,7 +190,7 @@ impl Finding {
             | Self::PeerUnencrypted(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)
-            | Self::NodesSilent(_)
+            | Self::NodesUnreachable(_)
             | Self::FewReplicas { .. }
             | Self::DiskFull { leads: false, .. }
             | Self::JournalFull { leads: false, .. }
@@ -205,7 +205,7 @@ impl Finding {
         }
     }
 
-    /// Its name for programs: part of the interface.
+    /// The finding's name in JSON output. It must never change.
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::WithoutController(_) => "without_controller",
@@ -224,7 +224,7 @@ impl Finding {
             Self::AtRisk(_) => "at_risk",
             Self::ReplicasMissing(_) => "replicas_missing",
             Self::MetadataAtRisk(_) => "metadata_at_risk",
-            Self::NodesSilent(_) => "nodes_silent",
+            Self::NodesUnreachable(_) => "nodes_silent",
             Self::FewReplicas { .. } => "few_replicas",
             Self::StoreFailed(_) => "store_failed",
             Self::DiskFull { .. } => "disk_full",
@@ -241,7 +241,7 @@ impl Finding {
         }
     }
 
-    /// The node that it is about; `None` where it is about the cluster.
+    /// The node that the finding concerns, or `None` if it concerns the cluster.
     pub(super) fn node(&self) -> Option<NodeId> {
         match self {
             Self::StoreFailed(node)
@@ -270,7 +270,7 @@ impl Finding {
             | Self::AtRisk(_)
             | Self::ReplicasMissing(_)
             | Self::MetadataAtRisk(_)
-            | Self::NodesSilent(_)
+            | Self::NodesUnreachable(_)
             | Self::FewReplicas { .. }
             | Self::DatedAhead(_)
             | Self::OldBuilds { .. } => None,
@@ -278,16 +278,16 @@ impl Finding {
     }
 }
 
-/// Who votes on the metadata.
+/// The voters of the metadata quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MetadataVotes {
     /// The nodes with a vote.
     pub(crate) voters: Vec<NodeId>,
-    /// Those of them that are silent.
-    pub(crate) silent: Vec<NodeId>,
+    /// The voters that are unreachable.
+    pub(crate) unreachable: Vec<NodeId>,
 }
 
-/// Groups that lack the same.
+/// Raft groups that are in the same state for the same reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Shortage {
     /// The groups.
@@ -296,35 +296,35 @@ pub(crate) struct Shortage {
     pub(crate) reason: Reason,
 }
 
-/// Where replicas are that do not count.
+/// The nodes whose replicas are not in sync, by cause.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Reason {
     /// How many replicas there should be.
     pub(crate) replicas: usize,
-    /// On these silent nodes.
-    pub(crate) silent: Vec<NodeId>,
-    /// On these, which are alive: the replica is damaged or does not vote yet.
+    /// Unreachable nodes.
+    pub(crate) unreachable: Vec<NodeId>,
+    /// Running nodes whose replica is damaged or is not a voter yet.
     pub(crate) incomplete: Vec<NodeId>,
-    /// On these, which are alive: the replica lags, or the leader cannot reach it.
+    /// Running nodes whose replica lags or cannot be reached by the leader.
     pub(crate) lagging: Vec<NodeId>,
 }
 
 impl Reason {
-    /// How many replicas do not count.
+    /// How many replicas are not in sync.
     pub(crate) fn missing(&self) -> usize {
-        self.silent.len() + self.incomplete.len() + self.lagging.len()
+        self.unreachable.len() + self.incomplete.len() + self.lagging.len()
     }
 
-    /// How many more must come back for a majority.
+    /// How many more replicas must be in sync for a majority.
     pub(crate) fn needed(&self) -> usize {
         (self.replicas / 2 + 1).saturating_sub(self.replicas - self.missing())
     }
 }
 
-/// Names that are told; of the others only how many there are.
+/// How many names a message lists. The remaining ones are only counted.
 const NAMES_MAX: usize = 3;
 
-/// Some names of many.
+/// A list of names that keeps the first few and counts the rest.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Names {
     first: Vec<String>,
@@ -343,7 +343,7 @@ impl Names {
         self.count == 0
     }
 
-    /// The name, if there is one only; else what stands for any of them.
+    /// The name if there is exactly one, or the placeholder `any` otherwise.
     pub(super) fn or<'a>(&'a self, any: &'a str) -> &'a str {
         match &self.first[..] {
             [only] => only,

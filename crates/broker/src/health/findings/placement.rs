@@ -6,14 +6,15 @@ use floe_metadata::{NodeRegistration, State};
 use floe_model::{NodeId, RaftGroupId};
 
 use super::finding::{Finding, MetadataVotes, Names};
-use super::groups::name_of;
+use super::replicas::name_of;
 use crate::core::Core;
 
-/// Groups with fewer replicas tolerate no failure wherever they are placed, which is a finding of its own.
+/// Groups with fewer replicas tolerate no failure regardless of placement. They are reported as `few_replicas`
+/// instead.
 const REPLICAS_MIN: usize = 3;
 
-pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
-    let mut findings = look_at_racks(core, state);
+pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
+    let mut findings = check_racks(core, state);
     let nodes = state.nodes().map(|node| &node.registration);
     let running: Vec<_> = nodes.filter(|it| core.is_running(it.node_id)).collect();
     findings.extend(duplicates(&running, "kafka", |it| it.kafka_addr.as_ref()));
@@ -21,7 +22,7 @@ pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
     findings
 }
 
-fn look_at_racks(core: &Core, state: &State) -> Vec<Finding> {
+fn check_racks(core: &Core, state: &State) -> Vec<Finding> {
     let nodes = state.nodes().map(|node| &node.registration);
     let racks: BTreeMap<NodeId, &str> = nodes
         .filter_map(|node| Some((node.node_id, node.rack.as_deref()?)))

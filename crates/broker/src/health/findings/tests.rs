@@ -1,11 +1,11 @@
-//! The words of findings, as the person on duty reads them.
+//! Tests of the text of findings.
 
 use floe_model::NodeId;
 
 use super::finding::{Names, Reason, Shortage};
 use super::*;
 
-fn shortage(groups: &[&str], replicas: usize, silent: &[u32], incomplete: &[u32]) -> Shortage {
+fn shortage(groups: &[&str], replicas: usize, unreachable: &[u32], incomplete: &[u32]) -> Shortage {
     let mut names = Names::default();
     for group in groups {
         names.add(|| (*group).to_owned());
@@ -15,7 +15,7 @@ fn shortage(groups: &[&str], replicas: usize, silent: &[u32], incomplete: &[u32]
         groups: names,
         reason: Reason {
             replicas,
-            silent: ids(silent),
+            unreachable: ids(unreachable),
             incomplete: ids(incomplete),
             lagging: Vec::new(),
         },
@@ -28,24 +28,29 @@ fn said(finding: &Finding) -> String {
 }
 
 #[test]
-fn who_is_silent_and_what_to_start_is_said() {
+fn the_text_names_the_unreachable_nodes_and_which_to_start() {
     let one = Finding::WithoutLeader(shortage(&["orders-3"], 3, &[2, 4], &[]));
     assert_eq!(
         said(&one),
-        "orders-3 has no leader: nodes 2 and 4 have 2 of its 3 copies and are silent. start one of them; see where they ran"
+        "orders-3 has no leader: nodes 2 and 4 have 2 of its 3 replicas and are unreachable. start one of them; to list the nodes and their addresses"
     );
     let many = ["a-0", "a-1", "a-2", "a-3", "b-0"];
     let many = Finding::WithoutLeader(shortage(&many, 1, &[2], &[]));
     assert_eq!(
         said(&many),
-        "a-0, a-1, a-2 and 2 more have no leader: node 2 has their only copies and is silent. start it; see where it ran"
+        "a-0, a-1, a-2 and 2 more have no leader: node 2 has their only replicas and is unreachable. start it; to list the nodes and their addresses"
     );
     let elected = Finding::WithoutLeader(shortage(&["orders-3"], 3, &[], &[]));
-    assert!(said(&elected).starts_with("orders-3 has no leader. one is elected"));
+    assert!(said(&elected).starts_with("orders-3 has no leader. an election"));
     let risky = Finding::AtRisk(shortage(&["orders-3"], 3, &[], &[4]));
-    assert!(said(&risky).starts_with("one more failure stops orders-3: what node 4 has is not"));
+    assert!(
+        said(&risky)
+            .starts_with("one more failure would make orders-3 unavailable: node 4 has a damaged")
+    );
     let five = Finding::ReplicasMissing(shortage(&["orders-3"], 5, &[4], &[]));
-    assert!(said(&five).starts_with("orders-3 lacks copies: node 4 has 1 of its 5 copies"));
+    assert!(
+        said(&five).starts_with("orders-3 is under-replicated: node 4 has 1 of its 5 replicas")
+    );
 }
 
 #[test]
@@ -58,23 +63,41 @@ fn a_majority_that_needs_more_than_one_node_says_how_many() {
 
 #[test]
 fn metadata_on_one_node_is_told_from_metadata_that_lacks_a_voter() {
-    let votes = |voters: &[u32], silent: &[u32]| {
+    let votes = |voters: &[u32], unreachable: &[u32]| {
         let ids = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect();
         MetadataVotes {
             voters: ids(voters),
-            silent: ids(silent),
+            unreachable: ids(unreachable),
         }
     };
     let alone = votes(&[1], &[]);
     assert_eq!(alone.failures_tolerated(), 0);
     let text = said(&Finding::MetadataAtRisk(alone));
-    assert!(text.starts_with("the metadata rests on node 1:"), "{text}");
+    assert!(
+        text.starts_with("the metadata quorum consists only of node 1,"),
+        "{text}"
+    );
     let short = votes(&[1, 2, 3, 4, 5], &[4]);
     assert_eq!(short.failures_tolerated(), 1);
     let text = said(&Finding::MetadataAtRisk(short));
     assert!(
-        text.starts_with("node 4 votes on the metadata and is silent"),
+        text.contains("node 4 is a voter and is unreachable"),
         "{text}"
     );
-    assert!(text.contains("bears 1 more failure."), "{text}");
+    assert!(text.contains("can tolerate 1 more node failure:"), "{text}");
+}
+
+#[test]
+fn the_troubleshooting_guide_has_one_section_for_each_finding() {
+    let (_, rest) = include_str!("finding.rs").split_once("fn name(").unwrap();
+    let (arms, _) = rest.split_once("\n    }\n").unwrap();
+    let mut names: Vec<_> = arms.split('"').skip(1).step_by(2).collect();
+    // `floe doctor` derives this finding itself, by comparing the responses of the nodes.
+    names.push("node_cut_off");
+    let guide = include_str!("../../../../../docs/troubleshooting.md");
+    let headings = guide.lines().filter_map(|line| line.strip_prefix("### "));
+    let mut headings: Vec<_> = headings.map(|name| name.trim_matches('`')).collect();
+    names.sort_unstable();
+    headings.sort_unstable();
+    assert_eq!(headings, names);
 }

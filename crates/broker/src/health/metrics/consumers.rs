@@ -1,7 +1,7 @@
-//! The consumer groups that this node coordinates: members, and how far behind they are.
+//! Metrics of the consumer groups that this node coordinates: member count and lag.
 //!
-//! Lag is what a group has committed against the high watermark as the replica on this node has
-//! it; a partition without a replica here has no lag series here.
+//! Lag is the difference between a committed offset and the high watermark of the local replica. A partition
+//! without a replica on the coordinator therefore has no lag series.
 
 use floe_group::offsets::CommittedOffset;
 use floe_metadata::State;
@@ -14,9 +14,9 @@ use prometheus_client::registry::{Registry, Unit};
 use super::gauges::value;
 use crate::core::{Core, OffsetsReplica};
 
-/// Groups with series of their own.
+/// The maximum number of groups with their own series.
 const GROUPS_MAX: usize = 2_000;
-/// Series of lag.
+/// The maximum number of lag series.
 const LAGS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -31,7 +31,7 @@ struct LagLabels {
     partition: u32,
 }
 
-/// Answers how many series were left out.
+/// Returns the number of omitted series.
 pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
     let members = Family::<GroupLabel, Gauge>::default();
     let lag = Family::<LagLabels, Gauge>::default();
@@ -59,19 +59,19 @@ pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
     }
     to.register(
         "group_members",
-        "Members of a group coordinated here",
+        "Members of a consumer group that this node coordinates",
         members,
     );
     to.register_with_unit(
         "group_lag",
-        "Records between a group's committed offset and the high watermark",
+        "Consumer lag: records between a group's committed offset and the high watermark. Reported by the group's coordinator, for partitions of which it has a replica",
         Unit::Other("records".to_owned()),
         lag,
     );
     omitted
 }
 
-/// How far a group is behind in the partitions that have a replica here.
+/// The lag of a group in each partition that has a replica on this node.
 fn lags(
     core: &Core,
     state: &State,

@@ -1,4 +1,4 @@
-//! How many findings there are, for alerts, and the facts behind them that no other gauge has.
+//! The number of findings for alerting, and related gauges for the quorum, disk, clock and feature level.
 
 use floe_metadata::State;
 use floe_rpc::Severity;
@@ -24,26 +24,26 @@ pub(super) fn add(core: &Core, state: &State, survey: &Survey, to: &mut Registry
     });
     to.register(
         "finding",
-        "What is wrong as this node sees it, see floe doctor: take the maximum over nodes, not the \
+        "Problems that this node reports to floe doctor. Take the maximum over nodes, not the \
          sum",
         family(counts),
     );
     let votes = MetadataVotes::of(core);
     to.register(
         "metadata_failures_tolerated",
-        "Voters of the metadata that may still fail before the cluster cannot change",
+        "How many more voters can fail without the metadata quorum losing its majority",
         ConstGauge::new(votes.map_or(0, |votes| votes.failures_tolerated())),
     );
     let disk = core.disk_use();
     to.register_with_unit(
         "storage_size",
-        "The file system that holds the data",
+        "Size of the file system that holds the data directory",
         Unit::Bytes,
         ConstGauge::new(disk.size_bytes),
     );
     to.register_with_unit(
         "storage_free",
-        "What is free on it",
+        "Free space on the file system that holds the data directory",
         Unit::Bytes,
         ConstGauge::new(disk.free_bytes),
     );
@@ -51,18 +51,18 @@ pub(super) fn add(core: &Core, state: &State, survey: &Survey, to: &mut Registry
     let ahead_ms = difference.map_or(0, |difference| difference.ahead_ms);
     to.register_with_unit(
         "clock_offset",
-        "How far this node's clock is ahead of the others, if that is more than seconds",
+        "How far this node's clock is ahead of the other nodes' clocks, or 0 if the difference is within 10 seconds",
         Unit::Seconds,
         ConstGauge::new(ahead_ms as f64 / 1000.0),
     );
     to.register(
         "level",
-        "What every node of the cluster can read",
+        "Feature level of the cluster",
         ConstGauge::new(i64::from(state.level().0)),
     );
     to.register(
         "level_supported",
-        "What this node's build can read",
+        "Highest feature level that this node's build supports",
         ConstGauge::new(i64::from(core.config.level_newest.0)),
     );
 }

@@ -1,4 +1,4 @@
-//! Gauges for figures that are read when the page is rendered.
+//! Helpers for gauges that are computed when the metrics are rendered.
 
 use std::time::Duration;
 

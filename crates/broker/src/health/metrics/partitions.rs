@@ -1,4 +1,4 @@
-//! Gauges of the partition replicas on this node, and of what all partitions lack.
+//! Metrics of the partition replicas on this node, and counts of unhealthy partitions in the whole cluster.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
@@ -9,7 +9,7 @@ use super::gauges::{family, value};
 use crate::core::Core;
 use crate::health::findings::Survey;
 
-/// Partitions with series of their own; the totals count all.
+/// The maximum number of partitions with their own series. The totals include all partitions.
 const PARTITIONS_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -18,13 +18,13 @@ struct PartitionLabels {
     partition: u32,
 }
 
-/// What waits.
+/// The name of a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct QueueLabel {
     queue: &'static str,
 }
 
-/// Answers how many partitions have no series.
+/// Returns the number of partitions whose series were omitted.
 pub(super) fn add(core: &Core, survey: &Survey, to: &mut Registry) -> usize {
     let partitions = core.partitions.all();
     let (mut segments, mut waiting) = (0, 0);
@@ -55,17 +55,17 @@ pub(super) fn add(core: &Core, survey: &Survey, to: &mut Registry) -> usize {
     add_totals(survey, to);
     to.register(
         "replicas_damaged",
-        "Replicas here whose log is damaged, to be replaced from their peers",
+        "Replicas on this node whose log is damaged and must be rebuilt from other replicas",
         ConstGauge::new(core.journal.damaged_groups().len()),
     );
     to.register(
         "storage_segments",
-        "Files that hold the logs of the partitions here",
+        "Segment files of the partition replicas on this node",
         ConstGauge::new(segments),
     );
     to.register(
         "queue_depth",
-        "What waits: batches for their commit",
+        "Record batches that are waiting to be committed",
         family([(QueueLabel { queue: "batches" }, value(waiting))]),
     );
     partitions.len().saturating_sub(PARTITIONS_MAX)
@@ -81,28 +81,28 @@ fn add_series(series: [Family<PartitionLabels, Gauge>; 5], to: &mut Registry) {
     ] = series;
     to.register(
         "partition_high_watermark",
-        "First uncommitted offset",
+        "High watermark of the replica on this node: the first uncommitted offset",
         high_watermark,
     );
     to.register(
         "partition_log_end_offset",
-        "Next offset to be written",
+        "Log end offset of the replica on this node: the next offset to be written",
         log_end_offset,
     );
     to.register(
         "partition_log_start_offset",
-        "First readable offset",
+        "Log start offset of the replica on this node: the first readable offset",
         log_start_offset,
     );
     to.register_with_unit(
         "partition_size",
-        "Bytes of the replica here",
+        "Size of the replica on this node",
         Unit::Bytes,
         size,
     );
     to.register(
         "partition_leader",
-        "Whether this node leads the partition",
+        "1 if this node is the leader of the partition, otherwise 0",
         leader,
     );
 }
@@ -110,20 +110,20 @@ fn add_series(series: [Family<PartitionLabels, Gauge>; 5], to: &mut Registry) {
 fn add_totals(survey: &Survey, to: &mut Registry) {
     to.register(
         "partitions_without_leader",
-        "Partitions of the cluster without a leader that is alive, as this node sees it: take the \
+        "Partitions in the cluster without a running leader, as seen by this node. Take the \
          maximum over nodes, not the sum",
         ConstGauge::new(survey.without_leader),
     );
     to.register(
         "partitions_under_replicated",
-        "Partitions of the cluster with a replica that is silent, damaged or not caught up, as \
-         this node sees it: take the maximum over nodes, not the sum",
+        "Partitions in the cluster with an unreachable, damaged or lagging replica, as \
+         seen by this node. Take the maximum over nodes, not the sum",
         ConstGauge::new(survey.under_replicated),
     );
     to.register(
         "partitions_at_risk",
-        "Partitions of the cluster that lack replicas and that one more failure stops, as this node \
-         sees it: take the maximum over nodes, not the sum",
+        "Under-replicated partitions that one more failure would make unavailable, as seen by \
+         this node. Take the maximum over nodes, not the sum",
         ConstGauge::new(survey.at_risk),
     );
 }

@@ -1,4 +1,4 @@
-//! How far the replicas on other nodes are behind the groups led here, by node.
+//! The replication lag of each peer in the Raft groups that this node leads.
 
 use std::collections::BTreeMap;
 
@@ -29,13 +29,13 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
     let lags = behind.into_iter();
     to.register_with_unit(
         "raft_replication_lag",
-        "Entries that the replica furthest behind on a node lacks, of the groups led here",
+        "Largest lag of any replica on a peer, in Raft entries, among the Raft groups that this node leads",
         Unit::Other("entries".to_owned()),
         family(lags.map(|(peer, entries)| (PeerLabel { peer: peer.0 }, entries))),
     );
 }
 
-/// Takes the followers of one group in, if it is led here.
+/// Adds the lag of one group's followers, if this node leads the group.
 fn gather(core: &Core, group: &RaftGroup, behind: &mut BTreeMap<NodeId, i64>) {
     if group.role().serving_epoch().is_none() {
         return;

@@ -1,4 +1,4 @@
-//! The store, as counters and gauges.
+//! Metrics of the journal, the segment files and the memory budgets.
 
 use std::fmt;
 
@@ -16,12 +16,12 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
     let journal = core.journal.metrics();
     to.register(
         "storage_fsyncs",
-        "Synced journal writes",
+        "Journal writes that were synced to disk",
         ConstCounter::new(journal.syncs),
     );
     to.register(
         "storage_journal_bytes",
-        "Bytes of journal writes",
+        "Bytes written to the journal",
         ConstCounter::new(journal.journal_bytes_written),
     );
     to.register(
@@ -31,42 +31,46 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
     );
     to.register_with_unit(
         "storage_fsync_duration",
-        "Synced journal writes",
+        "Latency of journal writes, including the sync to disk",
         Unit::Seconds,
         SyncTimes(journal.sync_latency),
     );
     to.register(
         "storage_journal_segments",
-        "Journal segments that hold live frames",
+        "Journal segments that are in use",
         ConstGauge::new(journal.used_journal_segments),
     );
     to.register_with_unit(
         "storage_recovery",
-        "Time it took to open the store at the start",
+        "Time that opening and recovering the storage took at startup",
         Unit::Seconds,
         seconds(core.lifecycle.recovered_in),
     );
     let is_healthy = matches!(&*core.journal.status().borrow(), StoreStatus::Healthy);
     to.register(
         "storage_healthy",
-        "1 while the store takes data",
+        "1 if the storage accepts writes, 0 if the disk or the journal is full or a write has failed",
         ConstGauge::new(i64::from(is_healthy)),
     );
     let in_memory = [
-        ("storage_tail", "Entries in memory", journal.tail_bytes),
+        (
+            "storage_tail",
+            "Size of the recent log entries that are cached in memory",
+            journal.tail_bytes,
+        ),
         (
             "storage_queued",
-            "Entries waiting for the journal writer",
+            "Size of the log entries that are waiting to be written to the journal",
             journal.queued_bytes,
         ),
         (
             "produce_in_progress",
-            "Produce requests in progress",
+            "Size of the produce requests in progress",
             core.produce.budget.bytes_in_use() as u64,
         ),
         (
             "fetch_in_progress",
-            "Records read for clients that have not taken them yet",
+            "Size of the fetched records that have not been sent to clients yet",
             core.fetch_budget.bytes_in_use() as u64,
         ),
     ];
@@ -75,7 +79,7 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
     }
 }
 
-/// How long synced journal writes take, as a histogram that the journal counts.
+/// Encodes the journal's own histogram of write latencies.
 #[derive(Debug)]
 struct SyncTimes(SyncLatency);
 

@@ -13,8 +13,9 @@ use floe_model::{Offset, RaftGroupId};
 
 use super::ResetOffset;
 
-/// Fences every group as empty at its generation in `metadata`, resets offsets beyond the log end, and deletes the
-/// offsets of partitions that `metadata` does not have. Returns the offsets that were reset.
+/// Removes all members from each consumer group and advances it to its generation in `metadata`. Also resets
+/// offsets that lie beyond the log end, and deletes the offsets of unknown partitions. Returns the offsets that
+/// were reset.
 pub(super) fn reconcile(
     stored: &mut OffsetsState,
     metadata: &State,

@@ -1,8 +1,7 @@
-//! Deletes what has no place on this node any more: replicas that left their groups, and what
-//! belonged to deleted topics.
+//! Deletes local replicas that were removed from their Raft group or whose topic was deleted.
 //!
-//! Invariant: a replica is deleted only when metadata says that its group goes on without it, which
-//! a reported committed membership proves, or that its topic is deleted.
+//! Invariant: a replica is deleted only if the metadata shows that its topic is deleted, or that its group has
+//! committed a membership without it.
 
 use std::collections::BTreeSet;
 
@@ -11,25 +10,26 @@ use floe_metadata::{Command, State};
 use floe_model::RaftGroupId;
 use futures::stream::{self, StreamExt as _};
 
-use super::{CONCURRENT, Follower};
+use super::{CONCURRENT, Reconciler};
 use crate::core::METADATA_TIMEOUT;
 
-impl Follower {
-    /// Deletes the replicas that left their groups, also of topics that were deleted since; tells
-    /// whether none is left.
+impl Reconciler {
+    /// Deletes the replicas that were removed from their Raft groups, even if the topic has since been deleted.
+    /// Returns whether all of them are gone.
     pub(super) async fn delete_left(
         &mut self,
         state: &State,
         groups: &BTreeSet<RaftGroupId>,
     ) -> bool {
-        // The groups of a tombstone are deleted later, because their deletion must be confirmed.
+        // Replicas that a topic deletion is waiting for are handled by `delete_dead`, which confirms the deletion
+        // to the controller.
         let is_dead = |group| state.must_delete(self.core.config.node_id, group);
         let groups = groups.iter().copied();
         let left = groups.filter(|&group| !is_dead(group) && self.has_left(state, group));
         let left: Vec<RaftGroupId> = left.collect();
         let deleted = self.delete(&left).await;
         for group in &deleted {
-            tracing::info!(%group, "replica that left its group deleted");
+            tracing::info!(%group, "deleted a replica that was removed from its group");
         }
         deleted.len() == left.len()
     }
@@ -43,14 +43,14 @@ impl Follower {
         if group == RaftGroupId::METADATA || is_open {
             return false;
         }
-        // A damaged replica with a successor is not deleted here: the successor sets it aside.
+        // A damaged replica with a successor is not deleted here. Opening the successor moves its files aside.
         let log = core.journal.group(group);
         let is_succeeded = placed.is_some() && log.is_some_and(|log| log.is_damaged().is_some());
         let stored = core.raft.stored_spec(group);
         !is_succeeded && stored.is_some_and(|stored| state.has_left(group, stored.replica_id))
     }
 
-    /// Deletes what is left of deleted topics.
+    /// Deletes the replicas of deleted topics, and confirms that to the controller.
     pub(super) async fn delete_dead(
         &mut self,
         state: &State,
@@ -76,13 +76,13 @@ impl Follower {
         match core.controller.propose(&command, METADATA_TIMEOUT).await {
             Ok(_) => all,
             Err(error) => {
-                tracing::warn!(%error, "deletion not confirmed");
+                tracing::warn!(%error, "could not confirm the deletion of replicas; retrying");
                 false
             }
         }
     }
 
-    /// Stops and deletes these replicas; answers which are gone.
+    /// Stops and deletes these replicas, and returns those that are gone.
     async fn delete(&mut self, groups: &[RaftGroupId]) -> Vec<RaftGroupId> {
         let core = &self.core;
         for group in groups {
@@ -91,12 +91,12 @@ impl Follower {
         let deleted: Vec<RaftGroupId> = stream::iter(groups.iter().copied())
             .map(|group| async move {
                 match core.raft.delete_group(group).await {
-                    // A node that was away may never have had it.
+                    // A node that was offline may never have created the replica.
                     Ok(()) | Err(StoreError::UnknownGroup(_) | StoreError::Deleted(_)) => {
                         Some(group)
                     }
                     Err(error) => {
-                        tracing::error!(%group, %error, "replica not deleted");
+                        tracing::error!(%group, %error, "could not delete the replica");
                         None
                     }
                 }
@@ -107,7 +107,7 @@ impl Follower {
             .await;
         for group in &deleted {
             self.opened.remove(group);
-            self.told.remove(group);
+            self.reported_damaged.remove(group);
         }
         deleted
     }

@@ -1,4 +1,4 @@
-//! Opens the replicas of a node: with their machines, and where the rest of the node finds them.
+//! Opens a replica: starts its Raft group with the right state machine, and makes it available to request handlers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,15 +14,15 @@ use crate::core::{Core, METADATA_TIMEOUT};
 use crate::offsets_partition::{self, OffsetsMachine};
 use crate::partition::{Partition, PartitionMachine};
 
-/// Before a replica that ended by an error is opened again.
+/// The delay before a replica that stopped because of an error is reopened.
 const REOPEN: Duration = Duration::from_secs(5);
 
 /// A replica that this node should hold.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct AssignedReplica {
     pub(super) group: RaftGroupId,
     pub(super) replica: ReplicaId,
-    /// It takes the place of an earlier one on this disk, which is over.
+    /// Whether the replica replaces an earlier replica of the same group on this disk.
     pub(super) succeeds: bool,
 }
 
@@ -30,13 +30,13 @@ pub(super) fn roll_of(topic: &Topic) -> Roll {
     (topic.config.segment_bytes(), topic.config.segment_ms())
 }
 
-/// Opens one replica, unless metadata wants another one there by now.
+/// Opens one replica, unless the metadata no longer assigns it to this disk.
 pub(super) async fn open(
     core: &Arc<Core>,
     state: &State,
-    place: Place,
+    assigned: AssignedReplica,
 ) -> Result<(), OpenRaftGroupError> {
-    let group = place.group;
+    let group = assigned.group;
     let Some(set) = state.replica_set(group) else {
         return Ok(());
     };
@@ -55,7 +55,7 @@ pub(super) async fn open(
                 core.due.clone(),
                 core.metadata.clone(),
             );
-            let raft = run(core, place, spec, Box::new(machine)).await?;
+            let raft = run(core, assigned, spec, Box::new(machine)).await?;
             let (segment_bytes, segment_ms) = roll_of(topic);
             raft.log().set_roll(segment_bytes, segment_ms);
             let name = topic.name.clone();
@@ -63,7 +63,7 @@ pub(super) async fn open(
             let append_seconds = core.metrics.append_seconds.clone();
             let partition = Partition::new(key, name, raft, applied, env, tasks, append_seconds);
             core.partitions.insert(partition);
-            // Retention has not heard of what was there before.
+            // Schedule a retention check for the segments that the replica already has.
             core.due.add(group);
             Ok(())
         }
@@ -73,7 +73,7 @@ pub(super) async fn open(
             };
             let applied = Arc::new(Mutex::default());
             let machine = OffsetsMachine::new(Arc::clone(&applied), core.metadata.clone());
-            let raft = run(core, place, spec, Box::new(machine)).await?;
+            let raft = run(core, assigned, spec, Box::new(machine)).await?;
             offsets_partition::start(core, index, raft, applied);
             Ok(())
         }
@@ -81,20 +81,20 @@ pub(super) async fn open(
     }
 }
 
-/// Runs Raft for a replica. One that turns out to be damaged does not run.
+/// Starts the Raft group of a replica. Fails if the replica is damaged.
 async fn run(
     core: &Core,
-    place: Place,
+    assigned: AssignedReplica,
     spec: RaftGroupSpec,
     machine: Box<dyn StateMachine>,
 ) -> Result<RaftGroup, OpenRaftGroupError> {
-    if place.succeeds || comes_back(core, place).await {
+    if assigned.succeeds || comes_back(core, assigned).await {
         return core.raft.open_successor(spec, machine).await;
     }
-    let group = place.group;
+    let group = assigned.group;
     let damage = || core.journal.group(group)?.is_damaged();
     if damage().is_some() {
-        // It may have run until this was found.
+        // The replica may have been running when the damage was detected.
         core.raft.close_group(group).await;
     }
     let opened = core.raft.open_group(spec, machine).await;
@@ -104,49 +104,50 @@ async fn run(
     })
 }
 
-/// Whether this is a new replica of a group whose earlier replica left this disk. Only the newest metadata
-/// can tell the two apart, and the earlier one must never restart empty, because it has voted.
-async fn comes_back(core: &Core, place: Place) -> bool {
-    if !core.journal.is_deleted(place.group) {
+/// Whether this is a new replica of a group that previously had a replica on this disk. Only confirmed metadata can
+/// distinguish the two. The earlier replica must never restart with an empty log, because it would forget its
+/// votes.
+async fn comes_back(core: &Core, assigned: AssignedReplica) -> bool {
+    if !core.journal.is_deleted(assigned.group) {
         return false;
     }
     let newest = core.confirmer.confirm(METADATA_TIMEOUT / 4).await;
     newest.is_ok_and(|state| {
-        let set = state.replica_set(place.group);
+        let set = state.replica_set(assigned.group);
         let mine = set.and_then(|set| set.kept_on(core.config.node_id));
-        mine.is_some_and(|mine| mine.replica_id == place.replica)
+        mine.is_some_and(|mine| mine.replica_id == assigned.replica)
     })
 }
 
-/// Opens a replica again whose Raft ended by an error.
+/// Reopens a replica whose Raft group stopped because of an error.
 pub(crate) async fn reopen(core: Arc<Core>, group: RaftGroupId) {
     loop {
         tokio::time::sleep(REOPEN).await;
-        tracing::warn!(%group, "opening a replica again that ended by an error");
+        tracing::warn!(%group, "reopening a replica that stopped because of an error");
         core.raft.close_group(group).await;
         let state = core.metadata.state();
         let set = state.replica_set(group);
         let Some(mine) = set.and_then(|set| set.kept_on(core.config.node_id)) else {
             return;
         };
-        let place = Place {
+        let assigned = AssignedReplica {
             group,
             replica: mine.replica_id,
             succeeds: false,
         };
-        match open(&core, &state, place).await {
+        match open(&core, &state, assigned).await {
             Ok(()) | Err(OpenRaftGroupError::ShuttingDown) => return,
-            // Its end here: another one takes its place.
+            // This replica cannot run again. The reconciler will open its successor.
             Err(OpenRaftGroupError::Damaged { .. } | OpenRaftGroupError::OtherReplica { .. }) => {
                 core.replicas.changed.notify_one();
                 return;
             }
-            Err(error) => tracing::error!(%group, %error, "replica not opened"),
+            Err(error) => tracing::error!(%group, %error, "could not open the replica"),
         }
     }
 }
 
-/// How this node takes part in a group; `None` when its place belongs to another disk.
+/// The Raft configuration of this node's replica, or `None` if the replica is assigned to a different disk.
 fn spec(core: &Core, set: &ReplicaSet, kind: LogKind) -> Option<RaftGroupSpec> {
     let mine = set.kept_on(core.config.node_id)?;
     if mine.node_uuid != core.lifecycle.identity.node_uuid {

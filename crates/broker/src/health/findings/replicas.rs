@@ -1,7 +1,7 @@
-//! Which groups lack a leader or replicas, and because of which nodes.
+//! Findings about Raft groups that have no leader or are under-replicated.
 //!
-//! Groups that lack the same for the same reason are one finding: a dead node is one thing to do,
-//! however many partitions it had.
+//! Groups in the same state for the same reason form one finding. A failed node is a single problem, however many
+//! partitions it had.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,33 +14,34 @@ use crate::core::Core;
 impl Reason {
     fn of(core: &Core, set: &ReplicaSet, leader: Option<NodeId>) -> Self {
         let mut replicas = 0;
-        // In order: groups that prefer other leaders lack the same.
+        // The sets are sorted, so that groups with the same replicas in a different order form one finding.
         let (mut missing, mut lagging) = (BTreeSet::new(), BTreeSet::new());
         for replica in core.current_replicas(set, leader) {
             replicas += 1;
-            if !core.counts(set, replica) {
+            if !core.is_healthy_voter(set, replica) {
                 missing.insert(replica.node_id);
             } else if core.is_out_of_sync(set, replica.node_id, leader) {
                 lagging.insert(replica.node_id);
             }
         }
-        let (incomplete, silent) = missing.into_iter().partition(|&node| core.is_running(node));
+        let (incomplete, unreachable) =
+            missing.into_iter().partition(|&node| core.is_running(node));
         Self {
             replicas,
-            silent,
+            unreachable,
             incomplete,
             lagging: lagging.into_iter().collect(),
         }
     }
 
-    /// How many more may go.
+    /// How many more replicas can fail before the majority is lost.
     fn spare(&self) -> usize {
         let left = self.replicas - self.missing();
         left.saturating_sub(self.replicas / 2 + 1)
     }
 }
 
-/// What a group lacks, worst first.
+/// What a Raft group lacks, most severe first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Lack {
     Leader,
@@ -49,15 +50,15 @@ enum Lack {
     Replicas,
 }
 
-/// A survey of all groups of the cluster. It includes partitions without a live replica, since only the live
-/// nodes can report them.
+/// The state of all Raft groups in the cluster. It includes groups without a replica on this node, because a group
+/// whose nodes have all failed could not be reported otherwise.
 #[derive(Default)]
 pub(crate) struct Survey {
-    /// Partitions without a leader that is alive.
+    /// Partitions without a running leader.
     pub(crate) without_leader: usize,
-    /// Partitions with a replica that does not count.
+    /// Partitions with a replica that is not in sync.
     pub(crate) under_replicated: usize,
-    /// Partitions that lack replicas and that one more failure stops.
+    /// Under-replicated partitions that one more failure would make unavailable.
     pub(crate) at_risk: usize,
     shortages: BTreeMap<(Lack, Reason), Names>,
 }
@@ -69,20 +70,20 @@ impl Survey {
             for partition in &topic.partitions {
                 let name = || format!("{}-{}", topic.name, partition.index);
                 let set = &partition.replica_set;
-                let (lack, missing) = survey.take(core, set, name);
+                let (lack, missing) = survey.classify(core, set, name);
                 survey.without_leader += usize::from(lack == Some(Lack::Leader));
                 survey.at_risk += usize::from(matches!(lack, Some(Lack::Quorum | Lack::Spare)));
                 survey.under_replicated += usize::from(missing > 0);
             }
         }
         for (index, offsets) in state.offsets_partitions().enumerate() {
-            survey.take(core, &offsets.replica_set, || coordinator(index));
+            survey.classify(core, &offsets.replica_set, || coordinator(index));
         }
         survey
     }
 
-    /// Notes what a group lacks; answers that, and how many replicas do not count.
-    fn take(
+    /// Classifies one group. Returns what it lacks, and how many of its replicas are not in sync.
+    fn classify(
         &mut self,
         core: &Core,
         set: &ReplicaSet,
@@ -118,7 +119,7 @@ impl Survey {
     }
 }
 
-/// What people call a group.
+/// The name of a Raft group in messages.
 pub(super) fn name_of(state: &State, group: RaftGroupId) -> String {
     match state.owner_of(group) {
         Some(RaftGroupOwner::Metadata) => "the metadata".to_owned(),

@@ -1,4 +1,4 @@
-//! Findings as people read them: what is wrong, what helps, and the command for it.
+//! The text of each finding: the problem, the advice, and a command that helps.
 
 use floe_model::{Level, NodeId};
 
@@ -6,17 +6,17 @@ use super::finding::{Finding, MetadataVotes, Names, Reason, Shortage, choose, li
 use crate::core::{ClockDifference, UnresolvedName};
 use crate::lifecycle::seeds::AwaitedSeed;
 
-/// A finding in words.
-pub(super) struct Words {
+/// The text of a finding.
+pub(super) struct Message {
     /// What is wrong.
     pub(super) what: String,
-    /// What helps.
+    /// What to do. If there is a command, it is printed after this text and a colon.
     pub(super) advice: String,
     /// The command that helps or shows more.
     pub(super) command: Option<String>,
 }
 
-impl Words {
+impl Message {
     fn new(what: String, advice: impl Into<String>) -> Self {
         Self {
             what,
@@ -33,8 +33,8 @@ impl Words {
     }
 }
 
-/// The words for a finding.
-pub(super) fn of(finding: &Finding) -> Words {
+/// Returns the text of a finding.
+pub(super) fn of(finding: &Finding) -> Message {
     match finding {
         Finding::WithoutController(votes) => without_controller(votes),
         Finding::WithoutLeader(shortage) => without_leader(shortage),
@@ -60,15 +60,15 @@ pub(super) fn of(finding: &Finding) -> Words {
         Finding::PeerUnencrypted(node) => peer_unencrypted(*node),
         Finding::DataInMemory(node) => data_in_memory(*node),
         Finding::AtRisk(Shortage { groups, reason }) => {
-            let stops = format!("one more failure stops {groups}");
+            let stops = format!("one more failure would make {groups} unavailable");
             lacking(&stops, groups, reason)
         }
         Finding::ReplicasMissing(Shortage { groups, reason }) => {
-            let lacks = groups.choose("lacks copies", "lack copies");
+            let lacks = groups.choose("is under-replicated", "are under-replicated");
             lacking(&format!("{groups} {lacks}"), groups, reason)
         }
         Finding::MetadataAtRisk(votes) => metadata_at_risk(votes),
-        Finding::NodesSilent(nodes) => nodes_silent(nodes),
+        Finding::NodesUnreachable(nodes) => nodes_unreachable(nodes),
         Finding::FewReplicas {
             topics,
             replicas,
@@ -91,58 +91,58 @@ pub(super) fn of(finding: &Finding) -> Words {
             file,
             days_left,
         } => certificate_ends(*node, file, *days_left),
-        Finding::CertificateKept { node, fault } => Words::new(
+        Finding::CertificateKept { node, fault } => Message::new(
             format!(
                 "node {node} keeps its old certificate on at least one port, because the new one cannot be used: {fault}"
             ),
-            "put a pair there that fits; the node uses it at once",
+            "install a matching certificate and key from a trusted CA; the node loads them without a restart",
         ),
         Finding::ConsoleExposed(node) => console_exposed(*node),
         Finding::OldBuilds { nodes, level } => old_builds(nodes, *level),
     }
 }
 
-fn console_exposed(node: NodeId) -> Words {
-    Words::new(
-        format!("whoever reaches the console of node {node} can change topics, groups and records"),
-        "close the cluster, turn http.changes off there, or let listeners.http listen on 127.0.0.1",
+fn console_exposed(node: NodeId) -> Message {
+    Message::new(
+        format!("the console of node {node} lets anonymous clients change topics, groups and records"),
+        "require authentication, set http.changes = false on that node, or bind listeners.http to 127.0.0.1",
     )
     .command("floe access status")
 }
 
-fn cannot_commit(Shortage { groups, reason }: &Shortage) -> Words {
+fn cannot_commit(Shortage { groups, reason }: &Shortage) -> Message {
     let what = format!("{groups} cannot commit writes until a majority of replicas is in sync");
-    Words {
+    Message {
         advice: "writes resume when a lagging replica has caught up or an unreachable node returns"
             .to_owned(),
         ..lacking(&what, groups, reason).command("floe cluster partitions --unhealthy")
     }
 }
 
-fn waiting_for_seed(node: NodeId, AwaitedSeed { seed, address, why }: &AwaitedSeed) -> Words {
-    Words::new(
+fn waiting_for_seed(node: NodeId, AwaitedSeed { seed, address, why }: &AwaitedSeed) -> Message {
+    Message::new(
         format!("node {node} is waiting for seed {seed} at {address}: {why}"),
         "founding a cluster needs every node in cluster.seeds; start that node, or correct its address",
     )
 }
 
-fn peer_unresolved(node: NodeId, peer: NodeId, name: &UnresolvedName) -> Words {
+fn peer_unresolved(node: NodeId, peer: NodeId, name: &UnresolvedName) -> Message {
     let UnresolvedName { address, cause } = name;
-    Words::new(
+    Message::new(
         format!("node {node} cannot resolve {address}, the address of node {peer}: {cause}"),
         "check the DNS record and this node's resolver, or correct the address in the configuration",
     )
 }
 
-fn link_down(one: NodeId, other: NodeId) -> Words {
-    Words::new(
+fn link_down(one: NodeId, other: NodeId) -> Message {
+    Message::new(
         format!("the link between nodes {one} and {other} is down, although both are running"),
         "check routes, firewalls and name resolution between their peer addresses; their logs name the cause",
     )
 }
 
-fn controller_unreachable(node: NodeId, controller: NodeId) -> Words {
-    Words::new(
+fn controller_unreachable(node: NodeId, controller: NodeId) -> Message {
+    Message::new(
         format!(
             "node {node} cannot reach the controller, node {controller}, so its metadata is stale"
         ),
@@ -150,37 +150,37 @@ fn controller_unreachable(node: NodeId, controller: NodeId) -> Words {
     )
 }
 
-fn offsets_beyond_end(groups: &Names) -> Words {
+fn offsets_beyond_end(groups: &Names) -> Message {
     let (group, has) = (
         groups.choose("group", "groups"),
         groups.choose("has", "have"),
     );
-    Words::new(
+    Message::new(
         format!("consumer {group} {groups} {has} committed an offset beyond the end of the log and may skip new records"),
         "stop the consumers and reset the offset with floe group seek; see which partitions are affected",
     )
     .command("floe group describe GROUP")
 }
 
-fn back_pressure(node: NodeId) -> Words {
-    Words::new(
+fn back_pressure(node: NodeId) -> Message {
+    Message::new(
         format!(
-            "node {node} is slowing producers down: they send more than it can write and replicate"
+            "node {node} is slowing producers down: they send more data than it can write and replicate"
         ),
         "reduce the load, use faster disks, or add nodes and move partitions to them",
     )
     .command("floe cluster balance --dry-run")
 }
 
-fn quorum_in_one_rack(rack: &str, groups: &Names, rack_count: usize) -> Words {
+fn quorum_in_one_rack(rack: &str, groups: &Names, rack_count: usize) -> Message {
     let what =
         format!("the failure of rack '{rack}' would leave {groups} without a majority of replicas");
     match rack_count {
-        ..3 => Words::new(
+        ..3 => Message::new(
             what,
             "tolerating the loss of a rack needs nodes in at least three racks; add them, then move replicas",
         ),
-        _ => Words::new(
+        _ => Message::new(
             what,
             "spread the replicas over the racks; a metadata vote moves when its node is drained",
         ),
@@ -188,8 +188,8 @@ fn quorum_in_one_rack(rack: &str, groups: &Names, rack_count: usize) -> Words {
     .command("floe cluster balance")
 }
 
-fn duplicate_address(listener: &str, address: &str, sharing: &[NodeId]) -> Words {
-    Words::new(
+fn duplicate_address(listener: &str, address: &str, sharing: &[NodeId]) -> Message {
+    Message::new(
         format!(
             "{} advertise the same address, {address}, so clients reach only one of them",
             nodes(sharing)
@@ -199,16 +199,16 @@ fn duplicate_address(listener: &str, address: &str, sharing: &[NodeId]) -> Words
     .command("floe cluster nodes")
 }
 
-fn peer_unencrypted(node: NodeId) -> Words {
-    Words::new(
+fn peer_unencrypted(node: NodeId) -> Message {
+    Message::new(
         format!("node {node}'s peer connections are unencrypted: its certificate has expired or does not name the node"),
-        "issue a new certificate and copy it to the node, which uses it at once",
+        "issue a new certificate and copy it to the node, which loads it without a restart",
     )
     .command("floe cert node --config FILE")
 }
 
-fn data_in_memory(node: NodeId) -> Words {
-    Words::new(
+fn data_in_memory(node: NodeId) -> Message {
+    Message::new(
         format!(
             "node {node}'s data directory is on tmpfs or ramfs, so a reboot erases its replicas"
         ),
@@ -216,54 +216,65 @@ fn data_in_memory(node: NodeId) -> Words {
     )
 }
 
-fn without_controller(votes: &MetadataVotes) -> Words {
-    let MetadataVotes { voters, silent } = votes;
-    if silent.is_empty() {
-        let what = "the metadata has no leader: topics, groups and nodes cannot change".to_owned();
-        return Words::new(what, "one is elected within seconds; if not, see the nodes")
-            .command("floe cluster nodes");
+fn without_controller(votes: &MetadataVotes) -> Message {
+    let MetadataVotes {
+        voters,
+        unreachable,
+    } = votes;
+    if unreachable.is_empty() {
+        let what =
+            "the metadata quorum has no leader, so topics, groups and nodes cannot be changed"
+                .to_owned();
+        return Message::new(
+            what,
+            "an election normally takes seconds; if this persists, check the nodes",
+        )
+        .command("floe cluster nodes");
     }
     let what = format!(
-        "the metadata has no leader: {} {} {} of its {} votes and {} silent",
-        nodes(silent),
-        choose(silent.len(), "has", "have"),
-        silent.len(),
+        "the metadata quorum has no leader: {} {} {} of its {} votes and {} unreachable",
+        nodes(unreachable),
+        choose(unreachable.len(), "has", "have"),
+        unreachable.len(),
         voters.len(),
-        choose(silent.len(), "is", "are"),
+        choose(unreachable.len(), "is", "are"),
     );
-    let needed = (voters.len() / 2 + 1).saturating_sub(voters.len() - silent.len());
-    to_start(what, needed, silent.len())
+    let needed = (voters.len() / 2 + 1).saturating_sub(voters.len() - unreachable.len());
+    to_start(what, needed, unreachable.len())
 }
 
-fn without_leader(Shortage { groups, reason }: &Shortage) -> Words {
+fn without_leader(Shortage { groups, reason }: &Shortage) -> Message {
     let what = format!("{groups} {} no leader", groups.choose("has", "have"));
     if reason.missing() == 0 {
-        return Words::new(what, "one is elected within seconds; if not, see its nodes")
-            .command("floe cluster partitions --unhealthy");
+        return Message::new(
+            what,
+            "an election normally takes seconds; if this persists, check the replicas",
+        )
+        .command("floe cluster partitions --unhealthy");
     }
     lacking(&what, groups, reason)
 }
 
-/// What groups suffer that lack replicas, and because of whom.
-fn lacking(what: &str, groups: &Names, reason: &Reason) -> Words {
+/// Describes the state of under-replicated groups, and which nodes cause it.
+fn lacking(what: &str, groups: &Names, reason: &Reason) -> Message {
     let its = groups.choose("its", "their");
     let mut why = Vec::new();
-    let silent = reason.silent.len();
-    if silent > 0 {
-        let copies = match reason.replicas {
-            1 => format!("{its} only {}", groups.choose("copy", "copies")),
-            replicas => format!("{silent} of {its} {replicas} copies"),
+    let unreachable = reason.unreachable.len();
+    if unreachable > 0 {
+        let share = match reason.replicas {
+            1 => format!("{its} only {}", groups.choose("replica", "replicas")),
+            replicas => format!("{unreachable} of {its} {replicas} replicas"),
         };
         why.push(format!(
-            "{} {} {copies} and {} silent",
-            nodes(&reason.silent),
-            choose(silent, "has", "have"),
-            choose(silent, "is", "are"),
+            "{} {} {share} and {} unreachable",
+            nodes(&reason.unreachable),
+            choose(unreachable, "has", "have"),
+            choose(unreachable, "is", "are"),
         ));
     }
     if !reason.incomplete.is_empty() {
         why.push(format!(
-            "what {} {} is not complete",
+            "{} {} a damaged or incomplete replica",
             nodes(&reason.incomplete),
             choose(reason.incomplete.len(), "has", "have"),
         ));
@@ -276,153 +287,165 @@ fn lacking(what: &str, groups: &Names, reason: &Reason) -> Words {
         ));
     }
     let what = format!("{what}: {}", why.join("; "));
-    match silent {
-        0 => Words::new(
+    match unreachable {
+        0 => Message::new(
             what,
             "wait until replica recovery has finished; see which partitions are affected",
         )
         .command("floe cluster partitions --unhealthy"),
-        _ => to_start(what, reason.needed(), silent),
+        _ => to_start(what, reason.needed(), unreachable),
     }
 }
 
-/// What is wrong until `needed` of some silent nodes run again.
-fn to_start(what: String, needed: usize, silent: usize) -> Words {
-    let they = choose(silent, "it", "they");
-    let advice = format!("{}; see where {they} ran", start(needed, silent));
-    Words::new(what, advice).command("floe cluster nodes")
+/// Adds the advice to start `needed` of the unreachable nodes.
+fn to_start(what: String, needed: usize, unreachable: usize) -> Message {
+    let advice = format!(
+        "{}; to list the nodes and their addresses",
+        start(needed, unreachable)
+    );
+    Message::new(what, advice).command("floe cluster nodes")
 }
 
-/// To start `needed` of some silent nodes, or all of them where none is needed at once.
-fn start(needed: usize, silent: usize) -> String {
-    match (needed, silent) {
+/// The advice to start `needed` of the unreachable nodes, or all of them if `needed` is zero.
+fn start(needed: usize, unreachable: usize) -> String {
+    match (needed, unreachable) {
         (_, 1) => "start it".to_owned(),
         (1, _) => "start one of them".to_owned(),
-        (2.., _) if needed < silent => format!("start {needed} of them"),
+        (2.., _) if needed < unreachable => format!("start {needed} of them"),
         _ => "start them".to_owned(),
     }
 }
 
-fn metadata_at_risk(votes: &MetadataVotes) -> Words {
-    let MetadataVotes { voters, silent } = votes;
-    if silent.is_empty() {
+fn metadata_at_risk(votes: &MetadataVotes) -> Message {
+    let MetadataVotes {
+        voters,
+        unreachable,
+    } = votes;
+    if unreachable.is_empty() {
         let what = format!(
-            "the metadata rests on {}: without it nothing about the cluster can change",
+            "the metadata quorum consists only of {}, so it cannot tolerate a node failure",
             nodes(voters)
         );
-        return Words::new(what, "run three nodes or more; three of them vote then")
-            .command("floe cluster nodes");
+        return Message::new(
+            what,
+            "run at least three nodes, so that the quorum has three voters",
+        )
+        .command("floe cluster nodes");
     }
     let more = votes.failures_tolerated();
+    let tolerance = match more {
+        0 => "cannot tolerate another node failure".to_owned(),
+        _ => format!(
+            "can tolerate {more} more node {}",
+            choose(more, "failure", "failures")
+        ),
+    };
     let what = format!(
-        "{} {} on the metadata and {} silent; the metadata bears {} more {}",
-        nodes(silent),
-        choose(silent.len(), "votes", "vote"),
-        choose(silent.len(), "is", "are"),
-        if more == 0 {
-            "no".to_owned()
-        } else {
-            more.to_string()
-        },
-        choose(more, "failure", "failures"),
+        "the metadata quorum {tolerance}: {} {} unreachable",
+        nodes(unreachable),
+        choose(unreachable.len(), "is a voter and is", "are voters and are"),
     );
-    to_start(what, 0, silent.len())
+    to_start(what, 0, unreachable.len())
 }
 
-fn nodes_silent(silent: &[NodeId]) -> Words {
-    let is = choose(silent.len(), "is", "are");
-    let what = format!("{} {is} silent", nodes(silent));
+fn nodes_unreachable(unreachable: &[NodeId]) -> Message {
+    let is = choose(unreachable.len(), "is", "are");
+    let what = format!("{} {is} unreachable", nodes(unreachable));
     let advice = format!(
-        "{}; a machine that is gone for good is replaced by one with its node.id, or forgotten",
-        start(0, silent.len())
+        "{}; if a machine is permanently lost, start a new one with the same node.id, or remove the node",
+        start(0, unreachable.len())
     );
-    let words = Words::new(what, advice);
-    match silent.first() {
-        Some(first) => words.command(format!("floe node remove {first}")),
-        None => words,
+    let message = Message::new(what, advice);
+    match unreachable.first() {
+        Some(first) => message.command(format!("floe node remove {first}")),
+        None => message,
     }
 }
 
-fn few_replicas(topics: &Names, replicas: u32, possible: u32) -> Words {
+fn few_replicas(topics: &Names, replicas: u32, possible: u32) -> Message {
     let what = format!(
-        "{topics} {} only {replicas} {}: one failure stops {}",
+        "{topics} {} replication factor {replicas} and cannot tolerate a node failure",
         topics.choose("has", "have"),
-        if replicas == 1 { "copy" } else { "copies" },
-        topics.choose("it", "them"),
     );
-    Words::new(what, format!("there are nodes for {possible}")).command(format!(
+    Message::new(
+        what,
+        format!("increase the replication factor to {possible}"),
+    )
+    .command(format!(
         "floe topic alter {} --replication {possible}",
         topics.or("TOPIC")
     ))
 }
 
-fn store_failed(node: NodeId) -> Words {
-    Words::new(
+fn store_failed(node: NodeId) -> Message {
+    Message::new(
         format!("node {node} could not write to its disk and has stopped serving"),
-        "mend the disk, then restart the node; its log names the file",
+        "repair the disk, then restart the node; its log names the affected file",
     )
 }
 
-fn disk_full(node: NodeId, leads: bool) -> Words {
-    Words::new(
+fn disk_full(node: NodeId, leads: bool) -> Message {
+    Message::new(
         format!("node {node}'s disk is full{}", refusing(leads)),
-        "free some space, or keep less; the node goes on by itself",
+        "free disk space or reduce retention; the node then resumes automatically",
     )
     .command("floe topic alter TOPIC --set retention.ms=MS")
 }
 
-fn disk_filling(node: NodeId, used_percent: u64, free_bytes: u64) -> Words {
+fn disk_filling(node: NodeId, used_percent: u64, free_bytes: u64) -> Message {
     let free = match free_bytes >> 30 {
         0 => format!("{} MiB", free_bytes >> 20),
         gib => format!("{gib} GiB"),
     };
-    Words::new(
-        format!("node {node}'s disk is {used_percent} % full, {free} are free"),
-        "keep less, add space, or let nodes with more room take some",
+    Message::new(
+        format!("node {node}'s disk is {used_percent}% full, with {free} free"),
+        "reduce retention, add disk space, or move replicas to nodes with more free space",
     )
     .command("floe cluster balance")
 }
 
-fn clock_off(node: NodeId, difference: ClockDifference) -> Words {
+fn clock_off(node: NodeId, difference: ClockDifference) -> Message {
     let by = span(difference.ahead_ms.unsigned_abs());
     let way = match difference.ahead_ms > 0 {
-        true => "ahead",
+        true => "ahead of",
         false => "behind",
     };
     let what = match difference.is_disputed {
         true => format!(
-            "node {node}'s clock is {by} {way} of another node's, and nobody can tell which is wrong"
+            "node {node}'s clock is {by} {way} another node's, and it is unclear which clock is wrong"
         ),
-        false => format!("node {node}'s clock is {by} {way}: the other nodes' time counts"),
+        false => format!(
+            "node {node}'s clock is {by} {way} the other nodes' clocks, so the node uses their time"
+        ),
     };
-    Words::new(what, "set the clock:  timedatectl set-ntp true")
+    Message::new(what, "synchronize the clock:  timedatectl set-ntp true")
 }
 
-fn certificate_ends(node: NodeId, file: &str, days_left: i64) -> Words {
+fn certificate_ends(node: NodeId, file: &str, days_left: i64) -> Message {
     let ends = match days_left {
-        ..0 => "is over: clients and other nodes refuse it".to_owned(),
-        0 => "ends today".to_owned(),
-        1 => "ends in a day".to_owned(),
-        days => format!("ends in {days} days"),
+        ..0 => "has expired, so clients and other nodes reject it".to_owned(),
+        0 => "expires today".to_owned(),
+        1 => "expires in a day".to_owned(),
+        days => format!("expires in {days} days"),
     };
-    Words::new(
+    Message::new(
         format!("node {node}'s certificate {file} {ends}"),
-        "renew it where it was made, and copy it to the node, which uses it at once",
+        "issue a new certificate with your CA and copy it to the node, which loads it without a restart",
     )
     .command("floe cert node --config FILE")
 }
 
-fn old_builds(older: &[NodeId], level: Level) -> Words {
+fn old_builds(older: &[NodeId], level: Level) -> Message {
     let (run, it) = (
         choose(older.len(), "runs", "run"),
         choose(older.len(), "it", "them"),
     );
-    Words::new(
+    Message::new(
         format!(
-            "{} {run} an older build, so the cluster stays at level {level}",
+            "{} {run} an older build, so the cluster stays at feature level {level}",
             nodes(older)
         ),
-        format!("update {it}; see what each node runs"),
+        format!("upgrade {it}; to see the version of each node"),
     )
     .command("floe cluster upgrade --dry-run")
 }
@@ -441,39 +464,39 @@ fn span(ms: u64) -> String {
     }
 }
 
-fn journal_full(node: NodeId, leads: bool) -> Words {
+fn journal_full(node: NodeId, leads: bool) -> Message {
     let refusing = refusing(leads);
-    Words::new(
-        format!("node {node}'s journal is full, though its disk has room{refusing}"),
-        "wait, it is sent more than its disk can write and catches up by itself; if this comes back, \
+    Message::new(
+        format!("node {node}'s journal is full, although its disk has free space{refusing}"),
+        "the node receives data faster than its disk can write it and recovers automatically; if this recurs, \
          raise storage.journal_size",
     )
 }
 
-fn replicas_damaged(node: NodeId, replicas: usize) -> Words {
-    let copies = choose(replicas, "copy", "copies");
-    Words::new(
-        format!("node {node} has {replicas} damaged {copies}"),
-        "wait, the other nodes replace what is damaged; look at the disk if this comes back",
+fn replicas_damaged(node: NodeId, replicas: usize) -> Message {
+    let noun = choose(replicas, "replica", "replicas");
+    Message::new(
+        format!("node {node} has {replicas} damaged {noun}"),
+        "damaged replicas are rebuilt from other nodes automatically; if this recurs, check the disk",
     )
     .command("floe cluster partitions --unhealthy")
 }
 
-fn records_lost(node: NodeId, groups: &Names) -> Words {
-    Words::new(
+fn records_lost(node: NodeId, groups: &Names) -> Message {
+    Message::new(
         format!(
-            "node {node}'s copy of {groups} is damaged, and too few others are whole to replace it"
+            "node {node}'s replica of {groups} is damaged, and too few intact replicas remain to rebuild it"
         ),
-        "start the nodes that have others; if there are none, stop this one and keep what can be read:  \
+        "start the nodes with the other replicas; if there are none, stop this node and salvage the readable records:  \
          floe log repair DIR --accept-loss",
     )
 }
 
-fn dated_ahead(topics: &Names) -> Words {
+fn dated_ahead(topics: &Names) -> Message {
     let have = topics.choose("has", "have");
-    Words::new(
-        format!("{topics} {have} records that are dated in the future"),
-        "set the clocks of the producers, or refuse such records",
+    Message::new(
+        format!("{topics} {have} records with timestamps in the future"),
+        "correct the producers' clocks, or configure the topic to reject such records",
     )
     .command(format!(
         "floe topic alter {} --set message.timestamp.after.max.ms=3600000",
@@ -481,10 +504,10 @@ fn dated_ahead(topics: &Names) -> Words {
     ))
 }
 
-/// What a store that takes nothing means to producers.
+/// The consequence of a full disk or journal for producers.
 fn refusing(leads: bool) -> &'static str {
     match leads {
-        true => ": nothing can be produced to what it leads",
+        true => ", so the partitions that it leads cannot accept records",
         false => "",
     }
 }

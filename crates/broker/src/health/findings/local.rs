@@ -1,4 +1,4 @@
-//! What is wrong with this node: its disk, its replicas, and what it was sent.
+//! Findings about this node: its disk, replicas, clock, certificates and network.
 
 use std::sync::atomic::Ordering;
 
@@ -9,30 +9,30 @@ use floe_metadata::State;
 use floe_model::{NodeId, RaftGroupId};
 
 use super::finding::{Finding, Names};
-use super::groups::name_of;
+use super::replicas::name_of;
 use crate::core::Core;
 use crate::lifecycle::seeds;
 
-/// A disk should have a fifth of its room left.
+/// A disk is reported from this usage on.
 const USED_PERCENT_MAX: u64 = 80;
-/// A record may be dated so far ahead of its broker: clients' clocks differ.
+/// How far a record's timestamp may be ahead of the broker's clock, because client clocks are imprecise.
 const AHEAD_MAX_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 86_400_000;
-/// A certificate should last so long.
+/// A certificate is reported when it has fewer days left than this.
 const CERTIFICATE_DAYS_MIN: i64 = 30;
 
-pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
+pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
     let node = core.config.node_id;
     let mut findings = Vec::new();
     let status = core.journal.status().borrow().clone();
-    let store = look_at_store(node, core.led_partitions() > 0, &status);
+    let store = check_store(node, core.led_partitions() > 0, &status);
     findings.extend(store.or_else(|| {
         let disk = core.disk_use();
-        look_at_disk(node, disk.size_bytes, disk.free_bytes)
+        check_disk(node, disk.size_bytes, disk.free_bytes)
     }));
-    findings.extend(look_at_damage(core, state));
-    findings.extend(look_at_dates(core));
-    findings.extend(look_at_offsets(core));
+    findings.extend(check_damage(core, state));
+    findings.extend(check_dates(core));
+    findings.extend(check_offsets(core));
     let awaited = seeds::awaited(core).into_iter();
     findings.extend(awaited.map(|awaited| Finding::WaitingForSeed { node, awaited }));
     let unresolved = core.health.unresolved_peers.lock().clone().into_iter();
@@ -43,7 +43,7 @@ pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
     findings.extend(is_in_memory.then_some(Finding::DataInMemory(node)));
     let difference = core.clock.difference();
     findings.extend(difference.map(|difference| Finding::ClockOff { node, difference }));
-    // The console of a closed cluster asks for a login.
+    // The console of a closed cluster requires authentication.
     let is_exposed = core.config.is_console_exposed && state.access().phase() != Phase::Closed;
     findings.extend(is_exposed.then_some(Finding::ConsoleExposed(node)));
     let peer_tls = core.env.net.tls(Port::Peer);
@@ -51,12 +51,12 @@ pub(super) fn look(core: &Core, state: &State) -> Vec<Finding> {
     findings.extend(is_unencrypted.then_some(Finding::PeerUnencrypted(node)));
     let now_ms = core.env.clock.wall_ms();
     for shown in core.env.net.certificates() {
-        findings.extend(look_at_certificate(node, shown, now_ms));
+        findings.extend(check_certificate(node, shown, now_ms));
     }
     findings
 }
 
-fn look_at_store(node: NodeId, leads: bool, status: &StoreStatus) -> Option<Finding> {
+fn check_store(node: NodeId, leads: bool, status: &StoreStatus) -> Option<Finding> {
     match status {
         StoreStatus::Healthy => None,
         StoreStatus::Full { disk: true, .. } => Some(Finding::DiskFull { node, leads }),
@@ -65,9 +65,9 @@ fn look_at_store(node: NodeId, leads: bool, status: &StoreStatus) -> Option<Find
     }
 }
 
-fn look_at_disk(node: NodeId, size_bytes: u64, free_bytes: u64) -> Option<Finding> {
+fn check_disk(node: NodeId, size_bytes: u64, free_bytes: u64) -> Option<Finding> {
     let used_bytes = size_bytes.saturating_sub(free_bytes);
-    // A size of zero is one that the system does not tell.
+    // A size of zero means that the size is unknown.
     let used_percent = used_bytes / (size_bytes / 100).max(1);
     (used_percent >= USED_PERCENT_MAX).then_some(Finding::DiskFilling {
         node,
@@ -76,7 +76,7 @@ fn look_at_disk(node: NodeId, size_bytes: u64, free_bytes: u64) -> Option<Findin
     })
 }
 
-fn look_at_certificate(node: NodeId, shown: CertificateState, now_ms: i64) -> Vec<Finding> {
+fn check_certificate(node: NodeId, shown: CertificateState, now_ms: i64) -> Vec<Finding> {
     let days_left = shown.ends_at_ms.saturating_sub(now_ms).div_euclid(DAY_MS);
     let file = shown.file;
     let ends = (days_left < CERTIFICATE_DAYS_MIN).then_some(Finding::CertificateEnds {
@@ -90,8 +90,8 @@ fn look_at_certificate(node: NodeId, shown: CertificateState, now_ms: i64) -> Ve
     ends.into_iter().chain(kept).collect()
 }
 
-/// The peers of a damaged replica replace it where they are a majority without it.
-fn look_at_damage(core: &Core, state: &State) -> Vec<Finding> {
+/// A damaged replica can be rebuilt only if the undamaged replicas form a majority.
+fn check_damage(core: &Core, state: &State) -> Vec<Finding> {
     let node = core.config.node_id;
     let is_replaced = |group: RaftGroupId| {
         let Some(set) = state.replica_set(group) else {
@@ -113,7 +113,7 @@ fn look_at_damage(core: &Core, state: &State) -> Vec<Finding> {
     lost.into_iter().chain(replaced).collect()
 }
 
-fn look_at_offsets(core: &Core) -> Option<Finding> {
+fn check_offsets(core: &Core) -> Option<Finding> {
     let mut groups = Names::default();
     for group in core.health.groups_beyond_end.lock().iter() {
         // Group names may contain any character, including control characters.
@@ -123,8 +123,8 @@ fn look_at_offsets(core: &Core) -> Option<Finding> {
     (!groups.is_empty()).then_some(Finding::OffsetsBeyondEnd { node, groups })
 }
 
-/// Topics led here with records that are dated later than the clock can explain.
-fn look_at_dates(core: &Core) -> Option<Finding> {
+/// Finds topics led by this node that have timestamps too far in the future to be explained by clock skew.
+fn check_dates(core: &Core) -> Option<Finding> {
     let limit_ms = core.clock.wall_ms().saturating_add(AHEAD_MAX_MS);
     let mut topics: Vec<_> = core
         .partitions
@@ -146,7 +146,7 @@ fn look_at_dates(core: &Core) -> Option<Finding> {
     (!names.is_empty()).then_some(Finding::DatedAhead(names))
 }
 
-/// The file system that a node stores on, in bytes; zero where the system does not tell.
+/// The size and free space of the file system that holds the data directory, or zero if unknown.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskUse {
     pub(crate) size_bytes: u64,
@@ -172,8 +172,8 @@ mod tests {
     #[test]
     fn a_disk_is_named_from_four_fifths_on() {
         let node = NodeId(3);
-        assert_eq!(look_at_disk(node, 1000 << 30, 201 << 30), None);
-        let found = look_at_disk(node, 1000 << 30, 200 << 30);
+        assert_eq!(check_disk(node, 1000 << 30, 201 << 30), None);
+        let found = check_disk(node, 1000 << 30, 200 << 30);
         assert!(matches!(
             found,
             Some(Finding::DiskFilling {
@@ -181,7 +181,7 @@ mod tests {
                 ..
             })
         ));
-        assert_eq!(look_at_disk(node, 0, 0), None, "unknown");
+        assert_eq!(check_disk(node, 0, 0), None, "unknown");
     }
 
     #[test]
@@ -191,7 +191,7 @@ mod tests {
             ends_at_ms: days * DAY_MS,
             fault: None,
         };
-        let found = |days| look_at_certificate(NodeId(3), shown(days), 0);
+        let found = |days| check_certificate(NodeId(3), shown(days), 0);
         assert!(found(30).is_empty());
         let soon = found(29);
         assert_eq!(soon[0].severity(), Severity::Warning);
@@ -202,13 +202,13 @@ mod tests {
     fn a_full_journal_is_not_taken_for_a_full_disk() {
         let node = NodeId(3);
         let found =
-            |disk, journal, leads| look_at_store(node, leads, &StoreStatus::Full { disk, journal });
+            |disk, journal, leads| check_store(node, leads, &StoreStatus::Full { disk, journal });
         let journal_full = |leads| Some(Finding::JournalFull { node, leads });
         assert_eq!(found(false, true, true), journal_full(true));
         assert_eq!(found(false, true, false), journal_full(false));
         let disk_full = Some(Finding::DiskFull { node, leads: true });
         assert_eq!(found(true, true, true), disk_full);
         assert_eq!(found(true, false, true), disk_full);
-        assert_eq!(look_at_store(node, true, &StoreStatus::Healthy), None);
+        assert_eq!(check_store(node, true, &StoreStatus::Healthy), None);
     }
 }
