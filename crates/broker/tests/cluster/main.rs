@@ -18,6 +18,7 @@ mod levels;
 mod limits;
 mod lone_node;
 mod members;
+mod metrics_page;
 mod moves;
 mod nodes;
 mod offset_expiry;
