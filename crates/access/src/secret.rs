@@ -48,7 +48,7 @@ impl Secret {
 mod tests {
     use super::*;
 
-    /// Does not compile once `Secret` has one of the traits: then two implementations fit.
+    /// This stops compiling if `Secret` implements one of the traits, because the marker type becomes ambiguous.
     #[test]
     fn it_cannot_be_printed_serialized_or_compared() {
         trait LacksTrait<Marker> {

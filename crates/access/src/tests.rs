@@ -73,7 +73,7 @@ fn rule(name: NamePattern, user: Option<&str>, permission: Permission, what: Ope
     }
 }
 
-/// The rules as section 4 of Kafka's documentation has them, one after the other.
+/// A naive evaluation of the ACLs as Kafka's documentation defines it, which the index must match.
 fn plainly(rules: &BTreeSet<Acl>, principal: &Principal, wanted: Operation, topic: &str) -> bool {
     let about = |rule: &&Acl| rule.kind == ResourceKind::Topic && rule.name.fits(topic);
     let is_for = |rule: &&Acl| {
@@ -179,7 +179,7 @@ fn a_question_about_many_topics_costs_no_more_where_there_are_many_rules() {
         AccessEdit::AddRule(rule(name, Some(&user), Permission::Allow, Operation::Read))
     };
     let access = edited(&Access::default(), (0..ACLS_MAX as u32).map(add));
-    // By rule and topic these would be a thousand million looks, and this test would not end.
+    // Without the index this would take a billion comparisons, and the test would not finish.
     let topics = (0..10_000).map(|number| format!("team-{number}.orders"));
     let seen = topics.filter(|topic| {
         access.may(
@@ -358,7 +358,7 @@ fn a_user_who_does_not_exist_has_a_record_that_stays_and_looks_like_those_of_oth
         later.scram_record("no one", mechanism).record,
         nobody.record
     );
-    // Alice has no password for it, and nobody is told.
+    // Alice has no credential for this mechanism, and the decoy does not reveal that.
     let other = access.scram_record("alice", Mechanism::ScramSha512);
     assert!(!other.is_known && other.record.is_sound(Mechanism::ScramSha512));
 }

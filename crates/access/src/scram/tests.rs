@@ -1,4 +1,4 @@
-//! The exchange of RFC 7677, and what a server or a client must not fall for.
+//! Tests the example exchange of RFC 7677, and messages that a server or a client must reject.
 
 use super::*;
 use crate::Access;
@@ -20,7 +20,7 @@ fn known(record: ScramRecord) -> FoundRecord {
     }
 }
 
-/// A whole login; the server's end is returned to be asked again.
+/// Runs a complete exchange, and also returns the server's state for further checks.
 fn log_in(
     mechanism: Mechanism,
     user: &str,
@@ -43,7 +43,8 @@ fn log_in(
     (server, client_final, verified)
 }
 
-/// RFC 7677, section 3; the other one has the same inputs, computed with Python's hashlib.
+/// The SHA-256 values are from RFC 7677, section 3. The SHA-512 values were computed from the same inputs with
+/// Python's hashlib.
 #[test]
 fn both_ends_speak_as_the_rfc_does() {
     let signed = [
@@ -89,7 +90,7 @@ fn a_recorded_login_is_worth_nothing_later() {
     let (server, _) =
         ScramServer::first(first, "another", |_| (mechanism, record.clone())).unwrap();
     assert_eq!(server.last(&recorded), Err(ScramError::OtherLogin));
-    // Nor with the new nonce pasted in, or with only the part that the client chose.
+    // A replay also fails with the new nonce substituted, or with only the client's part of the nonce.
     let text = String::from_utf8(recorded).unwrap();
     let pasted = text.replace(SERVER_NONCE, "another");
     assert_eq!(
@@ -138,7 +139,7 @@ fn names_that_nobody_has_get_answers_of_the_same_form() {
     }
 }
 
-/// Even whoever knows the secret seed cannot log in as nobody.
+/// A decoy credential never authenticates, even if the client knows the seed that it was derived from.
 #[test]
 fn a_record_that_was_made_up_lets_nobody_in() {
     let mechanism = Mechanism::ScramSha256;

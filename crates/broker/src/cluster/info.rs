@@ -44,7 +44,7 @@ impl Broker {
     /// Asks the controller for the state of the metadata quorum.
     ///
     /// # Errors
-    /// The leader is not known or did not answer.
+    /// The leader is unknown or did not respond.
     pub async fn metadata_group(&self) -> Result<MetadataGroup, Error> {
         self.check_serving()?;
         self.core.controller.describe().await
@@ -53,7 +53,7 @@ impl Broker {
     /// Counters of this node, for benchmarks and status.
     ///
     /// # Errors
-    /// None at present.
+    /// This call does not fail at present.
     pub async fn node_stats(&self) -> Result<NodeStats, Error> {
         let core = &self.core;
         let journal = core.journal.metrics();

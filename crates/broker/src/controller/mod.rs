@@ -24,7 +24,7 @@ const STEP_MAX: Duration = Duration::from_secs(1);
 pub(crate) async fn run(core: Arc<Core>) {
     loop {
         while !core.controller.is_here() {
-            // The wait has a timeout because it would miss a role change just before it began.
+            // The wait needs a timeout, because it misses a role change that happened just before it began.
             drop(tokio::time::timeout(STEP_MAX, core.controller.role_changed()).await);
         }
         let mut upgrade = auto_upgrade::AutoUpgrade::default();

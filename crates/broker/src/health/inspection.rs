@@ -71,7 +71,7 @@ impl Broker {
         let metadata = self.core.raft.group(RaftGroupId::METADATA);
         let metadata = metadata
             .filter(|raft| {
-                // After a restart the view has no index before the first new entry.
+                // After a restart, the view's applied index is unset until the next entry is applied.
                 let applied = raft.log().progress().applied.map(|id| id.index);
                 self.core.metadata.view().applied == applied
             })

@@ -24,7 +24,8 @@ use crate::replicas::reconfiguration;
 const RETRY: Duration = Duration::from_millis(10);
 /// The interval between attempts to register.
 const REGISTER_RETRY: Duration = Duration::from_millis(100);
-/// A shorter time limit for registering while this node may be in the wrong cluster, so that it reports that soon.
+/// A shorter registration timeout, used while this node may be in the wrong cluster so that it detects that
+/// quickly.
 const REGISTER_FIRST: Duration = Duration::from_secs(2);
 
 /// Joins the cluster, then starts the background tasks that follow its metadata.

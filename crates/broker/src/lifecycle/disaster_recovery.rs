@@ -228,7 +228,7 @@ fn newest_term(state: &State, group: RaftGroupId) -> Term {
     Term(newest.map_or(0, |epoch| epoch.0.unsigned_abs().into()))
 }
 
-/// The metadata at the end of its log on the disk.
+/// Replays the metadata log on the disk, and returns the resulting state.
 async fn read_metadata(log: &RaftGroupLog) -> Result<MetadataWatch, SurvivalError> {
     let (publisher, view) = publisher();
     let replayed = survivor::replay(log, &mut MetadataMachine::new(publisher)).await;
@@ -239,7 +239,7 @@ async fn read_metadata(log: &RaftGroupLog) -> Result<MetadataWatch, SurvivalErro
     }
 }
 
-/// The state of every offsets partition at the end of its log. It is empty if the disk has no readable replica.
+/// Replays the log of every offsets partition. The state of a partition without a readable replica is empty.
 async fn read_offsets(
     journal: &Journal,
     metadata: &MetadataWatch,

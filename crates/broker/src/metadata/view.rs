@@ -139,7 +139,7 @@ impl MetadataWatch {
     /// Waits until the [`access_phase`](Self::access_phase) is known. Callers must apply a timeout.
     pub(crate) async fn known_access_phase(&self) -> Phase {
         let mut is_trusted = self.1.is_trusted.subscribe();
-        // The sender lives as long as this reader.
+        // The channel cannot close, because this reader shares ownership of the sender.
         drop(is_trusted.wait_for(|&is_trusted| is_trusted).await);
         loop {
             if let Some(phase) = self.access_phase() {

@@ -219,7 +219,8 @@ fn described(state: &State, what: MoveOrder, forecast: Forecast) -> MovePlan {
     }
 }
 
-/// The most bytes that any one node receives and sends. The first replica of each partition counts as the sender.
+/// The largest number of bytes that a single node sends and receives. The first replica of each partition is
+/// assumed to be the sender.
 fn bytes_of_busiest(moves: &[Move]) -> u64 {
     let mut by_node: BTreeMap<NodeId, u64> = BTreeMap::new();
     for one in moves {

@@ -450,7 +450,7 @@ fn old_builds(older: &[NodeId], level: Level) -> Message {
     .command("floe cluster upgrade --dry-run")
 }
 
-/// A length of time in its largest unit.
+/// Formats a duration in the largest unit that fits.
 fn span(ms: u64) -> String {
     let units = [
         ("days", 86_400_000),
