@@ -73,7 +73,7 @@ async fn delete(
     if let Some(error) = refusals.values().next() {
         audit()
             .with("partition_count", refusals.len())
-            .failed(format!("{error:?}"));
+            .failed(error);
     }
     if !deleted.is_empty() {
         let topics: Vec<_> = request.topics.iter().map(|topic| &topic.name).collect();
