@@ -3,7 +3,6 @@
 use floe_access::{
     Acl, AclHost, InvalidHost, NamePattern, Operation, Permission, Resource, ResourceKind, UserName,
 };
-use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{AclCreation, DeleteAclsFilter, DescribeAclsRequest};
 
 use crate::errors::admin::AdminError;
@@ -123,7 +122,6 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
         kind: *kind,
         name,
         user: user(&wanted.principal)?,
-
         permission: match wanted.permission_type {
             ALLOW => Permission::Allow,
             DENY => Permission::Deny,

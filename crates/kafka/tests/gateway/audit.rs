@@ -16,7 +16,7 @@ macro_rules! message {
     };
 }
 
-#[expect(
+#[allow(
     clippy::needless_update,
     reason = "the macro does not know the other fields"
 )]
