@@ -18,13 +18,14 @@ pub use floe_rpc::{
     Trim, WaitTarget,
 };
 
+pub use crate::cluster::hosted::HostedReplica;
 pub use crate::cluster::lookup::{KnownNode, LogEnds};
 pub use crate::core::{ListedGroup, Readership};
 pub use crate::error::{BatchFault, Error, RecordFault};
 pub use crate::fetch::{Fetch, FetchPart, Ownership, PartitionRead};
 pub use crate::groups::members::JoinOutcome;
 pub use crate::groups::offsets::Claimant;
-pub use crate::list_offsets::epochs::{EpochEnd, HostedReplica};
+pub use crate::list_offsets::epochs::EpochEnd;
 pub use crate::list_offsets::{FoundOffset, ListOffset, OffsetSought};
 pub use crate::operations::reassignment::PartitionMove;
 pub use crate::partition::ActiveProducer;

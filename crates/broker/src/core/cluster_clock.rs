@@ -4,6 +4,8 @@
 //! [`TOLERANCE_MS`]. Other nodes are told the own clock, `env.clock`, and never this one, or all would
 //! drift away together.
 
+pub(super) mod age;
+
 use std::sync::Arc;
 use std::time::Duration;
 

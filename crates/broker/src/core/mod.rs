@@ -3,13 +3,13 @@
 //! Invariant: what stands here (the folder `core`, `partition`, `metadata`) knows nothing of the node. The
 //! parts that do the work know all of it, and of each other little.
 
-mod answer_room;
 mod byte_budget;
 mod cluster;
 mod cluster_clock;
 mod coordinator_request;
 mod coordinators;
 mod counters;
+mod fetch_budget;
 mod gateway_metrics;
 mod health;
 mod leadership;
@@ -18,7 +18,7 @@ mod partitions;
 mod produce;
 mod replicas;
 mod security;
-mod warning_pace;
+mod warning_limit;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,17 +35,18 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub(crate) use self::answer_room::{AnswerRoom, hold};
 use self::cluster::ClusterState;
 pub(crate) use self::cluster::inventory::Inventory;
 pub(crate) use self::cluster::peer_facts::PeerFacts;
 pub(crate) use self::cluster::stop_turn::{StopTurn, Turn};
-pub(crate) use self::cluster_clock::{ClockDifference, ClusterClock, DeletionTime};
+pub(crate) use self::cluster_clock::age::{JumpWatch, Moment};
+pub(crate) use self::cluster_clock::{ClockDifference, ClusterClock};
 pub(crate) use self::coordinator_request::{CoordinatorRequest, MemberReply, Reply};
 pub use self::coordinator_request::{ListedGroup, Readership};
 use self::coordinators::Coordinators;
 pub(crate) use self::coordinators::OffsetsReplica;
 pub(crate) use self::counters::Counters;
+pub(crate) use self::fetch_budget::{AnswerRoom, hold};
 pub use self::gateway_metrics::GatewayMetrics;
 use self::health::Health;
 pub(crate) use self::health::{MissingSeed, UnresolvedName};
@@ -58,7 +59,7 @@ use self::replicas::ReplicasState;
 use self::security::SecurityState;
 pub use self::security::access_log::{LetThroughRequest, WITHOUT_TLS};
 pub(crate) use self::security::audit_log::{AuditLine, Origin, Rejection};
-pub use self::warning_pace::WarningPace;
+pub use self::warning_limit::WarningPace;
 pub(crate) use crate::metadata::METADATA_TIMEOUT;
 use crate::metadata::{Confirmer, ControllerClient, MetadataWatch};
 use crate::partition::DueQueue;

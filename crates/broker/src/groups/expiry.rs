@@ -6,9 +6,8 @@
 use floe_group::offsets;
 use floe_model::GroupName;
 
-use crate::core::{Core, OffsetsReplica};
+use crate::core::{Core, Moment, OffsetsReplica};
 use crate::groups;
-use crate::retention::Moment;
 
 /// Looks at all groups of an offsets partition, if this node coordinates them.
 pub(crate) async fn expire(core: &Core, replica: &OffsetsReplica, moment: Moment) {

@@ -5,6 +5,7 @@
 
 pub(crate) mod counts;
 pub(crate) mod fitness;
+mod preferred;
 pub(crate) mod transfer;
 
 use std::collections::BTreeSet;

@@ -1,12 +1,11 @@
 //! What the leader of a partition knows beyond its records: where epochs ended, who writes; and
 //! what a node keeps of each partition.
 
-use floe_model::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicName};
+use floe_model::{LeaderEpoch, Offset};
 use floe_rpc::PartitionKey;
 
 use crate::Broker;
 use crate::error::{Error, out_of_range};
-use crate::partition::{ActiveProducer, Control};
 
 /// Where a leader epoch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,17 +14,6 @@ pub struct EpochEnd {
     pub epoch: LeaderEpoch,
     /// The first offset that is not of it or an older one.
     pub end_offset: Offset,
-}
-
-/// A replica on this node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostedReplica {
-    /// Its topic.
-    pub topic: TopicName,
-    /// Its partition.
-    pub partition: PartitionIndex,
-    /// Bytes of its log.
-    pub size_bytes: u64,
 }
 
 impl Broker {
@@ -82,112 +70,6 @@ impl Broker {
                 Err(out_of_range(offset, partition.log_start_offset(), end))
             }
         }
-    }
-
-    /// The producers whose batches the partition remembers, as far as the replica here knows.
-    ///
-    /// # Errors
-    /// This node has no replica of the partition.
-    pub async fn producers(&self, key: PartitionKey) -> Result<Vec<ActiveProducer>, Error> {
-        self.check_serving()?;
-        if let Some(partition) = self.core.partitions.get(&key) {
-            return Ok(partition.active_producers());
-        }
-        let (partition, _) = self.led(key).await?;
-        Ok(partition.active_producers())
-    }
-
-    /// Moves the log start of a partition to `before`, or to the high watermark; answers where
-    /// it is then.
-    ///
-    /// # Errors
-    /// This node does not lead the partition, or `before` is not committed yet.
-    pub async fn delete_records(
-        &self,
-        key: PartitionKey,
-        before: Option<Offset>,
-    ) -> Result<Offset, Error> {
-        self.check_serving()?;
-        let (partition, _) = self.led(key).await?;
-        let end = partition.log().high_watermark();
-        let before = before.unwrap_or(end);
-        if before < Offset(0) || before > end {
-            return Err(out_of_range(before, partition.log_start_offset(), end));
-        }
-        if before > partition.log_start_offset() {
-            partition.control(Control::TrimBefore(before)).await?;
-            self.core.due.add(partition.group());
-        }
-        Ok(partition.log_start_offset())
-    }
-
-    /// Every replica on this node.
-    #[must_use]
-    pub fn hosted_replicas(&self) -> Vec<HostedReplica> {
-        let partitions = self.core.partitions.all();
-        let mut replicas: Vec<_> = partitions
-            .iter()
-            .map(|partition| HostedReplica {
-                topic: partition.topic.clone(),
-                partition: partition.key.partition,
-                size_bytes: partition.log().size_bytes(),
-            })
-            .collect();
-        replicas.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-        replicas
-    }
-
-    /// Moves leadership of a partition to its preferred replica and answers where it is then.
-    /// `None` when it was there already.
-    ///
-    /// # Errors
-    /// There is no such partition or nobody leads it.
-    pub async fn prefer_leader(
-        &self,
-        topic: &TopicName,
-        partition: PartitionIndex,
-    ) -> Result<Option<NodeId>, Error> {
-        self.check_serving()?;
-        let topic_id = self.known_topic(topic).await?;
-        let state = self.core.metadata.state();
-        let key = PartitionKey {
-            topic_id,
-            partition,
-        };
-        let found = state
-            .partition(&key)
-            .ok_or(Error::UnknownTopicOrPartition)?;
-        let set = &found.replica_set;
-        let leader = || self.leader_of(&state, set.raft_group).map(|(node, _)| node);
-        if leader().is_some() && leader() == set.preferred_leader() {
-            return Ok(None);
-        }
-        let request = floe_rpc::ElectLeaders {
-            topic: Some(topic.clone()),
-            partition: Some(partition),
-            to: None,
-        };
-        let moved = self.elect_leaders(request).await?;
-        if moved > 0 {
-            return Ok(set.preferred_leader());
-        }
-        match leader() {
-            Some(node) => Ok(Some(node)),
-            None => Err(Error::NotLeader(None)),
-        }
-    }
-
-    /// Where a partition's leader should be when all is well, and whether that node is alive.
-    #[must_use]
-    pub fn preferred_leader(
-        &self,
-        topic: &TopicName,
-        partition: PartitionIndex,
-    ) -> Option<(NodeId, bool)> {
-        let state = self.core.metadata.state();
-        let found = state.topic_named(topic)?.partition(partition)?;
-        let node = found.replica_set.preferred_leader()?;
-        Some((node, self.core.is_alive(node)))
     }
 }
 

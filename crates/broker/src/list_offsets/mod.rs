@@ -7,11 +7,10 @@ pub(crate) mod epochs;
 pub(crate) mod search;
 
 use floe_model::{LeaderEpoch, Offset};
-use floe_rpc::{PartitionKey, Trim};
+use floe_rpc::PartitionKey;
 
 use crate::Broker;
 use crate::error::Error;
-use crate::partition::Control;
 
 /// A request for one offset of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,19 +66,5 @@ impl Broker {
             OffsetSought::Timestamp(at_ms) => search::record_at(&partition, at_ms).await,
             OffsetSought::LargestTimestamp => search::largest(&partition).await,
         }
-    }
-
-    /// Moves the log start of partitions forward.
-    ///
-    /// # Errors
-    /// The first partition that failed; the ones before it are trimmed.
-    pub async fn trim(&self, request: Trim) -> Result<(), Error> {
-        self.check_serving()?;
-        for (key, offset) in request.parts {
-            let (partition, _) = self.led(key).await?;
-            partition.control(Control::TrimBefore(offset)).await?;
-            self.core.due.add(partition.group());
-        }
-        Ok(())
     }
 }

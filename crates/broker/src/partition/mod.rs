@@ -5,11 +5,11 @@
 //! produces and by the partition's proposer. Lock order: sequencer, then state; apply
 //! takes only the state, so Raft never waits for a producer.
 
+mod append;
 mod control;
 mod due_queue;
 mod machine;
 mod missing;
-mod offering;
 mod produce_memory;
 pub(crate) mod produce_policy;
 mod producer;
@@ -37,10 +37,10 @@ use tokio_util::task::TaskTracker;
 use crate::error::{Error, not_leader};
 use crate::partition::produce_policy::TopicRules;
 
+pub(crate) use append::{OfferAnswer, RequestOutcome};
 pub(crate) use control::Control;
 pub(crate) use due_queue::DueQueue;
 pub(crate) use machine::PartitionMachine;
-pub(crate) use offering::{OfferAnswer, RequestOutcome};
 pub(crate) use produce_memory::ProduceMemory;
 pub use produce_memory::ProducerAccount;
 pub(crate) use producer::BatchIdentity;

@@ -16,8 +16,8 @@ use floe_model::{Acks, LeaderEpoch, Offset, ProducerId};
 use floe_record::StampedBatch;
 use tokio::sync::oneshot;
 
+use super::append::EarlyRequest;
 use super::missing::MissingBatches;
-use super::offering::EarlyRequest;
 use super::produce_memory::ProduceMemory;
 use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, judge};
 use crate::error::Error;

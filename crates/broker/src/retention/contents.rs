@@ -3,7 +3,7 @@
 use floe_journal::SegmentInfo;
 use floe_model::Offset;
 
-use super::age::Moment;
+use crate::core::Moment;
 use crate::partition::Partition;
 
 /// Due at once.

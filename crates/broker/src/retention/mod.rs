@@ -4,8 +4,8 @@
 //! behind the committed log start on its own. Only partitions that are due are looked at: a queue
 //! knows when their oldest records will be too old, and hears of what nobody can foresee.
 
-mod age;
 mod contents;
+mod delete_records;
 mod limits;
 
 use std::sync::Arc;
@@ -13,14 +13,11 @@ use std::time::Duration;
 
 use floe_metadata::LayoutCursor;
 
-use self::age::JumpWatch;
 use self::contents::{Contents, RetentionBounds};
-use crate::core::Core;
+use crate::core::{Core, JumpWatch, Moment};
 use crate::error::Error;
 use crate::groups::expiry;
 use crate::partition::{Control, Partition};
-
-pub(crate) use self::age::Moment;
 
 /// A node waits so long for the clock of another one before it deletes anything by its own.
 const HEARING: Duration = Duration::from_secs(60);

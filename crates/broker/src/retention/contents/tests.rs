@@ -1,8 +1,6 @@
 use floe_model::LogIndex;
 
-use super::super::age::JumpWatch;
 use super::*;
-use crate::core::DeletionTime;
 
 /// A partition whose segments have ten records each, with these sizes and newest timestamps.
 fn contents(sizes_and_times: &[(u64, i64)]) -> Contents {
@@ -24,11 +22,7 @@ fn contents(sizes_and_times: &[(u64, i64)]) -> Contents {
 }
 
 fn moment(now_ms: i64) -> Moment {
-    JumpWatch::default().observe(DeletionTime {
-        read_at: std::time::Duration::ZERO,
-        wall_ms: now_ms,
-        is_of_majority: false,
-    })
+    Moment::at(now_ms)
 }
 
 /// Keeps what is younger than 10 ms at `now_ms`.

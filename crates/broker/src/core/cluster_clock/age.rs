@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::core::DeletionTime;
+use super::DeletionTime;
 
 /// A smaller jump is a clock correction or a short suspension of the machine.
 const JUMP_MIN_MS: i64 = 3_600_000;
@@ -30,7 +30,7 @@ struct Jump {
 /// One moment, to judge ages by.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
-    pub(super) now_ms: i64,
+    pub(crate) now_ms: i64,
     jump: Option<Jump>,
 }
 
@@ -93,6 +93,13 @@ impl Moment {
 fn passed_ms(last: &DeletionTime, time: &DeletionTime) -> i64 {
     let passed: Duration = time.read_at.saturating_sub(last.read_at);
     i64::try_from(passed.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+impl Moment {
+    pub(crate) fn at(now_ms: i64) -> Self {
+        Self { now_ms, jump: None }
+    }
 }
 
 #[cfg(test)]

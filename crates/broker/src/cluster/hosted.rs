@@ -1,0 +1,50 @@
+//! Describes the partition replicas on this node, for DescribeLogDirs and DescribeProducers.
+
+use floe_model::{PartitionIndex, TopicName};
+use floe_rpc::PartitionKey;
+
+use crate::Broker;
+use crate::error::Error;
+use crate::partition::ActiveProducer;
+
+/// A replica on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostedReplica {
+    /// Its topic.
+    pub topic: TopicName,
+    /// Its partition.
+    pub partition: PartitionIndex,
+    /// Bytes of its log.
+    pub size_bytes: u64,
+}
+
+impl Broker {
+    /// Every replica on this node.
+    #[must_use]
+    pub fn hosted_replicas(&self) -> Vec<HostedReplica> {
+        let partitions = self.core.partitions.all();
+        let mut replicas: Vec<_> = partitions
+            .iter()
+            .map(|partition| HostedReplica {
+                topic: partition.topic.clone(),
+                partition: partition.key.partition,
+                size_bytes: partition.log().size_bytes(),
+            })
+            .collect();
+        replicas.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        replicas
+    }
+
+    /// The producers whose batches the partition remembers, as far as the replica here knows.
+    ///
+    /// # Errors
+    /// This node has no replica of the partition.
+    pub async fn producers(&self, key: PartitionKey) -> Result<Vec<ActiveProducer>, Error> {
+        self.check_serving()?;
+        if let Some(partition) = self.core.partitions.get(&key) {
+            return Ok(partition.active_producers());
+        }
+        let (partition, _) = self.led(key).await?;
+        Ok(partition.active_producers())
+    }
+}

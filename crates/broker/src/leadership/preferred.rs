@@ -1,0 +1,62 @@
+//! Preferred leader election for a single partition, as Kafka's ElectLeaders requests it.
+
+use floe_model::{NodeId, PartitionIndex, TopicName};
+use floe_rpc::PartitionKey;
+
+use crate::Broker;
+use crate::error::Error;
+
+impl Broker {
+    /// Moves leadership of a partition to its preferred replica and answers where it is then.
+    /// `None` when it was there already.
+    ///
+    /// # Errors
+    /// There is no such partition or nobody leads it.
+    pub async fn prefer_leader(
+        &self,
+        topic: &TopicName,
+        partition: PartitionIndex,
+    ) -> Result<Option<NodeId>, Error> {
+        self.check_serving()?;
+        let topic_id = self.known_topic(topic).await?;
+        let state = self.core.metadata.state();
+        let key = PartitionKey {
+            topic_id,
+            partition,
+        };
+        let found = state
+            .partition(&key)
+            .ok_or(Error::UnknownTopicOrPartition)?;
+        let set = &found.replica_set;
+        let leader = || self.leader_of(&state, set.raft_group).map(|(node, _)| node);
+        if leader().is_some() && leader() == set.preferred_leader() {
+            return Ok(None);
+        }
+        let request = floe_rpc::ElectLeaders {
+            topic: Some(topic.clone()),
+            partition: Some(partition),
+            to: None,
+        };
+        let moved = self.elect_leaders(request).await?;
+        if moved > 0 {
+            return Ok(set.preferred_leader());
+        }
+        match leader() {
+            Some(node) => Ok(Some(node)),
+            None => Err(Error::NotLeader(None)),
+        }
+    }
+
+    /// Where a partition's leader should be when all is well, and whether that node is alive.
+    #[must_use]
+    pub fn preferred_leader(
+        &self,
+        topic: &TopicName,
+        partition: PartitionIndex,
+    ) -> Option<(NodeId, bool)> {
+        let state = self.core.metadata.state();
+        let found = state.topic_named(topic)?.partition(partition)?;
+        let node = found.replica_set.preferred_leader()?;
+        Some((node, self.core.is_alive(node)))
+    }
+}
