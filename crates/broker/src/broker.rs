@@ -91,8 +91,8 @@ impl Broker {
     }
 
     /// Resolves when a reader waits for memory that answers to other readers hold.
-    pub async fn readers_lack_room(&self) {
-        self.core.fetch_budget.is_wanted().await;
+    pub async fn fetch_budget_exhausted(&self) {
+        self.core.fetch_budget.exhausted().await;
     }
 
     /// All metrics of the node, OpenMetrics text.

@@ -64,7 +64,7 @@ pub struct NodeConfig {
     /// Open connections of Kafka clients of one address; absent where there may be any number.
     pub connections_per_address: Option<usize>,
     /// When the controller acts on nodes that come and go.
-    pub steward: StewardTimings,
+    pub controller: ControllerTimings,
     /// The newest level that the node takes part in; lower than what the build reads in tests only.
     pub level_newest: Level,
     /// Whether the cluster's level rises only when somebody orders it.
@@ -94,7 +94,7 @@ pub struct Seed {
 
 /// When the controller acts on nodes that come and go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StewardTimings {
+pub struct ControllerTimings {
     /// Silence after which another node takes over what is small: a vote on metadata, a coordinator.
     pub succeeded_after: Duration,
     /// Time that a node must have run to get back the groups that it should lead. It is longer for a node that
@@ -106,7 +106,7 @@ pub struct StewardTimings {
     pub upgrade_after: Duration,
 }
 
-impl Default for StewardTimings {
+impl Default for ControllerTimings {
     fn default() -> Self {
         Self {
             succeeded_after: Duration::from_secs(60),
@@ -182,7 +182,7 @@ impl NodeConfig {
             answer_bytes_max: NodeConfig::ANSWER_BYTES_MAX,
             client_connections_max: NodeConfig::CLIENT_CONNECTIONS_MAX,
             connections_per_address: None,
-            steward: StewardTimings::default(),
+            controller: ControllerTimings::default(),
             level_newest: Level::NEWEST,
             is_upgrade_manual: false,
             peer_guard: PeerGuard::Network,

@@ -29,9 +29,9 @@ mod retention;
 mod security;
 mod topics;
 
-pub use crate::core::{GatewayMetrics, LetThroughRequest, WITHOUT_TLS, WarningPace};
+pub use crate::core::{GatewayMetrics, LetThroughRequest, WITHOUT_TLS, WarningLimit};
 pub use broker::Broker;
-pub use config::{NodeConfig, RaftTimings, Seed, StewardTimings};
+pub use config::{ControllerTimings, NodeConfig, RaftTimings, Seed};
 pub use floe_group::classic::Limits as ClassicGroupLimits;
 pub use floe_group::consumer::Limits as ConsumerGroupLimits;
 pub use floe_rpc::PeerGuard;

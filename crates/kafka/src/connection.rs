@@ -297,7 +297,7 @@ async fn write_answers<W: AsyncWrite + Unpin>(
         shared.broker.gateway_metrics().sent(frame.size_bytes());
         let too_slow = async {
             tokio::time::sleep(limits.taking_limit).await;
-            shared.broker.readers_lack_room().await;
+            shared.broker.fetch_budget_exhausted().await;
         };
         tokio::select! {
             biased;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use floe_access::{Credential, Mechanism, Principal, Protocol, UserName};
-use floe_broker::{AuditedChange, Broker, OpenSession, WarningPace};
+use floe_broker::{AuditedChange, Broker, OpenSession, WarningLimit};
 use floe_env::{Env, Strangers};
 use tokio_util::sync::CancellationToken;
 
@@ -24,7 +24,7 @@ pub(crate) struct GatewayCore {
     pub(crate) env: Env,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) missing_topics: MissingTopics,
-    pub(crate) warnings: WarningPace,
+    pub(crate) warnings: WarningLimit,
     pub(crate) strangers: Strangers,
     pub(crate) addresses: Addresses,
 }

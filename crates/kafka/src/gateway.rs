@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use floe_broker::{Broker, WarningPace};
+use floe_broker::{Broker, WarningLimit};
 use floe_env::{Env, Listener, Strangers};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -44,7 +44,7 @@ impl Gateway {
             env: env.clone(),
             fetch_sessions: FetchSessions::default(),
             missing_topics: MissingTopics::default(),
-            warnings: WarningPace::default(),
+            warnings: WarningLimit::default(),
             strangers: Strangers::new(STRANGERS_MAX),
             addresses: Addresses::default(),
         });

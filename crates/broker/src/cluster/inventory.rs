@@ -46,7 +46,7 @@ pub(crate) async fn plan<T: Send + 'static>(
 /// The condition of all nodes according to their latest reports. A node that has not reported yet counts as
 /// unavailable.
 pub(crate) fn facts(core: &Core, state: &State) -> Facts {
-    let (now, timings) = (core.env.clock.now(), core.config.steward);
+    let (now, timings) = (core.env.clock.now(), core.config.controller);
     let condition = |node: &floe_metadata::NodeRecord| {
         let node_id = node.registration.node_id;
         let is_here = node_id == core.config.node_id;

@@ -37,7 +37,7 @@ impl AutoUpgrade {
 
 /// The nodes that have been unreachable for so long that the upgrade no longer waits for them.
 fn gone(core: &Core, state: &State) -> BTreeSet<NodeId> {
-    let (now, limit) = (core.env.clock.now(), core.config.steward.upgrade_after);
+    let (now, limit) = (core.env.clock.now(), core.config.controller.upgrade_after);
     let nodes = state.nodes().map(|node| node.registration.node_id);
     nodes
         .filter(|&node| core.cluster.peer_facts.silence(node, now) >= limit)
@@ -45,7 +45,7 @@ fn gone(core: &Core, state: &State) -> BTreeSet<NodeId> {
 }
 
 fn is_time(core: &Core, state: &State) -> bool {
-    let upgrade_after = core.config.steward.upgrade_after;
+    let upgrade_after = core.config.controller.upgrade_after;
     if core.has_just_founded() {
         return !core.config.is_upgrade_manual;
     }

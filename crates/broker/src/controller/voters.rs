@@ -29,7 +29,7 @@ pub(super) async fn step(core: &Core, state: &State) {
 }
 
 fn candidates(core: &Core, state: &State, skips_probation: bool) -> Vec<voters::Candidate> {
-    let (now, patience) = (core.env.clock.now(), core.config.steward.succeeded_after);
+    let (now, patience) = (core.env.clock.now(), core.config.controller.succeeded_after);
     let candidate = |node: &floe_metadata::NodeRecord| {
         let node_id = node.registration.node_id;
         let has_settled =

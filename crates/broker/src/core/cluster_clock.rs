@@ -21,13 +21,13 @@ const MAJORITY_MIN: usize = 3;
 /// Between two comparisons.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Within this time every reachable node reports its clock again.
-const HEARD_ANEW: Duration = Duration::from_secs(10);
+const REPORTED_AGAIN_WITHIN: Duration = Duration::from_secs(10);
 
 /// The clock. Its monotonic time is the machine's.
 pub(crate) struct ClusterClock {
     own: Arc<dyn Clock>,
     /// Held to copy or to replace it; `None` while no other clock is known.
-    middle: Mutex<Option<MedianTime>>,
+    median: Mutex<Option<MedianTime>>,
 }
 
 /// The median of all known clocks. An even number of clocks has two in the middle, and either may be right.
@@ -74,25 +74,25 @@ impl ClusterClock {
     pub(crate) fn new(own: Arc<dyn Clock>) -> Self {
         Self {
             own,
-            middle: Mutex::default(),
+            median: Mutex::default(),
         }
     }
 
     /// Milliseconds since the Unix epoch, as most nodes believe.
     pub(crate) fn wall_ms(&self) -> i64 {
         let own_ms = self.own.wall_ms();
-        let Some(middle) = *self.middle.lock() else {
+        let Some(median) = *self.median.lock() else {
             return own_ms;
         };
         let now_ms = millis(self.own.now());
-        let earlier_ms = middle.earlier_ms.saturating_add(now_ms);
-        let later_ms = middle.later_ms.saturating_add(now_ms);
+        let earlier_ms = median.earlier_ms.saturating_add(now_ms);
+        let later_ms = median.later_ms.saturating_add(now_ms);
         unless_close(own_ms, own_ms.max(earlier_ms).min(later_ms))
     }
 
     /// Takes in how far the clocks of other nodes are ahead of this node's own.
     fn compare(&self, offsets_ms: &[i64]) {
-        let middle = middle_of(offsets_ms).map(|(earlier_ms, later_ms)| {
+        let median = median_of(offsets_ms).map(|(earlier_ms, later_ms)| {
             let origin_ms = self.own_origin_ms();
             MedianTime {
                 earlier_ms: origin_ms.saturating_add(earlier_ms),
@@ -100,7 +100,7 @@ impl ClusterClock {
                 clocks: offsets_ms.len() + 1,
             }
         });
-        *self.middle.lock() = middle;
+        *self.median.lock() = median;
     }
 
     /// Compares the clock with those of `peers` again and again, and tells of a wrong one once. Runs until it is
@@ -109,8 +109,8 @@ impl ClusterClock {
         let mut comparison = Comparison::begun_by(self);
         loop {
             let offsets_ms = peers.clock_offsets_ms(self.now());
-            if let Some(verdict) = comparison.go_on(self, &offsets_ms) {
-                tell(verdict, &offsets_ms);
+            if let Some(verdict) = comparison.advance(self, &offsets_ms) {
+                log_verdict(verdict, &offsets_ms);
             }
             tokio::time::sleep(INTERVAL).await;
         }
@@ -118,18 +118,18 @@ impl ClusterClock {
 
     /// Whether another clock is known.
     pub(crate) fn knows_others(&self) -> bool {
-        self.middle.lock().is_some()
+        self.median.lock().is_some()
     }
 
     /// The time that deletions go by: where two clocks are in the middle, the earlier one.
     pub(crate) fn deletion_time(&self) -> DeletionTime {
         let (read_at, own_ms) = (self.own.now(), self.own.wall_ms());
-        let middle = *self.middle.lock();
-        let earlier_ms = middle.map(|middle| middle.earlier_ms.saturating_add(millis(read_at)));
+        let median = *self.median.lock();
+        let earlier_ms = median.map(|median| median.earlier_ms.saturating_add(millis(read_at)));
         DeletionTime {
             read_at,
             wall_ms: earlier_ms.map_or(own_ms, |earlier_ms| unless_close(own_ms, earlier_ms)),
-            is_of_majority: middle.is_some_and(|middle| middle.clocks >= MAJORITY_MIN),
+            is_of_majority: median.is_some_and(|median| median.clocks >= MAJORITY_MIN),
         }
     }
 
@@ -179,7 +179,7 @@ struct Comparison {
     own_origin_ms: i64,
     /// What was heard before is not to be relied on.
     reliable_at: Duration,
-    told: Verdict,
+    reported: Verdict,
 }
 
 impl Comparison {
@@ -187,32 +187,32 @@ impl Comparison {
         Self {
             own_origin_ms: clock.own_origin_ms(),
             reliable_at: Duration::ZERO,
-            told: Verdict::Right,
+            reported: Verdict::Right,
         }
     }
 
     /// Compares this node's clock with the others. Returns the verdict if it differs from the one returned last.
-    fn go_on(&mut self, clock: &ClusterClock, offsets_ms: &[i64]) -> Option<Verdict> {
+    fn advance(&mut self, clock: &ClusterClock, offsets_ms: &[i64]) -> Option<Verdict> {
         let (now, former_ms) = (clock.now(), self.own_origin_ms);
         self.own_origin_ms = clock.own_origin_ms();
         if former_ms.abs_diff(self.own_origin_ms) >= TOLERANCE_MS {
             // The others were compared with what the own clock showed before it jumped.
-            self.reliable_at = now + HEARD_ANEW;
+            self.reliable_at = now + REPORTED_AGAIN_WITHIN;
         }
         if now >= self.reliable_at {
             clock.compare(offsets_ms);
         }
         let verdict = clock.verdict();
         // Alone this node finds out nothing.
-        let is_new = !offsets_ms.is_empty() && verdict != self.told;
+        let is_new = !offsets_ms.is_empty() && verdict != self.reported;
         is_new.then(|| {
-            self.told = verdict;
+            self.reported = verdict;
             verdict
         })
     }
 }
 
-fn tell(verdict: Verdict, offsets_ms: &[i64]) {
+fn log_verdict(verdict: Verdict, offsets_ms: &[i64]) {
     match verdict {
         Verdict::Right => tracing::info!("the clock of this node is right again"),
         Verdict::Wrong => tracing::warn!(
@@ -229,7 +229,7 @@ fn tell(verdict: Verdict, offsets_ms: &[i64]) {
 
 /// The earlier and the later one of the clocks in the middle, relative to the own one, which is
 /// counted; `None` when there is no other.
-fn middle_of(offsets_ms: &[i64]) -> Option<(i64, i64)> {
+fn median_of(offsets_ms: &[i64]) -> Option<(i64, i64)> {
     let mut all = offsets_ms.to_vec();
     all.push(0);
     all.sort_unstable();

@@ -13,16 +13,16 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use super::byte_budget::{ByteBudget, shrink};
 
 /// How long readers wait for room before clients that do not read their answers lose theirs.
-const WANT: Duration = Duration::from_millis(100);
+const EXHAUSTED_AFTER: Duration = Duration::from_millis(100);
 
 /// The room of one node.
-pub(crate) struct AnswerRoom {
+pub(crate) struct FetchBudget {
     budget: ByteBudget,
     /// How many readers wait for room.
     waiting: watch::Sender<usize>,
 }
 
-impl AnswerRoom {
+impl FetchBudget {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self {
             budget: ByteBudget::new(bytes_max),
@@ -42,7 +42,7 @@ impl AnswerRoom {
         bytes: usize,
     ) -> Option<OwnedSemaphorePermit> {
         waited_for
-            .filter(|room| self.budget.covers(room, bytes))
+            .filter(|permit| self.budget.covers(permit, bytes))
             .or_else(|| self.budget.take(bytes))
     }
 
@@ -52,14 +52,14 @@ impl AnswerRoom {
         self.budget.wait(bytes).await
     }
 
-    /// Resolves when readers have waited for [`WANT`] on end. After a shorter wait they get room anyway.
-    pub(crate) async fn is_wanted(&self) {
+    /// Resolves when readers have waited for [`EXHAUSTED_AFTER`] on end. After a shorter wait they get room anyway.
+    pub(crate) async fn exhausted(&self) {
         let mut waiting = self.waiting.subscribe();
         loop {
             // The wait cannot fail, because `self` owns the sender.
             drop(waiting.wait_for(|&count| count > 0).await);
             let eased = waiting.wait_for(|&count| count == 0);
-            if tokio::time::timeout(WANT, eased).await.is_err() {
+            if tokio::time::timeout(EXHAUSTED_AFTER, eased).await.is_err() {
                 return;
             }
         }
@@ -88,14 +88,14 @@ impl Drop for WaitingReader<'_> {
 
 /// Ties `room` to `batches`, which are sent and dropped together: it is free again when their bytes
 /// are gone. What they do not need is free at once.
-pub(crate) fn hold(mut room: OwnedSemaphorePermit, batches: &mut Vec<StampedBatch>) {
+pub(crate) fn hold(mut permit: OwnedSemaphorePermit, batches: &mut Vec<StampedBatch>) {
     // A batch may be larger than its room, if its topic allowed more when it was written.
     shrink(
-        &mut room,
+        &mut permit,
         batches.iter().map(StampedBatch::size_bytes).sum(),
     );
     if let Some(last) = batches.pop() {
-        batches.push(last.with_companion(room));
+        batches.push(last.with_companion(permit));
     }
 }
 
@@ -125,44 +125,44 @@ mod tests {
 
     #[test]
     fn an_answer_holds_its_bytes_and_no_more_until_the_last_of_them_is_gone() {
-        let room = AnswerRoom::new(MAX);
+        let permit = FetchBudget::new(MAX);
         let mut answer = batches(10_000);
-        hold(room.take(None, MAX / 2).unwrap(), &mut answer);
+        hold(permit.take(None, MAX / 2).unwrap(), &mut answer);
         assert_eq!(answer, batches(10_000));
         let size_bytes: usize = answer.iter().map(StampedBatch::size_bytes).sum();
-        assert_eq!(room.bytes_in_use(), size_bytes.next_multiple_of(64));
+        assert_eq!(permit.bytes_in_use(), size_bytes.next_multiple_of(64));
         let on_its_way = answer.remove(1).body().slice(9_000..);
         drop(answer);
-        assert!(room.bytes_in_use() > 20_000);
+        assert!(permit.bytes_in_use() > 20_000);
         drop(on_its_way);
-        assert_eq!(room.bytes_in_use(), 0);
+        assert_eq!(permit.bytes_in_use(), 0);
     }
 
     #[test]
     fn the_last_half_is_given_out_batch_by_batch() {
-        let room = AnswerRoom::new(MAX);
-        assert_eq!(room.share_bytes(), MAX / 2);
-        let _held = room.take(None, MAX / 2).unwrap();
-        assert_eq!(room.share_bytes(), 0);
-        assert!(room.take(None, MAX / 4).is_some());
+        let permit = FetchBudget::new(MAX);
+        assert_eq!(permit.share_bytes(), MAX / 2);
+        let _held = permit.take(None, MAX / 2).unwrap();
+        assert_eq!(permit.share_bytes(), 0);
+        assert!(permit.take(None, MAX / 4).is_some());
     }
 
     #[tokio::test(start_paused = true)]
     async fn who_waits_is_known_and_gets_the_room_before_those_who_come_later() {
-        let room = AnswerRoom::new(MAX);
-        let held = room.take(None, MAX).unwrap();
-        assert!(room.is_wanted().now_or_never().is_none());
-        let mut first = Box::pin(room.wait(MAX / 2));
+        let permit = FetchBudget::new(MAX);
+        let held = permit.take(None, MAX).unwrap();
+        assert!(permit.exhausted().now_or_never().is_none());
+        let mut first = Box::pin(permit.wait(MAX / 2));
         assert!(futures::poll!(&mut first).is_pending());
         assert!(
-            room.is_wanted().now_or_never().is_none(),
+            permit.exhausted().now_or_never().is_none(),
             "not for a moment"
         );
-        room.is_wanted().await;
+        permit.exhausted().await;
         drop(held);
-        assert!(room.take(None, MAX).is_none());
+        assert!(permit.take(None, MAX).is_none());
         let first = first.await;
-        assert!(room.is_wanted().now_or_never().is_none());
-        assert!(room.take(Some(first), MAX / 2).is_some());
+        assert!(permit.exhausted().now_or_never().is_none());
+        assert!(permit.take(Some(first), MAX / 2).is_some());
     }
 }

@@ -46,7 +46,7 @@ pub use self::coordinator_request::{ListedGroup, Readership};
 use self::coordinators::Coordinators;
 pub(crate) use self::coordinators::OffsetsReplica;
 pub(crate) use self::counters::Counters;
-pub(crate) use self::fetch_budget::{AnswerRoom, hold};
+pub(crate) use self::fetch_budget::{FetchBudget, hold};
 pub use self::gateway_metrics::GatewayMetrics;
 use self::health::Health;
 pub(crate) use self::health::{MissingSeed, UnresolvedName};
@@ -59,7 +59,7 @@ use self::replicas::ReplicasState;
 use self::security::SecurityState;
 pub use self::security::access_log::{LetThroughRequest, WITHOUT_TLS};
 pub(crate) use self::security::audit_log::{AuditLine, Origin, Rejection};
-pub use self::warning_limit::WarningPace;
+pub use self::warning_limit::WarningLimit;
 pub(crate) use crate::metadata::METADATA_TIMEOUT;
 use crate::metadata::{Confirmer, ControllerClient, MetadataWatch};
 use crate::partition::DueQueue;
@@ -83,7 +83,7 @@ pub(crate) struct Core {
     pub(crate) partitions: Partitions,
     pub(crate) coordinators: Coordinators,
     pub(crate) due: DueQueue,
-    pub(crate) fetch_budget: AnswerRoom,
+    pub(crate) fetch_budget: FetchBudget,
     pub(crate) metrics: Counters,
     pub(crate) produce: ProduceState,
     pub(crate) lifecycle: LifecycleState,
@@ -126,7 +126,7 @@ impl Core {
             partitions: Partitions::default(),
             coordinators: Coordinators::default(),
             due: DueQueue::default(),
-            fetch_budget: AnswerRoom::new(config.answer_bytes_max),
+            fetch_budget: FetchBudget::new(config.answer_bytes_max),
             metrics: Counters::default(),
             produce: ProduceState::new(&config, &env),
             lifecycle: LifecycleState::new(&config, &env, identity, registration, recovered_in),

@@ -10,7 +10,7 @@ const WARNINGS_MAX: u32 = 5;
 
 /// Allows some warnings in each period.
 #[derive(Debug, Default)]
-pub struct WarningPace {
+pub struct WarningLimit {
     /// Held to count.
     period: Mutex<Period>,
 }
@@ -22,7 +22,7 @@ struct Period {
     left_out: u64,
 }
 
-impl WarningPace {
+impl WarningLimit {
     /// Whether there may be a warning at `now`, and if so how many were left out before it.
     pub fn allow(&self, now: Duration) -> Option<u64> {
         let mut period = self.period.lock();
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn a_flood_leaves_few_warnings_that_say_how_many_there_were() {
-        let pace = WarningPace::default();
+        let pace = WarningLimit::default();
         let at = |ms| pace.allow(Duration::from_millis(ms));
         let said: Vec<u64> = (0..1_000).filter_map(at).collect();
         assert_eq!(said, [0; WARNINGS_MAX as usize]);

@@ -21,7 +21,7 @@ use futures::stream::FuturesUnordered;
 use crate::Broker;
 use crate::error::Error;
 use crate::partition::Partition;
-use read_pass::Look;
+use read_pass::ReadPass;
 
 /// Longest wait that a request may ask for.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -99,7 +99,7 @@ impl Broker {
         let (mut expired, mut room) = (wait.is_zero(), None);
         let look = loop {
             let changes = watch_changes(&found);
-            let look = Look::at(&self.core, &request, &found, room.take(), expired).await;
+            let look = ReadPass::at(&self.core, &request, &found, room.take(), expired).await;
             if look.is_enough() || expired {
                 break look;
             }
@@ -149,7 +149,7 @@ impl Broker {
     }
 
     /// Takes records back out of the answer where the member is not the owner for certain.
-    async fn confirm_owners(&self, request: &Fetch, look: Look) -> Vec<PartitionRead> {
+    async fn confirm_owners(&self, request: &Fetch, look: ReadPass) -> Vec<PartitionRead> {
         let mut replies = look.replies;
         let owned = |reply: &PartitionRead| reply.outcome.as_ref().is_ok_and(|b| !b.is_empty());
         let asked = request.parts.iter().zip(&replies);

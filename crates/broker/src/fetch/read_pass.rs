@@ -15,7 +15,7 @@ use crate::partition::Partition;
 const BYTES_MAX: usize = 12 << 20;
 
 /// What a look gave.
-pub(super) struct Look {
+pub(super) struct ReadPass {
     pub(super) replies: Vec<PartitionRead>,
     pub(super) bytes: usize,
     /// What is worth an answer.
@@ -25,7 +25,7 @@ pub(super) struct Look {
     pub(super) lacking_bytes: Option<usize>,
 }
 
-impl Look {
+impl ReadPass {
     /// Looks at all partitions. `waited_for` is the room that the look before this one lacked:
     /// it is for one batch.
     pub(super) async fn at(
@@ -96,7 +96,7 @@ impl Look {
         if asked == 0 || !has_more || self.lacking_bytes.is_some() {
             return None;
         }
-        let rules = partition.rules(&core.metadata.state());
+        let rules = partition.produce_policy(&core.metadata.state());
         let batch_bytes_max = rules.limits.batch_bytes_max;
         let bytes = asked.max(batch_bytes_max);
         let room = core.fetch_budget.take(waited_for.take(), bytes);

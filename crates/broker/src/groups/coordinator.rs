@@ -30,7 +30,7 @@ use crate::metadata::ProposalError;
 pub(crate) async fn run(
     core: Arc<Core>,
     replica: Arc<OffsetsReplica>,
-    mut asks: mpsc::Receiver<CoordinatorRequest>,
+    mut requests: mpsc::Receiver<CoordinatorRequest>,
 ) {
     let mut role = replica.raft.watch_role();
     loop {
@@ -38,7 +38,7 @@ pub(crate) async fn run(
         let Some(epoch) = serving else {
             tokio::select! {
                 changed = role.changed() => if changed.is_err() { return },
-                Some(ask) = asks.recv() => ask.refuse(Error::NotCoordinator(None)),
+                Some(request) = requests.recv() => request.refuse(Error::NotCoordinator(None)),
             }
             continue;
         };
@@ -51,11 +51,11 @@ pub(crate) async fn run(
         };
         tokio::select! {
             () = over => {}
-            end = serve(&core, &replica, epoch, &mut asks) => match end {
+            end = serve(&core, &replica, epoch, &mut requests) => match end {
                 // Wait until this replica learns that it no longer leads.
                 End::Fenced => {
                     let over = role.wait_for(|role| role.serving_epoch() != Some(epoch));
-                    refuse_until(over, &mut asks).await;
+                    refuse_until(over, &mut requests).await;
                 }
                 End::Again => {}
                 End::Closed => return,
@@ -66,13 +66,13 @@ pub(crate) async fn run(
 
 async fn refuse_until<T>(
     over: impl Future<Output = T>,
-    asks: &mut mpsc::Receiver<CoordinatorRequest>,
+    requests: &mut mpsc::Receiver<CoordinatorRequest>,
 ) {
     tokio::pin!(over);
     loop {
         tokio::select! {
             _ = &mut over => return,
-            Some(ask) = asks.recv() => ask.refuse(Error::NotCoordinator(None)),
+            Some(request) = requests.recv() => request.refuse(Error::NotCoordinator(None)),
         }
     }
 }
@@ -92,26 +92,26 @@ async fn serve(
     core: &Arc<Core>,
     replica: &Arc<OffsetsReplica>,
     epoch: LeaderEpoch,
-    asks: &mut mpsc::Receiver<CoordinatorRequest>,
+    requests: &mut mpsc::Receiver<CoordinatorRequest>,
 ) -> End {
-    if !commit_epoch(core, replica.index, epoch, asks).await {
+    if !commit_epoch(core, replica.index, epoch, requests).await {
         return End::Fenced;
     }
-    let mut tenure = Tenure::begin(core, replica, epoch);
+    let mut active = ActiveCoordinator::begin(core, replica, epoch);
     let mut metadata = core.metadata.clone();
     loop {
-        let deadline = tenure.groups.next_deadline_ms();
+        let deadline = active.groups.next_deadline_ms();
         tokio::select! {
             biased;
-            Some((group, event)) = tenure.proposals.next() => tenure.tell(&group, event),
-            ask = asks.recv() => match ask {
-                Some(ask) => tenure.ask(ask),
+            Some((group, event)) = active.proposals.next() => active.dispatch(&group, event),
+            request = requests.recv() => match request {
+                Some(request) => active.handle(request),
                 None => return End::Closed,
             },
-            state = metadata.changed() => tenure.metadata_changed(&state),
-            () = sleep_until(core, deadline) => tenure.tick(),
+            state = metadata.changed() => active.metadata_changed(&state),
+            () = sleep_until(core, deadline) => active.tick(),
         }
-        if tenure.is_over {
+        if active.is_over {
             return End::Again;
         }
     }
@@ -122,7 +122,7 @@ async fn commit_epoch(
     core: &Core,
     offsets_partition: u32,
     epoch: LeaderEpoch,
-    asks: &mut mpsc::Receiver<CoordinatorRequest>,
+    requests: &mut mpsc::Receiver<CoordinatorRequest>,
 ) -> bool {
     let command = Command::CoordinatorEpoch {
         offsets_partition,
@@ -134,7 +134,7 @@ async fn commit_epoch(
         let outcome = loop {
             tokio::select! {
                 outcome = &mut proposed => break outcome,
-                Some(ask) = asks.recv() => ask.refuse(Error::CoordinatorLoading),
+                Some(request) = requests.recv() => request.refuse(Error::CoordinatorLoading),
             }
         };
         match outcome {
@@ -162,7 +162,7 @@ fn now_ms(core: &Core) -> u64 {
     u64::try_from(core.env.clock.now().as_millis()).unwrap_or(u64::MAX)
 }
 
-struct Tenure {
+struct ActiveCoordinator {
     core: Arc<Core>,
     replica: Arc<OffsetsReplica>,
     epoch: LeaderEpoch,
@@ -178,12 +178,12 @@ struct Tenure {
     is_over: bool,
 }
 
-impl Tenure {
+impl ActiveCoordinator {
     /// Reads what the former coordinator left. Groups with members are loaded at once, so that members that
     /// died with it time out; the other groups are loaded on first use.
     fn begin(core: &Arc<Core>, replica: &Arc<OffsetsReplica>, epoch: LeaderEpoch) -> Self {
         let state = core.metadata.state();
-        let mut tenure = Self {
+        let mut active = Self {
             core: Arc::clone(core),
             replica: Arc::clone(replica),
             epoch,
@@ -195,15 +195,15 @@ impl Tenure {
             next_ticket: 0,
             is_over: false,
         };
-        tenure.follow_topics(&state);
+        active.follow_topics(&state);
         let mine = |name: &GroupName| offsets_partition_of(name) == replica.index;
         for (name, record) in state.groups().filter(|(name, _)| mine(name)) {
             if !record.members.is_empty() {
-                tenure.take_up(name, record.kind, &state);
+                active.load(name, record.kind, &state);
             }
         }
-        tenure.forget_topics(replica.topics_gone_from(&state));
-        tenure
+        active.forget_topics(replica.topics_gone_from(&state));
+        active
     }
 
     /// Drops the offsets of deleted topics. A client that committed for a topic saw it created, so metadata
@@ -224,13 +224,13 @@ impl Tenure {
 
     fn tick(&mut self) {
         for name in self.groups.due(now_ms(&self.core)) {
-            self.tell(&name, Event::Tick);
-            self.let_go(&name);
+            self.dispatch(&name, Event::Tick);
+            self.unload_if_unused(&name);
         }
     }
 
     /// Passes an event to a group and carries out its actions. The group may have been forgotten meanwhile.
-    fn tell(&mut self, name: &GroupName, event: Event) {
+    fn dispatch(&mut self, name: &GroupName, event: Event) {
         let Some(actions) = self.groups.on_event(name, now_ms(&self.core), event) else {
             return;
         };
@@ -309,17 +309,17 @@ impl Tenure {
         let affected = self.groups.set_topics(topics, &names);
         self.core.count_examined(affected.len());
         for name in affected {
-            self.tell(&name, Event::Tick);
+            self.dispatch(&name, Event::Tick);
         }
     }
 
-    fn ask(&mut self, ask: CoordinatorRequest) {
-        match ask {
+    fn handle(&mut self, request: CoordinatorRequest) {
+        match request {
             CoordinatorRequest::Member {
                 group,
                 question,
                 reply,
-            } => self.ask_group(&group, *question, reply),
+            } => self.handle_member_request(&group, *question, reply),
             CoordinatorRequest::Standalone { group, reply } => self.standalone(&group, reply),
             CoordinatorRequest::Describe { group, reply } => {
                 drop(reply.send(self.describe(&group)))
@@ -346,7 +346,7 @@ impl Tenure {
 
     /// Forgets an empty group that only this tenure knows, so that a refused join
     /// leaves nothing behind.
-    fn let_go(&mut self, name: &GroupName) {
+    fn unload_if_unused(&mut self, name: &GroupName) {
         if self.is_vacant(name) && !self.standalone.contains_key(name) && !self.is_recorded(name) {
             self.groups.remove(name);
         }
@@ -363,7 +363,7 @@ impl Tenure {
     }
 
     /// Loads the group with the kind that it had last, unless it is loaded already.
-    fn find_as_it_is(&mut self, name: &GroupName) -> Result<(), Error> {
+    fn load_as_recorded(&mut self, name: &GroupName) -> Result<(), Error> {
         if self.groups.contains(name) {
             return Ok(());
         }
@@ -380,12 +380,12 @@ impl Tenure {
 
     fn standalone(&mut self, name: &GroupName, reply: Reply<()>) {
         // A deletion whose caller stopped waiting leaves a membership whose fence is gone, so drop it first.
-        self.let_go(name);
-        if let Err(failure) = self.find_as_it_is(name) {
+        self.unload_if_unused(name);
+        if let Err(failure) = self.load_as_recorded(name) {
             return drop(reply.send(Err(failure)));
         }
         self.standalone.entry(name.clone()).or_default().push(reply);
-        self.tell(name, Event::PrepareStandalone);
+        self.dispatch(name, Event::PrepareStandalone);
     }
 
     fn answer_standalone(&mut self, name: &GroupName) {

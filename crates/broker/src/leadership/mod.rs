@@ -107,7 +107,7 @@ fn role_changed(core: &Arc<Core>, group: RaftGroupId) {
     if is_leader {
         core.metrics.leader_changes.inc();
     } else if let Some(partition) = core.partitions.by_group(group) {
-        partition.let_go();
+        partition.fail_pending();
     }
 }
 

@@ -183,7 +183,7 @@ fn better_connected_voter(core: &Core) -> Option<NodeId> {
 
 fn has_settled(core: &Core, node: NodeId) -> bool {
     let known = core.cluster.peer_facts.get(node);
-    let probation = core.config.steward.leaders_return_after;
+    let probation = core.config.controller.leaders_return_after;
     known.is_some_and(|known| known.has_settled(probation, core.env.clock.now()))
 }
 

@@ -32,7 +32,7 @@ async fn removed_from_metadata(core: &Core) -> NodeFailure {
 /// Registers again whenever the local metadata cannot be confirmed, and returns when the registration is refused.
 async fn registration_refused(core: &Core) -> NodeFailure {
     loop {
-        tokio::time::sleep(core.config.steward.succeeded_after).await;
+        tokio::time::sleep(core.config.controller.succeeded_after).await;
         if core.confirmer.confirm(METADATA_TIMEOUT).await.is_err()
             && let Err(failure) = ask_for_replica(core).await
         {

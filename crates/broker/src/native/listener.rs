@@ -56,7 +56,7 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
             served.metrics.connections.inc();
             let limits = ServerLimits::default();
             let room = &served.fetch_budget;
-            let wanted = || room.is_wanted();
+            let wanted = || room.exhausted();
             let (me, tls) = (served.identity_now(), served.env.net.tls(Port::Client));
             let read_gate = ReadGate::default();
             let port = ClientPort {

@@ -12,7 +12,7 @@ use floe_raft::RoleState;
 use tokio::sync::oneshot;
 
 use super::Partition;
-use super::sequencer::{Offer, OfferOutcome, Sequencer};
+use super::sequencer::{NewBatch, SequencedBatch, Sequencer};
 use crate::error::Error;
 
 /// Longest wait for a new leader that does not get ready. Then clients look for another.
@@ -21,7 +21,7 @@ const EARLY_LIMIT: Duration = Duration::from_millis(500);
 /// What came of the batches of one request, as far as they were taken, and why no more were.
 #[derive(Default)]
 pub(crate) struct RequestOutcome {
-    pub(crate) offered: Vec<OfferOutcome>,
+    pub(crate) offered: Vec<SequencedBatch>,
     pub(crate) refusal: Option<Error>,
 }
 
@@ -34,14 +34,14 @@ pub(crate) enum OfferAnswer {
 
 /// A request that waits for the leader to get ready.
 pub(super) struct EarlyRequest {
-    offers: Vec<Offer>,
+    offers: Vec<NewBatch>,
     judged: oneshot::Sender<RequestOutcome>,
 }
 
 impl Partition {
     /// Judges and queues batches of one request, in order, and has proposed what may go. Without an
     /// await: batches enter the queue in the order of the calls. Stops at the first refused one.
-    pub(crate) fn offer(self: &Arc<Self>, offers: Vec<Offer>) -> OfferAnswer {
+    pub(crate) fn offer(self: &Arc<Self>, offers: Vec<NewBatch>) -> OfferAnswer {
         let mut sequencer = self.sequencer.lock();
         if self.role().state == (RoleState::Leader { ready: false }) {
             return OfferAnswer::Early(self.keep_early(&mut sequencer, offers));
@@ -53,7 +53,7 @@ impl Partition {
     fn keep_early(
         self: &Arc<Self>,
         sequencer: &mut Sequencer,
-        offers: Vec<Offer>,
+        offers: Vec<NewBatch>,
     ) -> oneshot::Receiver<RequestOutcome> {
         let (judged, told) = oneshot::channel();
         sequencer.early.push_back(EarlyRequest { offers, judged });
@@ -86,7 +86,7 @@ impl Partition {
     fn offer_now(
         self: &Arc<Self>,
         sequencer: &mut Sequencer,
-        offers: Vec<Offer>,
+        offers: Vec<NewBatch>,
     ) -> RequestOutcome {
         let now = self.env.clock.now();
         let entered = self
@@ -106,7 +106,7 @@ impl Partition {
         {
             let state = self.state.lock();
             for offer in offers {
-                match sequencer.offer(offer, &state.producers, now) {
+                match sequencer.append(offer, &state.producers, now) {
                     Ok(one) => offered.push(one),
                     Err(error) => {
                         refusal = Some(error);

@@ -18,14 +18,14 @@ use super::producer::BatchIdentity;
 const PRODUCERS_MAX: usize = 8192;
 /// Longest that a client waits for the answer to a request before it sends it again: a minute for
 /// those that wait long.
-const PATIENCE: Duration = Duration::from_secs(65);
+const RETRY_WAIT: Duration = Duration::from_secs(65);
 /// The same for what comes before a producer's first batch in a partition's first epoch: no former
 /// leader can owe an answer, and what was overtaken comes within a client's retry interval.
-const FIRST_PATIENCE: Duration = Duration::from_secs(3);
+const FIRST_EPOCH_RETRY_WAIT: Duration = Duration::from_secs(3);
 /// The epoch of a partition's first leader, if the first election had a winner.
 const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(1);
 /// After this a producer that is waited for is taken for gone, if there is no room for another.
-const GONE: Duration = PATIENCE.saturating_mul(3);
+const EVICT_AFTER: Duration = RETRY_WAIT.saturating_mul(3);
 
 struct MissingBatch {
     /// The producer's first batch that was refused for now: later ones wait.
@@ -47,13 +47,13 @@ pub(crate) struct MissingBatches {
 impl MissingBatches {
     /// A batch was refused for now.
     pub(crate) fn refused(&mut self, batch: BatchIdentity, now: Duration) {
-        let known = self.of_same_life(&batch);
+        let known = self.of_same_epoch(&batch);
         if known.is_some_and(|one| is_before(&one.batch, &batch)) {
             return;
         }
         let first_seen = known.map_or(now, |one| one.first_seen);
         self.forget(&batch);
-        if !self.has_room(now) {
+        if !self.has_capacity(now) {
             return;
         }
         self.by_time.insert((now, batch.producer_id));
@@ -65,10 +65,10 @@ impl MissingBatches {
         self.by_producer.insert(batch.producer_id, missing);
     }
 
-    fn has_room(&mut self, now: Duration) -> bool {
+    fn has_capacity(&mut self, now: Duration) -> bool {
         while self.by_producer.len() >= PRODUCERS_MAX {
             let oldest = self.by_time.first().copied();
-            let gone = oldest.filter(|(last_seen, _)| now.saturating_sub(*last_seen) > GONE);
+            let gone = oldest.filter(|(last_seen, _)| now.saturating_sub(*last_seen) > EVICT_AFTER);
             let Some((_, producer_id)) = gone else {
                 return false;
             };
@@ -87,8 +87,8 @@ impl MissingBatches {
     }
 
     /// A batch has its place in the log: neither it nor one before it is missing.
-    pub(crate) fn placed(&mut self, batch: &BatchIdentity) {
-        let known = self.of_same_life(batch);
+    pub(crate) fn appended(&mut self, batch: &BatchIdentity) {
+        let known = self.of_same_epoch(batch);
         if known.is_some_and(|one| {
             one.batch.base_sequence == batch.base_sequence || is_before(&one.batch, batch)
         }) {
@@ -98,9 +98,9 @@ impl MissingBatches {
 
     /// Whether one before `batch` was refused and will come again.
     pub(crate) fn is_missing_before(&self, batch: &BatchIdentity, now: Duration) -> bool {
-        let known = self.of_same_life(batch);
+        let known = self.of_same_epoch(batch);
         known.is_some_and(|one| {
-            is_before(&one.batch, batch) && now.saturating_sub(one.last_seen) <= PATIENCE
+            is_before(&one.batch, batch) && now.saturating_sub(one.last_seen) <= RETRY_WAIT
         })
     }
 
@@ -112,18 +112,18 @@ impl MissingBatches {
         epoch: LeaderEpoch,
         now: Duration,
     ) -> bool {
-        let patience = match epoch <= FIRST_EPOCH {
-            true => FIRST_PATIENCE,
-            false => PATIENCE,
+        let wait = match epoch <= FIRST_EPOCH {
+            true => FIRST_EPOCH_RETRY_WAIT,
+            false => RETRY_WAIT,
         };
-        let known = self.of_same_life(batch);
+        let known = self.of_same_epoch(batch);
         known.is_some_and(|one| match is_before(&one.batch, batch) {
-            true => now.saturating_sub(one.last_seen) > PATIENCE,
-            false => now.saturating_sub(one.first_seen) > patience,
+            true => now.saturating_sub(one.last_seen) > RETRY_WAIT,
+            false => now.saturating_sub(one.first_seen) > wait,
         })
     }
 
-    fn of_same_life(&self, batch: &BatchIdentity) -> Option<&MissingBatch> {
+    fn of_same_epoch(&self, batch: &BatchIdentity) -> Option<&MissingBatch> {
         let known = self.by_producer.get(&batch.producer_id);
         known.filter(|one| one.batch.producer_epoch == batch.producer_epoch)
     }
@@ -177,9 +177,9 @@ mod tests {
     fn a_batch_that_has_its_place_is_not_missing_any_more() {
         let mut missing = MissingBatches::default();
         missing.refused(batch(1, 0, 5), START);
-        missing.placed(&batch(1, 0, 4));
+        missing.appended(&batch(1, 0, 4));
         assert!(missing.is_missing_before(&batch(1, 0, 9), START));
-        missing.placed(&batch(1, 0, 5));
+        missing.appended(&batch(1, 0, 5));
         assert!(!missing.is_missing_before(&batch(1, 0, 9), START));
     }
 
@@ -196,10 +196,10 @@ mod tests {
     fn patience_with_a_refused_batch_lasts_while_it_comes_again() {
         let mut missing = MissingBatches::default();
         missing.refused(batch(1, 0, 5), START);
-        let later = START + PATIENCE;
+        let later = START + RETRY_WAIT;
         missing.refused(batch(1, 0, 5), later);
-        assert!(missing.is_missing_before(&batch(1, 0, 6), later + PATIENCE));
-        assert!(!missing.is_missing_before(&batch(1, 0, 6), later + PATIENCE + SECOND));
+        assert!(missing.is_missing_before(&batch(1, 0, 6), later + RETRY_WAIT));
+        assert!(!missing.is_missing_before(&batch(1, 0, 6), later + RETRY_WAIT + SECOND));
     }
 
     #[test]
@@ -207,7 +207,7 @@ mod tests {
         let mut missing = MissingBatches::default();
         assert!(!missing.may_be_next(&batch(1, 0, 9), LATER, START));
         missing.refused(batch(1, 0, 9), START);
-        let late = START + PATIENCE;
+        let late = START + RETRY_WAIT;
         missing.refused(batch(1, 0, 9), late);
         assert!(!missing.may_be_next(&batch(1, 0, 9), LATER, late));
         assert!(missing.may_be_next(&batch(1, 0, 9), LATER, late + SECOND));
@@ -222,7 +222,7 @@ mod tests {
     fn the_first_leader_of_a_partition_has_nobody_to_wait_long_for() {
         let mut missing = MissingBatches::default();
         missing.refused(batch(1, 0, 9), START);
-        let soon = START + FIRST_PATIENCE + SECOND;
+        let soon = START + FIRST_EPOCH_RETRY_WAIT + SECOND;
         assert!(missing.may_be_next(&batch(1, 0, 9), FIRST_EPOCH, soon));
         assert!(!missing.may_be_next(&batch(1, 0, 9), LATER, soon));
         assert!(!missing.may_be_next(&batch(1, 0, 10), FIRST_EPOCH, soon));
@@ -245,16 +245,16 @@ mod tests {
             assert!(!ask(&mut missing, id, START));
         }
         assert_eq!(missing.by_producer.len(), PRODUCERS_MAX);
-        let later = START + PATIENCE + SECOND;
+        let later = START + RETRY_WAIT + SECOND;
         for id in 0..1000 {
             assert!(ask(&mut missing, id, later), "{id} has waited");
         }
         // There is room for those who came last.
         assert!(!ask(&mut missing, crowd - 1, later));
-        assert!(ask(&mut missing, crowd - 1, later + PATIENCE * 2));
+        assert!(ask(&mut missing, crowd - 1, later + RETRY_WAIT * 2));
         // A producer that never came back makes way in the end.
         for id in crowd..crowd + 1000 {
-            ask(&mut missing, id, START + GONE + PATIENCE);
+            ask(&mut missing, id, START + EVICT_AFTER + RETRY_WAIT);
         }
         assert!(missing.by_producer.contains_key(&ProducerId(crowd + 999)));
         assert_eq!(missing.by_producer.len(), missing.by_time.len());

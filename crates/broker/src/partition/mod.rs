@@ -35,7 +35,7 @@ use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
 use crate::error::{Error, not_leader};
-use crate::partition::produce_policy::TopicRules;
+use crate::partition::produce_policy::ProducePolicy;
 
 pub(crate) use append::{OfferAnswer, RequestOutcome};
 pub(crate) use control::Control;
@@ -45,7 +45,7 @@ pub(crate) use produce_memory::ProduceMemory;
 pub use produce_memory::ProducerAccount;
 pub(crate) use producer::BatchIdentity;
 use sequencer::Sequencer;
-pub(crate) use sequencer::{BatchPlace, Offer, OfferOutcome};
+pub(crate) use sequencer::{BatchPosition, NewBatch, SequencedBatch};
 pub(crate) use state::PartitionState;
 
 /// How long a control entry is waited for.
@@ -76,7 +76,7 @@ pub(crate) struct Partition {
     /// Wakes the proposer for an entry that may go.
     queued: Notify,
     /// With the version of the layout that they are from. Held to look or to replace them.
-    rules: Mutex<Option<(u64, Arc<TopicRules>)>>,
+    policy: Mutex<Option<(u64, Arc<ProducePolicy>)>>,
     env: Env,
     tasks: TaskTracker,
     append_seconds: Histogram,
@@ -100,7 +100,7 @@ impl Partition {
             state,
             sequencer,
             queued: Notify::new(),
-            rules: Mutex::default(),
+            policy: Mutex::default(),
             env,
             tasks,
             append_seconds,
@@ -108,18 +108,18 @@ impl Partition {
     }
 
     /// What the topic asks of batches: a change of its settings is a change of the layout.
-    pub(crate) fn rules(&self, state: &State) -> Arc<TopicRules> {
+    pub(crate) fn produce_policy(&self, state: &State) -> Arc<ProducePolicy> {
         let version = state.layout_version();
-        let mut known = self.rules.lock();
-        if let Some((_, rules)) = known.as_ref().filter(|(at, _)| *at == version) {
-            return Arc::clone(rules);
+        let mut known = self.policy.lock();
+        if let Some((_, policy)) = known.as_ref().filter(|(at, _)| *at == version) {
+            return Arc::clone(policy);
         }
-        let rules = Arc::new(match state.topic(&self.key.topic_id) {
-            Some(topic) => TopicRules::of(&topic.config),
-            None => TopicRules::of(&TopicConfig::default()),
+        let policy = Arc::new(match state.topic(&self.key.topic_id) {
+            Some(topic) => ProducePolicy::of(&topic.config),
+            None => ProducePolicy::of(&TopicConfig::default()),
         });
-        *known = Some((version, Arc::clone(&rules)));
-        rules
+        *known = Some((version, Arc::clone(&policy)));
+        policy
     }
 
     pub(crate) fn group(&self) -> RaftGroupId {
@@ -199,9 +199,9 @@ impl Partition {
 
     /// Answers everybody who waits here: this replica may serve no more, and what is in flight
     /// may or may not become committed.
-    pub(crate) fn let_go(&self) {
+    pub(crate) fn fail_pending(&self) {
         let now = self.env.clock.now();
-        self.sequencer.lock().let_go(now);
+        self.sequencer.lock().fail_pending(now);
     }
 
     /// Batches accepted here whose outcome is open.

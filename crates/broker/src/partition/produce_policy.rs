@@ -8,7 +8,7 @@ use floe_record::{Compression, Limits};
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// The rules of one topic, whatever the time is.
-pub(crate) struct TopicRules {
+pub(crate) struct ProducePolicy {
     pub(crate) limits: Limits,
     /// Largest record of a compressed batch, if the topic has a bound.
     pub(crate) decompressed_record_bytes_max: Option<usize>,
@@ -21,7 +21,7 @@ pub(crate) struct TopicRules {
     pub(crate) stamps_append_time: bool,
 }
 
-impl TopicRules {
+impl ProducePolicy {
     /// The rules of a topic with these settings.
     pub(crate) fn of(config: &TopicConfig) -> Self {
         let bounds = (

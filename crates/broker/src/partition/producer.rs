@@ -17,7 +17,7 @@ pub(crate) const PRODUCER_EXPIRATION_MS: i64 = 24 * 3_600_000;
 
 /// The most that the log time between two entries counts as silence. Otherwise one entry from a leader whose
 /// clock is days ahead would expire all producers, and their retries would be duplicated.
-pub(crate) const SILENCE_STEP_MAX_MS: i64 = 3_600_000;
+pub(crate) const IDLE_STEP_MAX_MS: i64 = 3_600_000;
 
 /// Who wrote a batch and as which of its batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +124,7 @@ impl Producers {
     }
 
     /// Moves every producer's last-seen time `ms` forward. Does nothing unless `ms` is positive.
-    pub(crate) fn overlook(&mut self, ms: i64) {
+    pub(crate) fn postpone_expiry(&mut self, ms: i64) {
         if ms <= 0 {
             return;
         }
@@ -163,7 +163,7 @@ pub(crate) enum Verdict<Id> {
     /// It is in the log at this offset.
     Applied(Offset),
     /// It is the same as one that is on its way.
-    OnItsWay(Id),
+    InFlight(Id),
     /// A newer epoch of the producer exists.
     Fenced,
     /// It leaves a gap, or repeats what is older than all that is kept.
@@ -174,7 +174,7 @@ pub(crate) enum Verdict<Id> {
 
 /// Decides about `batch`, given what is applied and what is on its way (in order) of its
 /// producer. The latter continues the former.
-pub(crate) fn judge<Id: Copy>(
+pub(crate) fn check_sequence<Id: Copy>(
     batch: &BatchIdentity,
     applied: Option<&Producer>,
     unapplied: &VecDeque<UnappliedBatch<Id>>,
@@ -199,7 +199,7 @@ pub(crate) fn judge<Id: Copy>(
         .filter(|one| current(one.identity.producer_epoch))
     {
         if batch.same_records(one.identity.base_sequence, one.identity.last_sequence) {
-            return Verdict::OnItsWay(one.id);
+            return Verdict::InFlight(one.id);
         }
     }
     let kept = applied

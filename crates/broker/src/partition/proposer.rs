@@ -37,7 +37,7 @@ enum Attempt {
     /// The outcome was known at once, and the producers have it.
     Settled,
     /// The entry's batches are back in the queue.
-    NoRoom {
+    JournalFull {
         size_bytes: usize,
     },
 }
@@ -66,9 +66,9 @@ impl Partition {
                 let mut sequencer = self.sequencer.lock();
                 while let Some(entry) = sequencer.next_entry() {
                     match self.propose(&mut sequencer, entry) {
-                        Attempt::InFlight(entry) => in_flight.push(self.settle_when_told(entry)),
+                        Attempt::InFlight(entry) => in_flight.push(self.settle_on_outcome(entry)),
                         Attempt::Settled => {}
-                        Attempt::NoRoom { size_bytes } => {
+                        Attempt::JournalFull { size_bytes } => {
                             lacks_bytes = Some(size_bytes);
                             break;
                         }
@@ -123,13 +123,13 @@ impl Partition {
         };
         if matches!(refused_at_once, Err(ProposeError::Busy)) {
             sequencer.put_back(entry);
-            return Attempt::NoRoom { size_bytes };
+            return Attempt::JournalFull { size_bytes };
         }
         settle(sequencer, &entry.ids, epoch, refused_at_once, proposed_at);
         Attempt::Settled
     }
 
-    async fn settle_when_told(&self, entry: EntryInFlight) {
+    async fn settle_on_outcome(&self, entry: EntryInFlight) {
         let EntryInFlight {
             ids,
             epoch,

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use super::append::EarlyRequest;
 use super::missing::MissingBatches;
 use super::produce_memory::ProduceMemory;
-use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, judge};
+use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, check_sequence};
 use crate::error::Error;
 
 /// Entries of one partition between proposal and outcome. More than one, so that the disk never
@@ -37,25 +37,25 @@ pub(crate) type BatchId = u64;
 
 /// Where a batch went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct BatchPlace {
+pub(crate) struct BatchPosition {
     pub(crate) base_offset: Offset,
     pub(crate) epoch: LeaderEpoch,
 }
 
-/// Told once, when the batch is where the principal wanted it.
-pub(crate) type Answer = oneshot::Receiver<Result<BatchPlace, Error>>;
+/// Told once, when the batch is where the asker wanted it.
+pub(crate) type Answer = oneshot::Receiver<Result<BatchPosition, Error>>;
 
 /// What came of offering a batch.
 #[derive(Debug)]
-pub(crate) enum OfferOutcome {
+pub(crate) enum SequencedBatch {
     /// It is in the log already.
-    Placed(BatchPlace),
+    Duplicate(BatchPosition),
     /// The answer comes.
-    Waiting(Answer),
+    Pending(Answer),
 }
 
 /// A batch to be judged and queued.
-pub(crate) struct Offer {
+pub(crate) struct NewBatch {
     pub(crate) batch: StampedBatch,
     pub(crate) identity: Option<BatchIdentity>,
     pub(crate) acks: Acks,
@@ -75,7 +75,7 @@ pub(crate) struct NextEntry {
 
 struct Waiter {
     acks: Acks,
-    answer: oneshot::Sender<Result<BatchPlace, Error>>,
+    answer: oneshot::Sender<Result<BatchPosition, Error>>,
 }
 
 struct AcceptedBatch {
@@ -99,7 +99,7 @@ pub(crate) struct Sequencer {
     accepted: BTreeMap<BatchId, AcceptedBatch>,
     queue: VecDeque<(BatchId, StampedBatch)>,
     queued_bytes: usize,
-    overlay: BTreeMap<ProducerId, VecDeque<UnappliedBatch<BatchId>>>,
+    unapplied: BTreeMap<ProducerId, VecDeque<UnappliedBatch<BatchId>>>,
     missing: MissingBatches,
     entries_in_flight: usize,
     /// Whether the partition's proposer runs.
@@ -116,7 +116,7 @@ impl Sequencer {
         }
         if epoch > self.epoch {
             self.refuse_queue(&Error::NotLeader(None), now);
-            self.overlay.clear();
+            self.unapplied.clear();
             self.epoch = epoch;
             self.closed = false;
             self.entries_in_flight = 0;
@@ -130,29 +130,29 @@ impl Sequencer {
     }
 
     /// Judges a batch and queues it. Call [`Sequencer::enter`] first.
-    pub(crate) fn offer(
+    pub(crate) fn append(
         &mut self,
-        offer: Offer,
+        new: NewBatch,
         producers: &Producers,
         now: Duration,
-    ) -> Result<OfferOutcome, Error> {
-        if let Some(identity) = &offer.identity {
+    ) -> Result<SequencedBatch, Error> {
+        if let Some(identity) = &new.identity {
             let id = identity.producer_id;
             let none = VecDeque::new();
-            let unapplied = self.overlay.get(&id).unwrap_or(&none);
-            match judge(identity, producers.get(id), unapplied) {
+            let unapplied = self.unapplied.get(&id).unwrap_or(&none);
+            match check_sequence(identity, producers.get(id), unapplied) {
                 Verdict::Append => self.missing.forget(identity),
-                Verdict::UnknownProducer => self.wait_for_the_one_before(identity, now)?,
+                Verdict::UnknownProducer => self.wait_for_predecessor(identity, now)?,
                 Verdict::Applied(base_offset) => {
-                    self.missing.placed(identity);
-                    return Ok(OfferOutcome::Placed(BatchPlace {
+                    self.missing.appended(identity);
+                    return Ok(SequencedBatch::Duplicate(BatchPosition {
                         base_offset,
                         epoch: self.epoch,
                     }));
                 }
-                Verdict::OnItsWay(id) => {
-                    self.missing.placed(identity);
-                    return self.join(id, offer.acks);
+                Verdict::InFlight(id) => {
+                    self.missing.appended(identity);
+                    return self.join(id, new.acks);
                 }
                 Verdict::Fenced => return Err(Error::ProducerFenced),
                 Verdict::OutOfOrder => {
@@ -163,7 +163,7 @@ impl Sequencer {
                 }
             }
         }
-        Ok(OfferOutcome::Waiting(self.accept(offer)))
+        Ok(SequencedBatch::Pending(self.accept(new)))
     }
 
     /// A batch was refused for now and will come again.
@@ -173,7 +173,7 @@ impl Sequencer {
 
     /// Handles a batch that is not the first of an unknown producer: refuses it until the earlier batches
     /// were waited for long enough.
-    fn wait_for_the_one_before(
+    fn wait_for_predecessor(
         &mut self,
         identity: &BatchIdentity,
         now: Duration,
@@ -243,11 +243,11 @@ impl Sequencer {
             let Some(accepted) = self.accepted.get_mut(id) else {
                 return;
             };
-            let placed = BatchPlace { base_offset, epoch };
+            let position = BatchPosition { base_offset, epoch };
             let satisfied = |waiter: &mut Waiter| waiter.acks == Acks::Leader;
             for waiter in accepted.waiters.extract_if(.., satisfied) {
                 // The caller may have stopped waiting.
-                drop(waiter.answer.send(Ok(placed)));
+                drop(waiter.answer.send(Ok(position)));
             }
             base_offset = base_offset + accepted.offset_count;
         }
@@ -262,10 +262,10 @@ impl Sequencer {
             let Some(accepted) = self.accepted.remove(id) else {
                 continue;
             };
-            self.uncover(accepted.producer, |unapplied| unapplied <= *id);
-            let placed = BatchPlace { base_offset, epoch };
+            self.remove_unapplied(accepted.producer, |unapplied| unapplied <= *id);
+            let position = BatchPosition { base_offset, epoch };
             base_offset = base_offset + accepted.offset_count;
-            accepted.answer(&Ok(placed));
+            accepted.answer(&Ok(position));
         }
     }
 
@@ -279,7 +279,7 @@ impl Sequencer {
     ) {
         self.leave_flight(epoch);
         for id in ids {
-            self.remember_overlaid(*id, now);
+            self.remember_missing(*id, now);
             if let Some(accepted) = self.remove(*id) {
                 accepted.answer(&Err(failure.clone()));
             }
@@ -314,12 +314,12 @@ impl Sequencer {
 
     /// The leader may no longer serve: queued batches are refused, and those in flight have an unknown
     /// outcome. In the same epoch nothing is accepted until all of them are settled.
-    pub(crate) fn let_go(&mut self, now: Duration) {
+    pub(crate) fn fail_pending(&mut self, now: Duration) {
         self.refuse_queue(&Error::NotLeader(None), now);
         for accepted in std::mem::take(&mut self.accepted).into_values() {
             accepted.answer(&Err(Error::Timeout));
         }
-        self.overlay.clear();
+        self.unapplied.clear();
         self.paused = true;
     }
 
@@ -328,31 +328,31 @@ impl Sequencer {
         self.accepted.len()
     }
 
-    fn accept(&mut self, offer: Offer) -> Answer {
+    fn accept(&mut self, new: NewBatch) -> Answer {
         let (answer, waiting) = oneshot::channel();
         let id = self.next_id;
         self.next_id += 1;
-        if let Some(identity) = offer.identity {
-            let unapplied = self.overlay.entry(identity.producer_id).or_default();
+        if let Some(identity) = new.identity {
+            let unapplied = self.unapplied.entry(identity.producer_id).or_default();
             unapplied.push_back(UnappliedBatch { id, identity });
         }
         let accepted = AcceptedBatch {
-            producer: offer.identity.map(|identity| identity.producer_id),
-            offset_count: i64::from(offer.batch.offset_count()),
+            producer: new.identity.map(|identity| identity.producer_id),
+            offset_count: i64::from(new.batch.offset_count()),
             waiters: vec![Waiter {
-                acks: offer.acks,
+                acks: new.acks,
                 answer,
             }],
-            admitted: offer.admitted,
+            admitted: new.admitted,
         };
         self.accepted.insert(id, accepted);
-        self.queued_bytes += offer.batch.size_bytes();
-        self.queue.push_back((id, offer.batch));
+        self.queued_bytes += new.batch.size_bytes();
+        self.queue.push_back((id, new.batch));
         waiting
     }
 
     /// Makes a retry wait for the outcome of the same batch that is already on its way.
-    fn join(&mut self, id: BatchId, acks: Acks) -> Result<OfferOutcome, Error> {
+    fn join(&mut self, id: BatchId, acks: Acks) -> Result<SequencedBatch, Error> {
         // A batch whose outcome is unknown has closed the epoch; its producer asks again.
         let accepted = self.accepted.get_mut(&id).ok_or(Error::NotLeader(None))?;
         let (answer, waiting) = oneshot::channel();
@@ -363,30 +363,30 @@ impl Sequencer {
             Acks::Quorum
         };
         accepted.waiters.push(Waiter { acks, answer });
-        Ok(OfferOutcome::Waiting(waiting))
+        Ok(SequencedBatch::Pending(waiting))
     }
 
     fn remove(&mut self, id: BatchId) -> Option<AcceptedBatch> {
         let accepted = self.accepted.remove(&id)?;
-        self.uncover(accepted.producer, |unapplied| unapplied == id);
+        self.remove_unapplied(accepted.producer, |unapplied| unapplied == id);
         Some(accepted)
     }
 
     /// Takes batches of a producer out of the overlay.
-    fn uncover(&mut self, producer: Option<ProducerId>, which: impl Fn(BatchId) -> bool) {
+    fn remove_unapplied(&mut self, producer: Option<ProducerId>, which: impl Fn(BatchId) -> bool) {
         if let Some(producer) = producer
-            && let Some(unapplied) = self.overlay.get_mut(&producer)
+            && let Some(unapplied) = self.unapplied.get_mut(&producer)
         {
             unapplied.retain(|one| !which(one.id));
             if unapplied.is_empty() {
-                self.overlay.remove(&producer);
+                self.unapplied.remove(&producer);
             }
         }
     }
 
-    fn remember_overlaid(&mut self, id: BatchId, now: Duration) {
+    fn remember_missing(&mut self, id: BatchId, now: Duration) {
         let producer = self.accepted.get(&id).and_then(|one| one.producer);
-        let unapplied = producer.and_then(|producer| self.overlay.get(&producer));
+        let unapplied = producer.and_then(|producer| self.unapplied.get(&producer));
         if let Some(one) = unapplied.and_then(|all| all.iter().find(|one| one.id == id)) {
             self.missing.refused(one.identity, now);
         }
@@ -395,7 +395,7 @@ impl Sequencer {
     fn refuse_queue(&mut self, failure: &Error, now: Duration) {
         self.queued_bytes = 0;
         for (id, _) in std::mem::take(&mut self.queue) {
-            self.remember_overlaid(id, now);
+            self.remember_missing(id, now);
             if let Some(accepted) = self.remove(id) {
                 accepted.answer(&Err(failure.clone()));
             }
@@ -416,7 +416,7 @@ impl AcceptedBatch {
             .any(|waiter| waiter.acks == Acks::Leader)
     }
 
-    fn answer(self, outcome: &Result<BatchPlace, Error>) {
+    fn answer(self, outcome: &Result<BatchPosition, Error>) {
         // The room is freed first, because a producer sends its next batch as soon as it is answered.
         drop(self.admitted);
         for waiter in self.waiters {

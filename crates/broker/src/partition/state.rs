@@ -7,7 +7,7 @@ use floe_model::{LeaderEpoch, Offset};
 use floe_record::{Entry, EntryBody};
 
 use super::control::Control;
-use super::producer::{BatchIdentity, Producers, SILENCE_STEP_MAX_MS};
+use super::producer::{BatchIdentity, IDLE_STEP_MAX_MS, Producers};
 
 /// Everything about a partition that is not in its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl PartitionState {
     pub(crate) fn apply(&mut self, entry: &Entry) {
         let passed_ms = entry.appended_at_ms.saturating_sub(self.log_time_ms);
         if passed_ms > 0 {
-            self.producers.overlook(passed_ms - SILENCE_STEP_MAX_MS);
+            self.producers.postpone_expiry(passed_ms - IDLE_STEP_MAX_MS);
             self.log_time_ms = entry.appended_at_ms;
         }
         self.enter_epoch(entry);

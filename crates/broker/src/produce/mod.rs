@@ -19,10 +19,10 @@ use crate::Broker;
 use crate::broker::Location;
 use crate::error::{Error, timed_out};
 use crate::partition::{
-    BatchIdentity, BatchPlace, Offer, OfferAnswer, OfferOutcome, Partition, ProduceMemory,
-    ProducerAccount, RequestOutcome,
+    BatchIdentity, BatchPosition, NewBatch, OfferAnswer, Partition, ProduceMemory, ProducerAccount,
+    RequestOutcome, SequencedBatch,
 };
-use crate::produce::validation::Intake;
+use crate::produce::validation::BatchValidator;
 
 /// Longest wait that a request may ask for.
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
@@ -70,7 +70,7 @@ pub struct ProduceReceipt {
 }
 
 /// A part of a request after its batches were offered.
-struct OfferedPart {
+struct PendingPart {
     key: PartitionKey,
     /// Where it was offered, and in which epoch.
     partition: Option<(Arc<Partition>, LeaderEpoch)>,
@@ -163,7 +163,7 @@ impl Broker {
         &self,
         request: Produce,
         memory: Result<ProduceMemory, Error>,
-    ) -> Result<Vec<OfferedPart>, Error> {
+    ) -> Result<Vec<PendingPart>, Error> {
         self.check_serving()?;
         let admitted = memory.map(Arc::new).inspect_err(|_| {
             for part in &request.parts {
@@ -179,7 +179,7 @@ impl Broker {
 
     async fn settle_parts(
         &self,
-        parts: Vec<OfferedPart>,
+        parts: Vec<PendingPart>,
         acks: Acks,
         limit: Duration,
     ) -> Vec<ProducePartReply> {
@@ -207,9 +207,9 @@ impl Broker {
         acks: Acks,
         request_bytes: usize,
         admitted: &Arc<ProduceMemory>,
-    ) -> OfferedPart {
+    ) -> PendingPart {
         let (key, batches) = (part.key, part.batches.len());
-        let nowhere = |refusal| OfferedPart {
+        let nowhere = |refusal| PendingPart {
             key,
             partition: None,
             batches,
@@ -224,7 +224,7 @@ impl Broker {
                 let append_time_ms = intake.append_time_ms();
                 let (offering, refusal) =
                     self.offer_batches(&partition, &intake, part.batches, acks, admitted);
-                OfferedPart {
+                PendingPart {
                     key,
                     partition: Some((partition, epoch)),
                     batches,
@@ -241,7 +241,7 @@ impl Broker {
     fn offer_batches(
         &self,
         partition: &Arc<Partition>,
-        intake: &Intake,
+        intake: &BatchValidator,
         batches: Vec<Bytes>,
         acks: Acks,
         admitted: &Arc<ProduceMemory>,
@@ -259,7 +259,7 @@ impl Broker {
                 Ok((batch, identity)) => {
                     records += u64::from(batch.offset_count());
                     let admitted = Arc::clone(admitted);
-                    offers.push(Offer {
+                    offers.push(NewBatch {
                         batch,
                         identity,
                         acks,
@@ -277,13 +277,13 @@ impl Broker {
         (partition.offer(offers), invalid)
     }
 
-    fn intake(&self, partition: &Partition, request_bytes: usize) -> Intake {
+    fn intake(&self, partition: &Partition, request_bytes: usize) -> BatchValidator {
         let now_ms = self.core.clock.wall_ms();
-        let rules = partition.rules(&self.core.metadata.state());
-        Intake::new(rules, now_ms, request_bytes)
+        let rules = partition.produce_policy(&self.core.metadata.state());
+        BatchValidator::new(rules, now_ms, request_bytes)
     }
 
-    async fn settle_part(&self, part: OfferedPart, acks: Acks) -> Result<ProduceReceipt, Error> {
+    async fn settle_part(&self, part: PendingPart, acks: Acks) -> Result<ProduceReceipt, Error> {
         let nobody_waits = acks == Acks::None;
         let judged = match part.offering {
             OfferAnswer::Judged(judged) => judged,
@@ -309,14 +309,14 @@ impl Broker {
         let mut leader_epoch = LeaderEpoch(-1);
         let mut append_time_ms = part.append_time_ms;
         for offered in judged.offered {
-            let BatchPlace { base_offset, epoch } = match offered {
-                OfferOutcome::Placed(placed) => {
+            let BatchPosition { base_offset, epoch } = match offered {
+                SequencedBatch::Duplicate(placed) => {
                     // A repeated batch keeps the time that it got when it was first sent.
                     append_time_ms = None;
                     placed
                 }
                 // Dropped without an answer only when the node stops.
-                OfferOutcome::Waiting(answer) => {
+                SequencedBatch::Pending(answer) => {
                     answer.await.unwrap_or_else(|_| Err(Error::Timeout))?
                 }
             };

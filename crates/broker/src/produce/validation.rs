@@ -15,7 +15,7 @@ use floe_record::{
 
 use crate::error::{BatchFault, Error, RecordFault};
 use crate::partition::BatchIdentity;
-use crate::partition::produce_policy::TopicRules;
+use crate::partition::produce_policy::ProducePolicy;
 
 /// What producers send for records without a time.
 const NO_TIMESTAMP: i64 = -1;
@@ -23,18 +23,18 @@ const NO_TIMESTAMP: i64 = -1;
 const RECORDS_REPORTED_MAX: usize = 16_384;
 
 /// The rules of one topic for one request.
-pub(crate) struct Intake {
-    rules: Arc<TopicRules>,
+pub(crate) struct BatchValidator {
+    policy: Arc<ProducePolicy>,
     /// The node's time.
     now_ms: i64,
     /// Memory that the request's batches are slices of.
     buffer_bytes: usize,
 }
 
-impl Intake {
-    pub(crate) fn new(rules: Arc<TopicRules>, now_ms: i64, buffer_bytes: usize) -> Self {
+impl BatchValidator {
+    pub(crate) fn new(policy: Arc<ProducePolicy>, now_ms: i64, buffer_bytes: usize) -> Self {
         Self {
-            rules,
+            policy,
             now_ms,
             buffer_bytes,
         }
@@ -42,34 +42,34 @@ impl Intake {
 
     /// The time that batches get, if it is not their own.
     pub(crate) fn append_time_ms(&self) -> Option<i64> {
-        self.rules.stamps_append_time.then_some(self.now_ms)
+        self.policy.stamps_append_time.then_some(self.now_ms)
     }
 
     /// Earliest and latest timestamps, if there are bounds.
     fn timestamps_ms(&self) -> Option<(i64, i64)> {
-        let (before, after) = self.rules.timestamp_bounds_ms?;
+        let (before, after) = self.policy.timestamp_bounds_ms?;
         let earliest = before.map_or(i64::MIN, |bound| self.now_ms.saturating_sub(bound));
         let latest = after.map_or(i64::MAX, |bound| self.now_ms.saturating_add(bound));
         Some((earliest, latest))
     }
 
-    /// Checks the batch at `place` of a request and gives it its stored form.
-    pub(crate) fn take(
+    /// Checks the batch at `index` of a request and gives it its stored form.
+    pub(crate) fn validate(
         &self,
-        place: usize,
+        index: usize,
         batch: Bytes,
     ) -> Result<(StampedBatch, Option<BatchIdentity>), Error> {
-        let refused = |error: BatchError| invalid(place, error.into());
+        let refused = |error: BatchError| invalid(index, error.into());
         let batch = StampedBatch::split(batch).map_err(refused)?;
-        let header = validate(&batch, &self.rules.limits).map_err(refused)?;
+        let header = validate(&batch, &self.policy.limits).map_err(refused)?;
         if header.is_control() || header.is_transactional() {
-            return Err(invalid(place, BatchFault::Transactional));
+            return Err(invalid(index, BatchFault::Transactional));
         }
         if header.timestamp_type() == TimestampType::LogAppendTime {
-            return Err(invalid(place, BatchFault::LogAppendTime));
+            return Err(invalid(index, BatchFault::LogAppendTime));
         }
-        let rules = &*self.rules;
-        let recompress = rules
+        let policy = &*self.policy;
+        let recompress = policy
             .compression
             .filter(|&wanted| header.compression().ok() != Some(wanted));
         let mut batch = batch.held_in(self.buffer_bytes);
@@ -77,12 +77,12 @@ impl Intake {
             // Retention and lookups by time go by it.
             batch = batch.with_max_timestamp(header.max_timestamp_ms);
         }
-        if rules.requires_keys
-            || rules.timestamp_bounds_ms.is_some()
-            || rules.decompressed_record_bytes_max.is_some()
+        if policy.requires_keys
+            || policy.timestamp_bounds_ms.is_some()
+            || policy.decompressed_record_bytes_max.is_some()
             || recompress.is_some()
         {
-            batch = self.look_inside(place, batch, &header, recompress)?;
+            batch = self.check_records(index, batch, &header, recompress)?;
         }
         if let Some(at_ms) = self.append_time_ms() {
             batch = batch.with_append_time(at_ms);
@@ -90,15 +90,15 @@ impl Intake {
         Ok((batch, BatchIdentity::of(&header)))
     }
 
-    fn look_inside(
+    fn check_records(
         &self,
-        place: usize,
+        index: usize,
         batch: StampedBatch,
         header: &BatchHeader,
         recompress: Option<Compression>,
     ) -> Result<StampedBatch, Error> {
-        let refused = |error: BatchError| invalid(place, error.into());
-        let records = records(&batch, &self.rules.limits).map_err(refused)?;
+        let refused = |error: BatchError| invalid(index, error.into());
+        let records = records(&batch, &self.policy.limits).map_err(refused)?;
         let times = self.timestamps_ms();
         let times = times.map_or(i64::MIN..=i64::MAX, |(earliest, latest)| earliest..=latest);
         let check = |fault, is_at_fault: &dyn Fn(&Record) -> bool| {
@@ -108,17 +108,17 @@ impl Intake {
             let indexes: Vec<u32> = indexes.collect();
             match indexes.is_empty() {
                 true => Ok(()),
-                false => Err(invalid(place, BatchFault::Records { fault, indexes })),
+                false => Err(invalid(index, BatchFault::Records { fault, indexes })),
             }
         };
         check(RecordFault::Timestamp, &|record| {
             record.timestamp_ms != NO_TIMESTAMP && !times.contains(&record.timestamp_ms)
         })?;
         check(RecordFault::MissingKey, &|record| {
-            self.rules.requires_keys && record.key.is_none()
+            self.policy.requires_keys && record.key.is_none()
         })?;
         let is_compressed = header.compression().ok() != Some(Compression::None);
-        let largest = self.rules.decompressed_record_bytes_max;
+        let largest = self.policy.decompressed_record_bytes_max;
         let largest = largest.filter(|_| is_compressed).unwrap_or(usize::MAX);
         check(RecordFault::TooLarge, &|record| {
             record.size_bytes_max() > largest
@@ -136,7 +136,7 @@ impl Intake {
             builder.push(record);
         }
         let stored = builder.build();
-        let (size_bytes, limit_bytes) = (stored.len(), self.rules.limits.batch_bytes_max);
+        let (size_bytes, limit_bytes) = (stored.len(), self.policy.limits.batch_bytes_max);
         if size_bytes > limit_bytes {
             return Err(refused(BatchError::TooLarge {
                 size_bytes,
@@ -166,13 +166,13 @@ mod tests {
 
     const NOW_MS: i64 = 1_700_000_000_000;
 
-    fn intake(settings: &[(&str, &str)]) -> Intake {
+    fn validator(settings: &[(&str, &str)]) -> BatchValidator {
         let overrides: BTreeMap<_, _> = settings
             .iter()
             .map(|&(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
-        let rules = TopicRules::of(&TopicConfig::new(overrides, 3, Level::NEWEST).unwrap());
-        Intake::new(Arc::new(rules), NOW_MS, 0)
+        let policy = ProducePolicy::of(&TopicConfig::new(overrides, 3, Level::NEWEST).unwrap());
+        BatchValidator::new(Arc::new(policy), NOW_MS, 0)
     }
 
     fn batch(key: Option<&'static str>, timestamp_ms: i64, compression: Compression) -> Bytes {
@@ -186,24 +186,24 @@ mod tests {
         builder.build()
     }
 
-    fn refused(intake: &Intake, batch: Bytes) -> ErrorCode {
-        intake.take(0, batch).unwrap_err().code()
+    fn refused(validator: &BatchValidator, batch: Bytes) -> ErrorCode {
+        validator.validate(0, batch).unwrap_err().code()
     }
 
     #[test]
     fn an_ordinary_topic_stores_the_bytes_as_they_came() {
         let sent = batch(None, 5, Compression::Zstd);
-        let (stored, _) = intake(&[]).take(0, sent.clone()).unwrap();
+        let (stored, _) = validator(&[]).validate(0, sent.clone()).unwrap();
         assert_eq!(stored.to_bytes(), sent);
     }
 
     #[test]
     fn a_batch_answers_for_the_request_it_is_a_slice_of_or_leaves_it() {
-        let rules = || Arc::new(TopicRules::of(&TopicConfig::default()));
+        let policy = || Arc::new(ProducePolicy::of(&TopicConfig::default()));
         let sent = batch(None, 5, Compression::None);
         let held = |buffer_bytes| {
-            let intake = Intake::new(rules(), NOW_MS, buffer_bytes);
-            intake.take(0, sent.clone()).unwrap().0.held_bytes()
+            let validator = BatchValidator::new(policy(), NOW_MS, buffer_bytes);
+            validator.validate(0, sent.clone()).unwrap().0.held_bytes()
         };
         assert_eq!(held(2 * sent.len()), 2 * sent.len());
         assert!(held(1 << 20) < sent.len());
@@ -211,16 +211,16 @@ mod tests {
 
     #[test]
     fn a_compacted_topic_takes_no_record_without_a_key() {
-        let compacted = intake(&[("cleanup.policy", "compact")]);
+        let compacted = validator(&[("cleanup.policy", "compact")]);
         let bare = batch(None, NOW_MS, Compression::Gzip);
         assert_eq!(refused(&compacted, bare), ErrorCode::InvalidRecord);
         let keyed = batch(Some("k"), NOW_MS, Compression::Gzip);
-        assert!(compacted.take(0, keyed).is_ok());
+        assert!(compacted.validate(0, keyed).is_ok());
     }
 
     #[test]
     fn a_refused_batch_names_the_records_at_fault() {
-        let compacted = intake(&[("cleanup.policy", "compact")]);
+        let compacted = validator(&[("cleanup.policy", "compact")]);
         let mut builder = BatchBuilder::new(Compression::None);
         for key in [Some("k"), None, Some("k"), None] {
             builder.push(&Record {
@@ -230,16 +230,16 @@ mod tests {
                 headers: Vec::new(),
             });
         }
-        let failure = compacted.take(0, builder.build()).unwrap_err();
+        let failure = compacted.validate(0, builder.build()).unwrap_err();
         let (fault, indexes) = (RecordFault::MissingKey, vec![1, 3]);
         assert_eq!(failure, invalid(0, BatchFault::Records { fault, indexes }));
     }
 
     #[test]
     fn log_append_time_stamps_the_batch_and_its_checksum_holds() {
-        let stamping = intake(&[("message.timestamp.type", "LogAppendTime")]);
+        let stamping = validator(&[("message.timestamp.type", "LogAppendTime")]);
         let sent = batch(None, 5, Compression::Lz4);
-        let (stored, _) = stamping.take(0, sent).unwrap();
+        let (stored, _) = stamping.validate(0, sent).unwrap();
         assert!(stored.crc_is_valid());
         let header = stored.header();
         assert_eq!(header.timestamp_type(), TimestampType::LogAppendTime);
@@ -257,26 +257,29 @@ mod tests {
         let sent = batch(None, 5, Compression::None);
         let claimed = StampedBatch::split(sent).unwrap().with_append_time(7);
         let claimed = claimed.to_bytes();
-        assert_eq!(refused(&intake(&[]), claimed), ErrorCode::InvalidTimestamp);
+        assert_eq!(
+            refused(&validator(&[]), claimed),
+            ErrorCode::InvalidTimestamp
+        );
     }
 
     #[test]
     fn timestamps_outside_the_bounds_are_refused() {
-        let bounded = intake(&[
+        let bounded = validator(&[
             ("message.timestamp.before.max.ms", "1000"),
             ("message.timestamp.after.max.ms", "1000"),
         ]);
         for (delta_ms, is_taken) in [(-1001, false), (-1000, true), (1000, true), (1001, false)] {
             let sent = batch(None, NOW_MS + delta_ms, Compression::None);
-            assert_eq!(bounded.take(0, sent).is_ok(), is_taken, "{delta_ms}");
+            assert_eq!(bounded.validate(0, sent).is_ok(), is_taken, "{delta_ms}");
         }
     }
 
     #[test]
     fn a_record_without_a_time_is_within_all_bounds() {
-        let bounded = intake(&[("message.timestamp.before.max.ms", "1000")]);
+        let bounded = validator(&[("message.timestamp.before.max.ms", "1000")]);
         let sent = batch(None, -1, Compression::None);
-        assert!(bounded.take(0, sent).is_ok());
+        assert!(bounded.validate(0, sent).is_ok());
     }
 
     #[test]
@@ -284,7 +287,7 @@ mod tests {
         let sent = StampedBatch::split(batch(None, 5, Compression::Gzip)).unwrap();
         for claimed in [-1, 4, i64::MAX] {
             let claimed = sent.with_max_timestamp(claimed).to_bytes();
-            let (stored, _) = intake(&[]).take(0, claimed).unwrap();
+            let (stored, _) = validator(&[]).validate(0, claimed).unwrap();
             assert!(stored.crc_is_valid());
             assert_eq!(stored.to_bytes(), sent.to_bytes());
         }
@@ -300,14 +303,14 @@ mod tests {
             headers: Vec::new(),
         });
         let sent = builder.build();
-        assert!(intake(&[]).take(0, sent.clone()).is_ok());
-        let plain = intake(&[("compression.type", "uncompressed")]);
+        assert!(validator(&[]).validate(0, sent.clone()).is_ok());
+        let plain = validator(&[("compression.type", "uncompressed")]);
         assert_eq!(refused(&plain, sent), ErrorCode::BatchTooLarge);
     }
 
     #[test]
     fn a_compressed_record_that_gets_too_large_is_refused_and_a_plain_one_is_not() {
-        let bounded = intake(&[("max.decompressed.message.bytes", "5000")]);
+        let bounded = validator(&[("max.decompressed.message.bytes", "5000")]);
         let of = |length, compression| -> Bytes {
             let mut builder = BatchBuilder::new(compression);
             for length in [1, length] {
@@ -320,22 +323,24 @@ mod tests {
             }
             builder.build()
         };
-        let refused = bounded.take(0, of(5000, Compression::Zstd)).unwrap_err();
+        let refused = bounded
+            .validate(0, of(5000, Compression::Zstd))
+            .unwrap_err();
         assert_eq!(refused.code(), ErrorCode::InvalidRecord);
         assert!(refused.to_string().contains("record 1"), "{refused}");
-        assert!(bounded.take(0, of(4900, Compression::Zstd)).is_ok());
-        assert!(bounded.take(0, of(5000, Compression::None)).is_ok());
+        assert!(bounded.validate(0, of(4900, Compression::Zstd)).is_ok());
+        assert!(bounded.validate(0, of(5000, Compression::None)).is_ok());
     }
 
     #[test]
     fn a_topic_with_a_compression_of_its_own_stores_that() {
-        let zstd = intake(&[("compression.type", "zstd")]);
+        let zstd = validator(&[("compression.type", "zstd")]);
         let (stored, _) = zstd
-            .take(0, batch(Some("k"), 5, Compression::Gzip))
+            .validate(0, batch(Some("k"), 5, Compression::Gzip))
             .unwrap();
         assert_eq!(stored.header().compression().unwrap(), Compression::Zstd);
         let same = batch(Some("k"), 5, Compression::Zstd);
-        let (stored, _) = zstd.take(0, same.clone()).unwrap();
+        let (stored, _) = zstd.validate(0, same.clone()).unwrap();
         assert_eq!(stored.to_bytes(), same);
     }
 }

@@ -60,7 +60,7 @@ impl Contents {
     }
 
     /// When there may be something to do here next; `None` before something is applied.
-    pub(super) fn next_look_ms(&self, keep: &RetentionBounds) -> Option<i64> {
+    pub(super) fn next_check_ms(&self, keep: &RetentionBounds) -> Option<i64> {
         // Another replica leads and trims, or this one could not; or files are still to be dropped.
         let is_gone = |one: &SegmentInfo| {
             one.base_offset < one.next_offset && one.next_offset <= self.log_start

@@ -69,7 +69,7 @@ async fn enforce(core: &Core, partition: &Partition, moment: Moment) -> Option<i
     if let Err(error) = partition.raft().trim(partition.log_start_offset()).await {
         tracing::debug!(%group, %error, "segments not dropped yet");
     }
-    Contents::of(partition).next_look_ms(&keep)
+    Contents::of(partition).next_check_ms(&keep)
 }
 
 /// Moves the log start behind what the topic's settings no longer keep, if this is the leader.

@@ -14,7 +14,7 @@ use crate::moves::Writer;
 use crate::nodes::{ordered, state_of};
 
 fn impatient(config: &mut NodeConfig) {
-    config.steward.succeeded_after = Duration::from_millis(300);
+    config.controller.succeeded_after = Duration::from_millis(300);
 }
 
 fn voters(cluster: &Cluster, asked: u32) -> Vec<u32> {

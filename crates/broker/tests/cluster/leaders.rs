@@ -9,7 +9,7 @@ use floe_rpc::{ElectLeaders, TopicInfo};
 use crate::harness::{Cluster, batch, create_topic, eventually, key_of};
 
 fn soon(config: &mut NodeConfig) {
-    config.steward.leaders_return_after = Duration::from_millis(500);
+    config.controller.leaders_return_after = Duration::from_millis(500);
 }
 
 /// The leader of each partition as metadata knows it, and the one that it should have.

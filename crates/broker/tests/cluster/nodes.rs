@@ -15,8 +15,8 @@ use crate::moves::Writer;
 
 /// The controller acts on silent nodes after seconds.
 fn soon(config: &mut NodeConfig) {
-    config.steward.succeeded_after = Duration::from_secs(1);
-    config.steward.gone_after = Duration::from_secs(2);
+    config.controller.succeeded_after = Duration::from_secs(1);
+    config.controller.gone_after = Duration::from_secs(2);
 }
 
 async fn order(
@@ -162,7 +162,7 @@ async fn a_drain_that_is_taken_back_at_once_leaves_three_copies_and_every_record
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drained_voter_does_not_wait_for_the_probation_of_a_new_node() {
-    let never = |config: &mut NodeConfig| config.steward.succeeded_after = 100 * PATIENCE;
+    let never = |config: &mut NodeConfig| config.controller.succeeded_after = 100 * PATIENCE;
     let mut cluster = Cluster::start_with(3, never).await;
     cluster.join_node().await;
     cluster.ready().await;

@@ -102,22 +102,22 @@ fn a_node_alone_has_only_its_own_clock() {
 fn a_jump_is_corrected_at_once_and_told_once() {
     let (machine, clock) = clock();
     let mut comparison = Comparison::begun_by(&clock);
-    assert_eq!(comparison.go_on(&clock, &[0, 0]), None);
+    assert_eq!(comparison.advance(&clock, &[0, 0]), None);
     machine.jump(-3 * DAY_MS);
     assert_eq!(clock.wall_ms(), START_MS);
     // For some seconds all that is known of the others is from before the jump.
-    assert_eq!(comparison.go_on(&clock, &[0, 0]), Some(Verdict::Wrong));
+    assert_eq!(comparison.advance(&clock, &[0, 0]), Some(Verdict::Wrong));
     for second in 1..20 {
         machine.pass(1_000);
         let offset_ms = if second < 9 { 0 } else { 3 * DAY_MS };
-        assert_eq!(comparison.go_on(&clock, &[offset_ms; 2]), None);
+        assert_eq!(comparison.advance(&clock, &[offset_ms; 2]), None);
         assert_eq!(clock.wall_ms(), START_MS + second * 1_000);
     }
-    assert_eq!(comparison.go_on(&clock, &[]), None, "nobody is heard");
+    assert_eq!(comparison.advance(&clock, &[]), None, "nobody is heard");
     machine.jump(3 * DAY_MS);
-    machine.pass(HEARD_ANEW.as_millis().try_into().unwrap());
-    assert_eq!(comparison.go_on(&clock, &[0, 0]), Some(Verdict::Right));
-    assert_eq!(comparison.go_on(&clock, &[0, 0]), None);
+    machine.pass(REPORTED_AGAIN_WITHIN.as_millis().try_into().unwrap());
+    assert_eq!(comparison.advance(&clock, &[0, 0]), Some(Verdict::Right));
+    assert_eq!(comparison.advance(&clock, &[0, 0]), None);
 }
 
 #[test]

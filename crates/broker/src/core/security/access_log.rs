@@ -7,7 +7,7 @@ use std::time::Duration;
 use floe_access::{Operation, Principal, RequiredPermission};
 use parking_lot::Mutex;
 
-use super::super::WarningPace;
+use super::super::WarningLimit;
 
 /// Most entries in the list; further ones are dropped.
 const LISTED_MAX: usize = 100;
@@ -37,7 +37,7 @@ type LetThroughCounts = BTreeMap<(String, Operation, String), (u64, i64)>;
 /// Remembers what was not allowed.
 #[derive(Debug, Default)]
 pub(crate) struct AccessLog {
-    pace: WarningPace,
+    pace: WarningLimit,
     /// Held for one look or entry.
     let_through: Mutex<LetThroughCounts>,
     /// A separate list, so that missing ACLs cannot crowd these entries out.

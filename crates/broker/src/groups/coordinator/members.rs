@@ -9,7 +9,7 @@ use floe_group::{Answer, Event, Membership, Question, Refusal, Ticket};
 use floe_metadata::State;
 use floe_model::{GroupName, MembershipKind};
 
-use super::{Tenure, now_ms};
+use super::{ActiveCoordinator, now_ms};
 use crate::core::MemberReply;
 use crate::groups::coordinator::proposal;
 
@@ -22,9 +22,14 @@ pub(super) enum Occupancy {
     Settling,
 }
 
-impl Tenure {
+impl ActiveCoordinator {
     /// A member's question. It is answered when the group does, or refused when this tenure ends.
-    pub(super) fn ask_group(&mut self, name: &GroupName, question: Question, reply: MemberReply) {
+    pub(super) fn handle_member_request(
+        &mut self,
+        name: &GroupName,
+        question: Question,
+        reply: MemberReply,
+    ) {
         if matches!(question, Question::ReadOffsets(_)) && !self.is_consumer(name) {
             return drop(reply.send(Ok(Answer::Done)));
         }
@@ -34,8 +39,8 @@ impl Tenure {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
         self.waiting.insert(ticket, reply);
-        self.tell(name, Event::Question(ticket, question));
-        self.let_go(name);
+        self.dispatch(name, Event::Question(ticket, question));
+        self.unload_if_unused(name);
     }
 
     /// Makes sure that the group is taken up as one of the kind that the question is for.
@@ -122,13 +127,13 @@ impl Tenure {
             Some(other) if other != kind && held.is_some() => Err(Occupancy::Settling),
             Some(other) if other != kind => Err(Occupancy::Members),
             Some(_) | None => {
-                self.take_up(name, kind, &state);
+                self.load(name, kind, &state);
                 Ok(())
             }
         }
     }
 
-    pub(super) fn take_up(&mut self, name: &GroupName, kind: MembershipKind, state: &State) {
+    pub(super) fn load(&mut self, name: &GroupName, kind: MembershipKind, state: &State) {
         let generation = state.generation_of(name);
         let config = &self.core.config;
         let mut group: Box<dyn Membership> = match kind {

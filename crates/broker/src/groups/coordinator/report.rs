@@ -6,16 +6,16 @@ use floe_group::{CONSUMER, Description, GroupState};
 use floe_metadata::offsets_partition_of;
 use floe_model::{GroupName, MembershipKind};
 
-use super::Tenure;
+use super::ActiveCoordinator;
 use crate::core::{ListedGroup, Readership};
 use crate::error::Error;
 
-impl Tenure {
+impl ActiveCoordinator {
     pub(super) fn describe(&mut self, name: &GroupName) -> Result<Description, Error> {
         if !self.is_known(name) {
             return Err(Error::UnknownGroup);
         }
-        self.find_as_it_is(name)?;
+        self.load_as_recorded(name)?;
         let group = self.groups.get(name).ok_or(Error::Internal)?;
         Ok(group.describe())
     }

@@ -31,7 +31,7 @@ fn verdict(
     let unapplied = unapplied
         .iter()
         .map(|&(id, identity)| UnappliedBatch { id, identity });
-    judge(&batch, producers.get(PRODUCER), &unapplied.collect())
+    check_sequence(&batch, producers.get(PRODUCER), &unapplied.collect())
 }
 
 #[test]
@@ -74,11 +74,11 @@ fn a_repeated_batch_is_found_among_the_last_five_and_on_its_way() {
     let on_its_way = [(1, identity(0, 12, 2)), (2, identity(0, 14, 2))];
     assert_eq!(
         verdict(&producers, &on_its_way, identity(0, 12, 2)),
-        Verdict::OnItsWay(1)
+        Verdict::InFlight(1)
     );
     assert_eq!(
         verdict(&producers, &on_its_way, identity(0, 14, 2)),
-        Verdict::OnItsWay(2)
+        Verdict::InFlight(2)
     );
     assert_eq!(
         verdict(&producers, &on_its_way, identity(0, 10, 2)),
@@ -159,19 +159,19 @@ proptest! {
         let mut sent: Vec<(BatchIdentity, Verdict<usize>)> = Vec::new();
         for (place, &count) in counts.iter().enumerate() {
             let batch = identity(3, next.0, count);
-            let judged = judge(&batch, producers.get(PRODUCER), &unapplied);
+            let judged = check_sequence(&batch, producers.get(PRODUCER), &unapplied);
             prop_assert_eq!(judged, Verdict::Append);
             if place < applied_count {
                 producers.record(&batch, Offset(offset), 0);
                 sent.push((batch, Verdict::Applied(Offset(offset))));
             } else {
                 unapplied.push_back(UnappliedBatch { id: place, identity: batch });
-                sent.push((batch, Verdict::OnItsWay(place)));
+                sent.push((batch, Verdict::InFlight(place)));
             }
             next = advance(next, count);
             offset += i64::from(count);
             for (age, (again, place_of_first)) in sent.iter().rev().enumerate() {
-                let judged = judge(again, producers.get(PRODUCER), &unapplied);
+                let judged = check_sequence(again, producers.get(PRODUCER), &unapplied);
                 prop_assert_ne!(judged, Verdict::Append);
                 if age < PRODUCER_BATCHES_KEPT {
                     prop_assert_eq!(judged, *place_of_first);

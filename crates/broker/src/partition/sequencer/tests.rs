@@ -18,16 +18,16 @@ fn permit() -> Arc<ProduceMemory> {
     Arc::new(Arc::<ProducerAccount>::default().charge(permit, 1))
 }
 
-fn offer(records: i32, sequence: Option<i32>) -> Offer {
-    offer_of(&Bytes::from_static(b"v"), records, sequence)
+fn new_batch(records: i32, sequence: Option<i32>) -> NewBatch {
+    new_batch_of(&Bytes::from_static(b"v"), records, sequence)
 }
 
-/// One record that need not wait for company.
-fn large_offer(sequence: i32) -> Offer {
-    offer_of(&vec![0; GATHERED_BYTES_MIN].into(), 1, Some(sequence))
+/// A batch with one record that is large enough to be proposed alone.
+fn large_batch(sequence: i32) -> NewBatch {
+    new_batch_of(&vec![0; GATHERED_BYTES_MIN].into(), 1, Some(sequence))
 }
 
-fn offer_of(value: &Bytes, records: i32, sequence: Option<i32>) -> Offer {
+fn new_batch_of(value: &Bytes, records: i32, sequence: Option<i32>) -> NewBatch {
     let mut builder = BatchBuilder::new(Compression::None);
     if let Some(sequence) = sequence {
         builder.producer(ProducerId(1), ProducerEpoch(0), Sequence(sequence));
@@ -42,7 +42,7 @@ fn offer_of(value: &Bytes, records: i32, sequence: Option<i32>) -> Offer {
     }
     let batch = StampedBatch::split(builder.build()).unwrap();
     let identity = BatchIdentity::of(&batch.header());
-    Offer {
+    NewBatch {
         batch,
         identity,
         acks: Acks::Quorum,
@@ -50,16 +50,16 @@ fn offer_of(value: &Bytes, records: i32, sequence: Option<i32>) -> Offer {
     }
 }
 
-fn waiting(offered: Result<OfferOutcome, Error>) -> Answer {
-    match offered.unwrap() {
-        OfferOutcome::Waiting(answer) => answer,
-        OfferOutcome::Placed(placed) => panic!("{placed:?} already"),
+fn waiting(sequenced: Result<SequencedBatch, Error>) -> Answer {
+    match sequenced.unwrap() {
+        SequencedBatch::Pending(answer) => answer,
+        SequencedBatch::Duplicate(position) => panic!("a duplicate of the batch at {position:?}"),
     }
 }
 
 fn outcome(answer: &mut Answer) -> Option<Result<i64, Error>> {
     let told = answer.try_recv().ok()?;
-    Some(told.map(|placed| placed.base_offset.0))
+    Some(told.map(|position| position.base_offset.0))
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn what_waits_while_an_entry_is_in_flight_shares_the_next_one() {
     let mut answers = Vec::new();
     let mut entries = Vec::new();
     for _ in 0..5 {
-        answers.push(waiting(sequencer.offer(offer(2, None), &none, NOW)));
+        answers.push(waiting(sequencer.append(new_batch(2, None), &none, NOW)));
         entries.extend(sequencer.next_entry());
     }
     assert_eq!(entries.len(), 1);
@@ -89,7 +89,7 @@ fn entries_that_are_full_do_not_wait_for_each_other() {
     sequencer.enter(EPOCH, NOW).unwrap();
     let mut entries = Vec::new();
     for _ in 0..(ENTRIES_IN_FLIGHT_MAX + 1) * ENTRY_BATCHES_MAX {
-        waiting(sequencer.offer(offer(1, None), &none, NOW));
+        waiting(sequencer.append(new_batch(1, None), &none, NOW));
     }
     while let Some(entry) = sequencer.next_entry() {
         entries.push(entry.batches.len());
@@ -101,9 +101,9 @@ fn entries_that_are_full_do_not_wait_for_each_other() {
 fn a_duplicate_of_an_uncommitted_batch_gets_the_same_offset() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
-    let mut first = waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
+    let mut first = waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
     let entry = sequencer.next_entry().unwrap();
-    let mut again = waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
+    let mut again = waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
     assert!(sequencer.next_entry().is_none(), "nothing new to append");
     sequencer.committed(&entry.ids, Offset(40), EPOCH);
     assert_eq!(outcome(&mut first), Some(Ok(40)));
@@ -117,18 +117,24 @@ fn a_batch_is_next_though_entries_before_it_are_told_out_of_order() {
     let mut entries = Vec::new();
     let mut answers = Vec::new();
     for sequence in 0..2 {
-        let offered = sequencer.offer(large_offer(sequence), &applied, NOW);
-        answers.push(waiting(offered));
+        let sequenced = sequencer.append(large_batch(sequence), &applied, NOW);
+        answers.push(waiting(sequenced));
         entries.push(sequencer.next_entry().unwrap());
     }
     for sequence in 0..2 {
-        let identity = offer(1, Some(sequence)).identity.unwrap();
+        let identity = new_batch(1, Some(sequence)).identity.unwrap();
         applied.record(&identity, Offset(sequence.into()), 0);
     }
     sequencer.committed(&entries[1].ids, Offset(1), EPOCH);
-    answers.push(waiting(sequencer.offer(offer(1, Some(2)), &applied, NOW)));
-    let again = sequencer.offer(offer(1, Some(0)), &applied, NOW).unwrap();
-    assert!(matches!(again, OfferOutcome::Placed(at) if at.base_offset == Offset(0)));
+    answers.push(waiting(sequencer.append(
+        new_batch(1, Some(2)),
+        &applied,
+        NOW,
+    )));
+    let again = sequencer
+        .append(new_batch(1, Some(0)), &applied, NOW)
+        .unwrap();
+    assert!(matches!(again, SequencedBatch::Duplicate(at) if at.base_offset == Offset(0)));
     sequencer.committed(&entries[0].ids, Offset(0), EPOCH);
     let told: Vec<_> = answers.iter_mut().map(outcome).collect();
     assert_eq!(told, [Some(Ok(0)), Some(Ok(1)), None]);
@@ -138,30 +144,32 @@ fn a_batch_is_next_though_entries_before_it_are_told_out_of_order() {
 fn a_refusal_takes_everything_behind_it_along() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
-    let mut first = waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
+    let mut first = waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
     let entry = sequencer.next_entry().unwrap();
-    let mut second = waiting(sequencer.offer(offer(1, Some(1)), &none, NOW));
+    let mut second = waiting(sequencer.append(new_batch(1, Some(1)), &none, NOW));
     sequencer.refused(&entry.ids, &Error::Busy, EPOCH, NOW);
     assert_eq!(outcome(&mut first), Some(Err(Error::Busy)));
     assert_eq!(outcome(&mut second), Some(Err(Error::Busy)));
     sequencer.enter(EPOCH, NOW).unwrap();
-    let third = sequencer.offer(offer(1, Some(2)), &none, NOW).unwrap_err();
+    let third = sequencer
+        .append(new_batch(1, Some(2)), &none, NOW)
+        .unwrap_err();
     assert_eq!(third, Error::NotLeader(None), "it would be behind a gap");
-    waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
+    waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
 }
 
 #[test]
 fn an_unknown_outcome_closes_the_epoch_and_a_new_one_forgets_the_overlay() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
-    let mut first = waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
+    let mut first = waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
     let entry = sequencer.next_entry().unwrap();
     sequencer.unknown(&entry.ids, &Error::Timeout, EPOCH, NOW);
     assert_eq!(outcome(&mut first), Some(Err(Error::Timeout)));
     assert_eq!(sequencer.enter(EPOCH, NOW), Err(Error::NotLeader(None)));
     let next = LeaderEpoch(EPOCH.0 + 1);
     sequencer.enter(next, NOW).unwrap();
-    waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
+    waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
     assert_eq!(sequencer.next_entry().unwrap().epoch, next);
 }
 
@@ -169,11 +177,11 @@ fn an_unknown_outcome_closes_the_epoch_and_a_new_one_forgets_the_overlay() {
 fn acks_leader_is_told_at_the_own_disk_and_quorum_at_the_commit() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
-    let early = Offer {
+    let early = NewBatch {
         acks: Acks::Leader,
-        ..offer(2, None)
+        ..new_batch(2, None)
     };
-    let mut early = waiting(sequencer.offer(early, &none, NOW));
+    let mut early = waiting(sequencer.append(early, &none, NOW));
     let entry = sequencer.next_entry().unwrap();
     sequencer.local(&entry.ids, Offset(7), EPOCH);
     assert_eq!(outcome(&mut early), Some(Ok(7)));
@@ -185,14 +193,14 @@ fn acks_leader_is_told_at_the_own_disk_and_quorum_at_the_commit() {
 fn an_epoch_that_is_over_is_not_entered_again() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
-    waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
+    waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
     assert_eq!(
         sequencer.enter(LeaderEpoch(EPOCH.0 - 1), NOW),
         Err(Error::NotLeader(None))
     );
-    let again = sequencer.offer(offer(1, Some(0)), &none, NOW);
+    let again = sequencer.append(new_batch(1, Some(0)), &none, NOW);
     assert!(
-        matches!(again, Ok(OfferOutcome::Waiting(_))),
+        matches!(again, Ok(SequencedBatch::Pending(_))),
         "it is still on its way"
     );
     assert_eq!(sequencer.next_entry().unwrap().batches.len(), 1);
@@ -202,10 +210,10 @@ fn an_epoch_that_is_over_is_not_entered_again() {
 fn who_lets_go_answers_at_once_and_waits_for_what_is_in_flight() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
-    let mut first = waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
+    let mut first = waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
     let entry = sequencer.next_entry().unwrap();
-    let mut second = waiting(sequencer.offer(offer(1, Some(1)), &none, NOW));
-    sequencer.let_go(NOW);
+    let mut second = waiting(sequencer.append(new_batch(1, Some(1)), &none, NOW));
+    sequencer.fail_pending(NOW);
     assert_eq!(outcome(&mut first), Some(Err(Error::Timeout)));
     assert_eq!(outcome(&mut second), Some(Err(Error::NotLeader(None))));
     assert_eq!(sequencer.enter(EPOCH, NOW), Err(Error::NotLeader(None)));
@@ -248,20 +256,20 @@ struct World {
 }
 
 impl World {
-    fn offer(&mut self, sequence: i32) -> Option<Error> {
+    fn send(&mut self, sequence: i32) -> Option<Error> {
         if let Err(code) = self.sequencer.enter(LeaderEpoch(self.epoch), NOW) {
             return Some(code);
         }
         match self
             .sequencer
-            .offer(offer(1, Some(sequence)), &self.producers, NOW)
+            .append(new_batch(1, Some(sequence)), &self.producers, NOW)
         {
-            Ok(OfferOutcome::Placed(placed)) => {
-                let at = usize::try_from(placed.base_offset.0).unwrap();
+            Ok(SequencedBatch::Duplicate(position)) => {
+                let at = usize::try_from(position.base_offset.0).unwrap();
                 assert_eq!(self.log[at], sequence, "a duplicate names another batch");
                 None
             }
-            Ok(OfferOutcome::Waiting(answer)) => {
+            Ok(SequencedBatch::Pending(answer)) => {
                 self.answers.push((sequence, answer));
                 None
             }
@@ -297,13 +305,13 @@ impl World {
     fn step(&mut self, step: &Step) {
         match step {
             Step::Send => {
-                if self.offer(self.sent).is_none() {
+                if self.send(self.sent).is_none() {
                     self.sent += 1;
                 }
             }
             Step::Retry(back) => {
                 let back = i32::try_from(*back).unwrap();
-                let _ = self.offer((self.sent - 1 - back).max(0));
+                let _ = self.send((self.sent - 1 - back).max(0));
                 self.sent = self.sent.max(1);
             }
             Step::Propose => {
@@ -366,18 +374,22 @@ proptest! {
 fn a_second_batch_never_overtakes_the_first_of_a_new_producer() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
-    let early = sequencer.offer(offer(1, Some(1)), &none, NOW).unwrap_err();
+    let early = sequencer
+        .append(new_batch(1, Some(1)), &none, NOW)
+        .unwrap_err();
     assert_eq!(early, Error::NotLeader(None), "to be tried again, no gap");
-    waiting(sequencer.offer(offer(1, Some(0)), &none, NOW));
-    waiting(sequencer.offer(offer(1, Some(1)), &none, NOW));
+    waiting(sequencer.append(new_batch(1, Some(0)), &none, NOW));
+    waiting(sequencer.append(new_batch(1, Some(1)), &none, NOW));
 }
 
 #[test]
 fn a_forgotten_producer_goes_on_where_it_was() {
     let (mut sequencer, none) = (Sequencer::default(), Producers::default());
     sequencer.enter(EPOCH, NOW).unwrap();
-    let first_try = sequencer.offer(offer(1, Some(70)), &none, NOW).unwrap_err();
+    let first_try = sequencer
+        .append(new_batch(1, Some(70)), &none, NOW)
+        .unwrap_err();
     assert_eq!(first_try, Error::NotLeader(None));
     let later = NOW + std::time::Duration::from_secs(120);
-    waiting(sequencer.offer(offer(1, Some(70)), &none, later));
+    waiting(sequencer.append(new_batch(1, Some(70)), &none, later));
 }

@@ -93,21 +93,21 @@ fn records_of_the_past_go_by_their_own_time() {
 #[test]
 fn a_partition_is_due_when_its_oldest_segment_is_too_old() {
     let mut all = contents(&[(100, 50), (100, 70)]);
-    assert_eq!(all.next_look_ms(&age(55)), Some(60));
+    assert_eq!(all.next_check_ms(&age(55)), Some(60));
     assert_eq!(
-        all.next_look_ms(&age(61)),
+        all.next_check_ms(&age(61)),
         Some(NOW),
         "another replica leads"
     );
     all.log_start = Offset(10);
     assert_eq!(
-        all.next_look_ms(&age(61)),
+        all.next_check_ms(&age(61)),
         Some(NOW),
         "a file is to be dropped"
     );
     all.segments.remove(0);
-    assert_eq!(all.next_look_ms(&age(61)), Some(80));
-    assert_eq!(all.next_look_ms(&size(100)), None);
+    assert_eq!(all.next_check_ms(&age(61)), Some(80));
+    assert_eq!(all.next_check_ms(&size(100)), None);
 }
 
 #[test]
@@ -115,16 +115,20 @@ fn a_partition_without_records_is_not_due() {
     let mut emptied = contents(&[(100, 50)]);
     emptied.log_start = Offset(10);
     assert_eq!(
-        emptied.next_look_ms(&age(61)),
+        emptied.next_check_ms(&age(61)),
         Some(NOW),
         "its file is left"
     );
     emptied.segments[0].base_offset = Offset(10);
     emptied.segments[0].max_timestamp_ms = i64::MIN;
-    assert_eq!(emptied.next_look_ms(&age(61)), None);
+    assert_eq!(emptied.next_check_ms(&age(61)), None);
     emptied.segments.clear();
     emptied.first_offset = Offset(10);
-    assert_eq!(emptied.next_look_ms(&age(61)), None);
+    assert_eq!(emptied.next_check_ms(&age(61)), None);
     emptied.high_watermark = Offset(11);
-    assert_eq!(emptied.next_look_ms(&age(61)), Some(NOW), "not written yet");
+    assert_eq!(
+        emptied.next_check_ms(&age(61)),
+        Some(NOW),
+        "not written yet"
+    );
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use floe_broker::{
-    ClassicGroupLimits, ConsumerGroupLimits, NodeConfig, RaftTimings, Seed, StewardTimings,
+    ClassicGroupLimits, ConsumerGroupLimits, ControllerTimings, NodeConfig, RaftTimings, Seed,
 };
 use floe_journal::JournalConfig;
 use floe_model::{Level, NodeId};
@@ -68,7 +68,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
             0 => None,
             max => Some(max as usize),
         },
-        steward: StewardTimings::default(),
+        controller: ControllerTimings::default(),
         level_newest: Level::NEWEST,
         is_upgrade_manual: settings.text(&keys::UPGRADE) == "manual",
         peer_guard: tls::peer_guard(settings)?,
