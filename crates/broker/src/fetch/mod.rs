@@ -96,17 +96,17 @@ impl Broker {
         let wait = Duration::from_millis(request.wait_ms_max.into()).min(WAIT_MAX);
         let end = tokio::time::sleep(wait);
         tokio::pin!(end);
-        let (mut expired, mut room) = (wait.is_zero(), None);
-        let look = loop {
+        let (mut expired, mut permit) = (wait.is_zero(), None);
+        let pass = loop {
             let changes = watch_changes(&found);
-            let look = ReadPass::at(&self.core, &request, &found, room.take(), expired).await;
-            if look.is_enough() || expired {
-                break look;
+            let pass = ReadPass::run(&self.core, &request, &found, permit.take(), expired).await;
+            if pass.is_enough() || expired {
+                break pass;
             }
-            let lacking_bytes = look.lacking_bytes;
+            let lacking_bytes = pass.lacking_bytes;
             // These records are read again after the wait, so other fetches can use their room meanwhile.
-            drop(look);
-            let lacking_room = async {
+            drop(pass);
+            let memory = async {
                 match lacking_bytes {
                     Some(bytes) => self.core.fetch_budget.wait(bytes).await,
                     None => std::future::pending().await,
@@ -114,15 +114,15 @@ impl Broker {
             };
             tokio::select! {
                 biased;
-                found_room = lacking_room => room = Some(found_room),
+                reserved = memory => permit = Some(reserved),
                 // A fetch that waits for room keeps its place in the queue.
                 () = changes, if lacking_bytes.is_none() => {}
                 () = &mut end => expired = true,
                 () = self.core.draining.cancelled() => expired = true,
             }
         };
-        self.core.metrics.fetch_bytes.inc_by(look.bytes as u64);
-        let replies = self.confirm_owners(&request, look).await;
+        self.core.metrics.fetch_bytes.inc_by(pass.bytes as u64);
+        let replies = self.confirm_owners(&request, pass).await;
         for failure in replies
             .iter()
             .filter_map(|reply| reply.outcome.as_ref().err())
@@ -149,8 +149,8 @@ impl Broker {
     }
 
     /// Takes records back out of the answer where the member is not the owner for certain.
-    async fn confirm_owners(&self, request: &Fetch, look: ReadPass) -> Vec<PartitionRead> {
-        let mut replies = look.replies;
+    async fn confirm_owners(&self, request: &Fetch, pass: ReadPass) -> Vec<PartitionRead> {
+        let mut replies = pass.replies;
         let owned = |reply: &PartitionRead| reply.outcome.as_ref().is_ok_and(|b| !b.is_empty());
         let asked = request.parts.iter().zip(&replies);
         if !asked

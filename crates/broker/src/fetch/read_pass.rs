@@ -1,4 +1,8 @@
-//! One look at the partitions of a fetch: what can be read of them now.
+//! One pass over the partitions of a fetch request, which reads the records that are available now.
+//!
+//! A long poll makes several passes and responds with the last one.
+//!
+//! Invariant: records are read only after their memory has been reserved in the node's fetch budget.
 
 use std::sync::Arc;
 
@@ -11,134 +15,160 @@ use crate::core::{Core, hold};
 use crate::error::{Error, out_of_range};
 use crate::partition::Partition;
 
-/// Most bytes in one answer, whatever is asked: it must fit a frame.
+/// The size limit of a response, whatever the client asks for. The response must fit into one frame.
 const BYTES_MAX: usize = 12 << 20;
 
-/// What a look gave.
+/// The result of one pass.
 pub(super) struct ReadPass {
     pub(super) replies: Vec<PartitionRead>,
     pub(super) bytes: usize,
-    /// What is worth an answer.
+    /// The size from which the response is sent without further waiting.
     min_bytes: usize,
     failed: bool,
-    /// Room that the next batch needs and did not find.
+    /// The memory that the next batch needs, if the fetch budget could not provide it.
     pub(super) lacking_bytes: Option<usize>,
 }
 
+/// What a leader may return from one partition in this pass.
+#[derive(Clone, Copy)]
+struct ReadBounds {
+    leader_epoch: LeaderEpoch,
+    high_watermark: Offset,
+    /// Records are returned up to this offset, exclusive. It is at most the high watermark.
+    end: Offset,
+}
+
+impl ReadBounds {
+    /// The bounds for reading all committed records.
+    fn committed(partition: &Partition) -> Result<Self, Error> {
+        // The epoch is read first, because only a serving leader has a current high watermark.
+        let leader_epoch = partition.serving_epoch()?;
+        let high_watermark = partition.log().high_watermark();
+        Ok(Self {
+            leader_epoch,
+            high_watermark,
+            end: high_watermark,
+        })
+    }
+}
+
 impl ReadPass {
-    /// Looks at all partitions. `waited_for` is the room that the look before this one lacked:
-    /// it is for one batch.
-    pub(super) async fn at(
+    /// Reads all partitions once. `waited_for` is the memory for one batch, if the previous pass had to wait
+    /// for it. `is_last` means that the long poll has ended.
+    pub(super) async fn run(
         core: &Core,
         request: &Fetch,
         found: &[Result<Arc<Partition>, Error>],
         mut waited_for: Option<OwnedSemaphorePermit>,
-        last: bool,
+        is_last: bool,
     ) -> Self {
         let share_bytes = match waited_for {
             Some(_) => 0,
             None => core.fetch_budget.share_bytes(),
         };
         let bytes_max = BYTES_MAX.min(request.bytes_max as usize).min(share_bytes);
-        let mut look = Self {
+        let mut pass = Self {
             replies: Vec::with_capacity(found.len()),
             bytes: 0,
-            // Cap the minimum at half the maximum: whole batches seldom fill an answer, so the fetch would
-            // wait in vain.
+            // Whole batches seldom fill a response exactly, so a minimum near the maximum would never be reached.
             min_bytes: (bytes_max / 2).max(1).min(request.min_bytes as usize),
             failed: false,
             lacking_bytes: None,
         };
         for (part, found) in request.parts.iter().zip(found) {
-            let left = bytes_max.saturating_sub(look.bytes);
-            // One batch is always allowed, or a batch larger than the limit could never be read.
-            let left = if look.bytes == 0 { left.max(1) } else { left };
-            let reply = match found {
-                Ok(partition) => {
+            let left = bytes_max.saturating_sub(pass.bytes);
+            // The first batch is always allowed. Otherwise a batch larger than the limit could never be read.
+            let left = if pass.bytes == 0 { left.max(1) } else { left };
+            let found = found.as_ref().map_err(Error::clone);
+            let led = found.and_then(|found| Ok((found, ReadBounds::committed(found)?)));
+            let reply = match led {
+                Ok((partition, bounds)) => {
                     let asked = left.min((part.bytes_max as usize).max(1));
-                    let room = look.room(core, partition, part, asked, &mut waited_for);
-                    let asked = if room.is_some() { asked } else { 0 };
-                    let mut reply = read(partition, part, asked, last).await;
-                    if let Some((room, batches)) = room.zip(reply.outcome.as_mut().ok()) {
-                        hold(room, batches);
+                    let permit = match part.offset < bounds.end {
+                        true => pass.reserve(core, partition, asked, &mut waited_for),
+                        false => None,
+                    };
+                    let asked = if permit.is_some() { asked } else { 0 };
+                    let mut reply = read(partition, part, bounds, asked, is_last).await;
+                    if let Some((permit, batches)) = permit.zip(reply.outcome.as_mut().ok()) {
+                        hold(permit, batches);
                     }
                     reply
                 }
-                Err(failure) => failed(part, failure.clone()),
+                Err(error) => failed(part, error),
             };
             match &reply.outcome {
                 Ok(batches) => {
-                    look.bytes += batches.iter().map(StampedBatch::size_bytes).sum::<usize>()
+                    pass.bytes += batches.iter().map(StampedBatch::size_bytes).sum::<usize>()
                 }
-                Err(_) => look.failed = true,
+                Err(_) => pass.failed = true,
             }
-            look.replies.push(reply);
+            pass.replies.push(reply);
         }
-        look
+        pass
     }
 
-    /// Whether to answer with it at once.
+    /// Whether to respond now instead of waiting for more records.
     pub(super) fn is_enough(&self) -> bool {
         let is_full = self.lacking_bytes.is_some() && self.bytes > 0;
         self.failed || is_full || self.bytes >= self.min_bytes
     }
 
-    /// Room for what is to be read of a partition, if there is anything to read and room.
-    fn room(
+    /// Reserves memory for reading `asked` bytes, and at least for the largest batch that the topic allows.
+    fn reserve(
         &mut self,
         core: &Core,
         partition: &Partition,
-        part: &FetchPart,
         asked: usize,
         waited_for: &mut Option<OwnedSemaphorePermit>,
     ) -> Option<OwnedSemaphorePermit> {
-        let has_more = part.offset < partition.log().high_watermark();
-        if asked == 0 || !has_more || self.lacking_bytes.is_some() {
+        if asked == 0 || self.lacking_bytes.is_some() {
             return None;
         }
-        let rules = partition.produce_policy(&core.metadata.state());
-        let batch_bytes_max = rules.limits.batch_bytes_max;
+        let policy = partition.produce_policy(&core.metadata.state());
+        let batch_bytes_max = policy.limits.batch_bytes_max;
         let bytes = asked.max(batch_bytes_max);
-        let room = core.fetch_budget.take(waited_for.take(), bytes);
-        self.lacking_bytes = room.is_none().then_some(batch_bytes_max);
-        room
+        let permit = core.fetch_budget.take(waited_for.take(), bytes);
+        self.lacking_bytes = permit.is_none().then_some(batch_bytes_max);
+        permit
     }
 }
 
-/// Reads a partition: no more than `asked` bytes but for one batch, and nothing for none.
-async fn read(partition: &Partition, part: &FetchPart, asked: usize, last: bool) -> PartitionRead {
-    let leader_epoch = match partition.serving_epoch() {
-        Ok(epoch) => epoch,
-        Err(failure) => return failed(part, failure),
-    };
+/// Reads up to `asked` bytes of a partition, but at least one batch. If `asked` is 0, only checks the offset.
+async fn read(
+    partition: &Partition,
+    part: &FetchPart,
+    bounds: ReadBounds,
+    asked: usize,
+    is_last: bool,
+) -> PartitionRead {
     let log = partition.log();
-    let high_watermark = log.high_watermark();
     let mut log_start_offset = partition.log_start_offset();
     let outcome = if part.offset < log_start_offset {
         let end = log.next_offset();
         Err(out_of_range(part.offset, log_start_offset, end))
     } else if part.offset > log.next_offset() {
-        // A leader that was replaced unnoticed may lack what its successor has.
-        let certain = partition.leads_for_certain(leader_epoch).await;
+        // A deposed leader may lack records that its successor has, so the leadership is confirmed first.
+        let certain = partition.leads_for_certain(bounds.leader_epoch).await;
         let end = log.next_offset();
         Err(if certain && part.offset > end {
             out_of_range(part.offset, log_start_offset, end)
         } else {
             Error::OffsetNotAvailable
         })
-    } else if part.offset > high_watermark {
+    } else if part.offset > bounds.high_watermark {
         // The offset is appended but not committed: it will either be committed soon or be truncated.
-        if last {
+        if is_last {
             Err(Error::OffsetNotAvailable)
         } else {
             Ok(Vec::new())
         }
-    } else if part.offset == high_watermark || asked == 0 {
+    } else if part.offset >= bounds.end || asked == 0 {
         Ok(Vec::new())
     } else {
-        let read = log.fetch(part.offset, asked, high_watermark).await;
+        let read = log.fetch(part.offset, asked, bounds.end).await;
         read.map_err(|error| {
-            // The records may have been removed meanwhile, so tell the reader the current log start.
+            // Retention may have removed the records in the meantime, so report the current log start offset.
             log_start_offset = partition.log_start_offset();
             read_failure(partition, &error)
         })
@@ -146,20 +176,19 @@ async fn read(partition: &Partition, part: &FetchPart, asked: usize, last: bool)
     PartitionRead {
         key: part.key,
         log_start_offset,
-        high_watermark,
-        leader_epoch,
+        high_watermark: bounds.high_watermark,
+        leader_epoch: bounds.leader_epoch,
         outcome,
     }
 }
 
-fn failed(part: &FetchPart, failure: Error) -> PartitionRead {
-    let leader_epoch = failure.leader().map_or(LeaderEpoch(-1), |hint| hint.epoch);
+fn failed(part: &FetchPart, error: Error) -> PartitionRead {
     let unknown = Offset(-1);
     PartitionRead {
         key: part.key,
         log_start_offset: unknown,
         high_watermark: unknown,
-        leader_epoch,
-        outcome: Err(failure),
+        leader_epoch: error.leader().map_or(LeaderEpoch(-1), |hint| hint.epoch),
+        outcome: Err(error),
     }
 }

@@ -43,7 +43,7 @@ impl Broker {
     /// # Errors
     /// This node does not lead the partition for certain; out of range for an epoch newer than its
     /// own.
-    pub async fn parting(
+    pub async fn diverging_epoch(
         &self,
         key: PartitionKey,
         last: LeaderEpoch,
@@ -51,18 +51,18 @@ impl Broker {
     ) -> Result<Option<EpochEnd>, Error> {
         self.check_serving()?;
         let (partition, epoch) = self.led(key).await?;
-        let look = || {
+        let end_of_last = || {
             let end = partition.log().high_watermark();
             end_of_epoch(&partition.epochs(), epoch, end, last)
         };
         let agrees = |end: &EpochEnd| end.epoch == last && offset <= end.end_offset;
-        if look().as_ref().is_some_and(agrees) {
+        if end_of_last().as_ref().is_some_and(agrees) {
             return Ok(None);
         }
         if !partition.leads_for_certain(epoch).await {
             return Err(Error::NotLeader(None));
         }
-        match look() {
+        match end_of_last() {
             Some(end) if agrees(&end) => Ok(None),
             Some(end) => Ok(Some(end)),
             None => {

@@ -1,13 +1,17 @@
-//! How batches of a request enter a partition.
+//! Appends the batches of one produce request to a partition, and waits for their outcome.
 //!
-//! A replica that was elected may not serve before an entry of its own term is applied, which
-//! takes one more round of the group. Requests that come meanwhile wait here instead of being
-//! refused: the client would only ask the same node again, after a pause. Invariant: requests are
-//! offered to the [`Sequencer`](super::sequencer::Sequencer) in the order of their arrival.
+//! A newly elected leader cannot serve until it has applied an entry of its own term, which takes one round of
+//! replication. Requests that arrive earlier are held here. Refusing them would not help, because the client
+//! would only retry on the same node after a pause.
+//!
+//! Invariants:
+//! - Requests reach the [`Sequencer`] in the order of their arrival.
+//! - A sequence error is reported only after a majority has confirmed that this replica still leads.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_model::{LeaderEpoch, Offset};
 use floe_raft::RoleState;
 use tokio::sync::oneshot;
 
@@ -15,99 +19,158 @@ use super::Partition;
 use super::sequencer::{NewBatch, SequencedBatch, Sequencer};
 use crate::error::Error;
 
-/// Longest wait for a new leader that does not get ready. Then clients look for another.
+/// How long requests are held for a new leader that is not ready. After that, clients look for another leader.
 const EARLY_LIMIT: Duration = Duration::from_millis(500);
 
-/// What came of the batches of one request, as far as they were taken, and why no more were.
-#[derive(Default)]
-pub(crate) struct RequestOutcome {
-    pub(crate) offered: Vec<SequencedBatch>,
-    pub(crate) refusal: Option<Error>,
+/// The batches of one request on their way into the log of a partition.
+pub(crate) struct PendingAppend {
+    partition: Arc<Partition>,
+    /// The replica's leader epoch when the request arrived.
+    epoch: LeaderEpoch,
+    stage: Stage,
 }
 
-/// The answer to an offer.
-pub(crate) enum OfferAnswer {
-    Judged(RequestOutcome),
-    /// The leader is not ready. Told once; dropped only when the node stops.
-    Early(oneshot::Receiver<RequestOutcome>),
+enum Stage {
+    /// The leader is not ready yet. The sender is dropped without a result only when the node stops.
+    Early(oneshot::Receiver<Sequenced>),
+    Sequenced(Sequenced),
 }
 
-/// A request that waits for the leader to get ready.
+/// The batches that the sequencer accepted, and the reason why it refused the next one, if it did.
+struct Sequenced {
+    accepted: Vec<SequencedBatch>,
+    refusal: Option<Error>,
+}
+
+/// Where the batches of a request are in the log.
+pub(crate) struct Appended {
+    pub(crate) base_offsets: Vec<Offset>,
+    /// The epoch in which the last batch was appended; -1 if there were no batches.
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// Whether one of the batches was a retry of a batch that the log already had.
+    pub(crate) has_duplicate: bool,
+}
+
+/// A request that is held until the leader is ready.
 pub(super) struct EarlyRequest {
-    offers: Vec<NewBatch>,
-    judged: oneshot::Sender<RequestOutcome>,
+    batches: Vec<NewBatch>,
+    sequenced: oneshot::Sender<Sequenced>,
+}
+
+impl PendingAppend {
+    /// Whether it is already known that a batch was refused.
+    pub(crate) fn is_refused(&self) -> bool {
+        matches!(&self.stage, Stage::Sequenced(sequenced) if sequenced.refusal.is_some())
+    }
+
+    /// Waits until every accepted batch is as durable as its `acks` setting requires.
+    pub(crate) async fn wait(self) -> Result<Appended, Error> {
+        let Sequenced { accepted, refusal } = match self.stage {
+            Stage::Sequenced(sequenced) => sequenced,
+            Stage::Early(sequenced) => sequenced.await.map_err(|_| Error::Timeout)?,
+        };
+        let mut appended = Appended {
+            base_offsets: Vec::with_capacity(accepted.len()),
+            leader_epoch: LeaderEpoch(-1),
+            has_duplicate: false,
+        };
+        for batch in accepted {
+            let position = match batch {
+                SequencedBatch::Duplicate(position) => {
+                    appended.has_duplicate = true;
+                    position
+                }
+                // The sender is dropped without a result only when the node stops.
+                SequencedBatch::Pending(answer) => answer.await.map_err(|_| Error::Timeout)??,
+            };
+            appended.base_offsets.push(position.base_offset);
+            appended.leader_epoch = position.epoch;
+        }
+        let Some(refusal) = refusal else {
+            return Ok(appended);
+        };
+        // A deposed leader does not know what its successor appended. If it reported a sequence error, the
+        // producer would resend, under a new identity, records that are already in the log.
+        let is_sequence_error =
+            matches!(refusal, Error::OutOfOrderSequence | Error::ProducerFenced);
+        if is_sequence_error && !self.partition.leads_for_certain(self.epoch).await {
+            return Err(Error::NotLeader(None));
+        }
+        Err(refusal)
+    }
 }
 
 impl Partition {
-    /// Judges and queues batches of one request, in order, and has proposed what may go. Without an
-    /// await: batches enter the queue in the order of the calls. Stops at the first refused one.
-    pub(crate) fn offer(self: &Arc<Self>, offers: Vec<NewBatch>) -> OfferAnswer {
+    /// Checks and queues the batches of one request, up to the first one that is refused. This function does
+    /// not await, so batches enter the log in the order of the calls.
+    pub(crate) fn append(self: &Arc<Self>, batches: Vec<NewBatch>) -> PendingAppend {
+        let epoch = self.role().epoch;
         let mut sequencer = self.sequencer.lock();
-        if self.role().state == (RoleState::Leader { ready: false }) {
-            return OfferAnswer::Early(self.keep_early(&mut sequencer, offers));
+        let stage = if self.role().state == (RoleState::Leader { ready: false }) {
+            Stage::Early(self.hold_until_ready(&mut sequencer, batches))
+        } else {
+            self.sequence_early(&mut sequencer);
+            Stage::Sequenced(self.sequence(&mut sequencer, batches))
+        };
+        PendingAppend {
+            partition: Arc::clone(self),
+            epoch,
+            stage,
         }
-        self.offer_early(&mut sequencer);
-        OfferAnswer::Judged(self.offer_now(&mut sequencer, offers))
     }
 
-    fn keep_early(
+    fn hold_until_ready(
         self: &Arc<Self>,
         sequencer: &mut Sequencer,
-        offers: Vec<NewBatch>,
-    ) -> oneshot::Receiver<RequestOutcome> {
-        let (judged, told) = oneshot::channel();
-        sequencer.early.push_back(EarlyRequest { offers, judged });
+        batches: Vec<NewBatch>,
+    ) -> oneshot::Receiver<Sequenced> {
+        let (sequenced, receiver) = oneshot::channel();
+        sequencer
+            .early
+            .push_back(EarlyRequest { batches, sequenced });
         if sequencer.early.len() == 1 {
             let partition = Arc::clone(self);
-            let offer_when_ready = async move {
+            let release = async move {
                 let mut role = partition.raft.watch_role();
                 let ready = role.wait_for(|role| role.state != RoleState::Leader { ready: false });
-                // After a timeout the waiting requests are refused, as they are whenever the leader did not get ready.
+                // After a timeout the leader is still not ready, so the held requests are refused.
                 drop(tokio::time::timeout(EARLY_LIMIT, ready).await);
                 let mut sequencer = partition.sequencer.lock();
-                partition.offer_early(&mut sequencer);
+                partition.sequence_early(&mut sequencer);
             };
-            drop(
-                self.env
-                    .spawn
-                    .task(self.tasks.track_future(offer_when_ready)),
-            );
+            drop(self.env.spawn.task(self.tasks.track_future(release)));
         }
-        told
+        receiver
     }
 
-    fn offer_early(self: &Arc<Self>, sequencer: &mut Sequencer) {
-        for EarlyRequest { offers, judged } in std::mem::take(&mut sequencer.early) {
+    fn sequence_early(self: &Arc<Self>, sequencer: &mut Sequencer) {
+        for EarlyRequest { batches, sequenced } in std::mem::take(&mut sequencer.early) {
             // The caller may have stopped waiting.
-            drop(judged.send(self.offer_now(sequencer, offers)));
+            drop(sequenced.send(self.sequence(sequencer, batches)));
         }
     }
 
-    fn offer_now(
-        self: &Arc<Self>,
-        sequencer: &mut Sequencer,
-        offers: Vec<NewBatch>,
-    ) -> RequestOutcome {
+    fn sequence(self: &Arc<Self>, sequencer: &mut Sequencer, batches: Vec<NewBatch>) -> Sequenced {
         let now = self.env.clock.now();
         let entered = self
             .serving_epoch()
             .and_then(|epoch| sequencer.enter(epoch, now));
-        if let Err(failure) = entered {
-            for identity in offers.iter().filter_map(|offer| offer.identity) {
+        if let Err(error) = entered {
+            for identity in batches.iter().filter_map(|batch| batch.identity) {
                 sequencer.remember_refused(identity, now);
             }
-            return RequestOutcome {
-                offered: Vec::new(),
-                refusal: Some(failure),
+            return Sequenced {
+                accepted: Vec::new(),
+                refusal: Some(error),
             };
         }
-        let mut offered = Vec::with_capacity(offers.len());
+        let mut accepted = Vec::with_capacity(batches.len());
         let mut refusal = None;
         {
             let state = self.state.lock();
-            for offer in offers {
-                match sequencer.append(offer, &state.producers, now) {
-                    Ok(one) => offered.push(one),
+            for batch in batches {
+                match sequencer.append(batch, &state.producers, now) {
+                    Ok(one) => accepted.push(one),
                     Err(error) => {
                         refusal = Some(error);
                         break;
@@ -116,6 +179,6 @@ impl Partition {
             }
         }
         self.propose_soon(sequencer);
-        RequestOutcome { offered, refusal }
+        Sequenced { accepted, refusal }
     }
 }

@@ -37,15 +37,15 @@ use tokio_util::task::TaskTracker;
 use crate::error::{Error, not_leader};
 use crate::partition::produce_policy::ProducePolicy;
 
-pub(crate) use append::{OfferAnswer, RequestOutcome};
+pub(crate) use append::PendingAppend;
 pub(crate) use control::Control;
 pub(crate) use due_queue::DueQueue;
 pub(crate) use machine::PartitionMachine;
 pub(crate) use produce_memory::ProduceMemory;
 pub use produce_memory::ProducerAccount;
 pub(crate) use producer::BatchIdentity;
+pub(crate) use sequencer::NewBatch;
 use sequencer::Sequencer;
-pub(crate) use sequencer::{BatchPosition, NewBatch, SequencedBatch};
 pub(crate) use state::PartitionState;
 
 /// How long a control entry is waited for.

@@ -19,8 +19,7 @@ use crate::Broker;
 use crate::broker::Location;
 use crate::error::{Error, timed_out};
 use crate::partition::{
-    BatchIdentity, BatchPosition, NewBatch, OfferAnswer, Partition, ProduceMemory, ProducerAccount,
-    RequestOutcome, SequencedBatch,
+    BatchIdentity, NewBatch, Partition, PendingAppend, ProduceMemory, ProducerAccount,
 };
 use crate::produce::validation::BatchValidator;
 
@@ -69,22 +68,19 @@ pub struct ProduceReceipt {
     pub append_time_ms: Option<i64>,
 }
 
-/// A part of a request after its batches were offered.
-struct PendingPart {
-    key: PartitionKey,
-    /// Where it was offered, and in which epoch.
-    partition: Option<(Arc<Partition>, LeaderEpoch)>,
-    batches: usize,
-    offering: OfferAnswer,
-    /// Why batches were not even offered.
-    refusal: Option<PartRefusal>,
-    /// The time that the batches got.
-    append_time_ms: Option<i64>,
-}
-
-enum PartRefusal {
-    Final(Error),
-    /// Not in this node's metadata, which may be behind.
+/// The state of one [`ProducePart`] after the request has been started.
+enum PendingPart {
+    /// The valid batches were passed to the partition.
+    Appending {
+        append: PendingAppend,
+        batch_count: usize,
+        /// The error of the first invalid batch. That batch and all later ones were dropped.
+        invalid: Option<Error>,
+        append_time_ms: Option<i64>,
+    },
+    /// This node does not lead the partition.
+    Refused(Error),
+    /// The partition is missing from this node's metadata, which may be stale.
     Unknown,
 }
 
@@ -105,13 +101,14 @@ impl Broker {
         timeout_ms: u32,
         free_elsewhere_bytes: impl Fn() -> usize,
     ) -> ProduceAdmission {
-        let room = &self.core.produce.budget;
-        let free_bytes = || (room.bytes_max() - room.bytes_in_use()).min(free_elsewhere_bytes());
+        let budget = &self.core.produce.budget;
+        let free_bytes =
+            || (budget.bytes_max() - budget.bytes_in_use()).min(free_elsewhere_bytes());
         let taking = async {
             account.wait_for_own_requests(free_bytes).await;
-            let permit = match room.take(size_bytes) {
+            let permit = match budget.take(size_bytes) {
                 Some(permit) => permit,
-                None => room.wait(size_bytes).await,
+                None => budget.wait(size_bytes).await,
             };
             account.charge(permit, size_bytes)
         };
@@ -133,8 +130,8 @@ impl Broker {
         self.core.metrics.throttled.inc_by(waited.as_secs_f64());
         ProduceAdmission {
             memory: memory.map_err(|_| Error::ProduceBudgetExhausted {
-                in_use_bytes: room.bytes_in_use(),
-                limit_bytes: room.bytes_max(),
+                in_use_bytes: budget.bytes_in_use(),
+                limit_bytes: budget.bytes_max(),
             }),
             waited,
         }
@@ -153,17 +150,17 @@ impl Broker {
         let acks = request.acks;
         let limit = timeout_of(request.timeout_ms).saturating_sub(admission.waited);
         let count = |failure: &Error| self.core.metrics.failed("produce", failure);
-        let offered = self.offer_parts(request, admission.memory);
-        let offered = offered.inspect_err(count);
+        let parts = self.start_parts(request, admission.memory);
+        let parts = parts.inspect_err(count);
         let broker = self.clone();
-        async move { Ok(broker.settle_parts(offered?, acks, limit).await) }
+        async move { Ok(broker.finish_parts(parts?, acks, limit).await) }
     }
 
-    fn offer_parts(
+    fn start_parts(
         &self,
         request: Produce,
         memory: Result<ProduceMemory, Error>,
-    ) -> Result<Vec<PendingPart>, Error> {
+    ) -> Result<Vec<(PartitionKey, PendingPart)>, Error> {
         self.check_serving()?;
         let admitted = memory.map(Arc::new).inspect_err(|_| {
             for part in &request.parts {
@@ -172,25 +169,80 @@ impl Broker {
                 }
             }
         })?;
-        let (acks, bytes) = (request.acks, size_bytes(&request.parts));
-        let offer = |part| self.offer_part(part, acks, bytes, &admitted);
-        Ok(request.parts.into_iter().map(offer).collect())
+        let (acks, request_bytes) = (request.acks, size_bytes(&request.parts));
+        let start = |ProducePart { key, batches }| {
+            let part = match self.locate(key) {
+                Location::Here(partition) => {
+                    self.start_append(&partition, batches, acks, request_bytes, &admitted)
+                }
+                Location::Elsewhere(error) => PendingPart::Refused(error),
+                Location::Unknown => PendingPart::Unknown,
+            };
+            (key, part)
+        };
+        Ok(request.parts.into_iter().map(start).collect())
     }
 
-    async fn settle_parts(
+    /// Validates the batches for one partition and appends those before the first invalid one.
+    fn start_append(
         &self,
-        parts: Vec<PendingPart>,
+        partition: &Arc<Partition>,
+        batches: Vec<Bytes>,
+        acks: Acks,
+        request_bytes: usize,
+        admitted: &Arc<ProduceMemory>,
+    ) -> PendingPart {
+        if let Err(error) = partition.check_elected() {
+            partition.remember_refused(identities(&batches));
+            return PendingPart::Refused(error);
+        }
+        let policy = partition.produce_policy(&self.core.metadata.state());
+        let validator = BatchValidator::new(policy, self.core.clock.wall_ms(), request_bytes);
+        let batch_count = batches.len();
+        let (mut valid, mut records, mut bytes) = (Vec::with_capacity(batch_count), 0, 0);
+        let mut invalid = None;
+        for (index, batch) in batches.into_iter().enumerate() {
+            bytes += batch.len() as u64;
+            match validator.validate(index, batch) {
+                Ok((batch, identity)) => {
+                    records += u64::from(batch.offset_count());
+                    let admitted = Arc::clone(admitted);
+                    valid.push(NewBatch {
+                        batch,
+                        identity,
+                        acks,
+                        admitted,
+                    });
+                }
+                Err(error) => {
+                    invalid = Some(error);
+                    break;
+                }
+            }
+        }
+        self.core.metrics.produce_records.inc_by(records);
+        self.core.metrics.produce_bytes.inc_by(bytes);
+        PendingPart::Appending {
+            append: partition.append(valid),
+            batch_count,
+            invalid,
+            append_time_ms: validator.append_time_ms(),
+        }
+    }
+
+    async fn finish_parts(
+        &self,
+        parts: Vec<(PartitionKey, PendingPart)>,
         acks: Acks,
         limit: Duration,
     ) -> Vec<ProducePartReply> {
         let deadline = tokio::time::sleep(limit);
         tokio::pin!(deadline);
         let mut replies = Vec::with_capacity(parts.len());
-        for part in parts {
-            let key = part.key;
+        for (key, part) in parts {
             let outcome = tokio::select! {
                 biased;
-                outcome = self.settle_part(part, acks) => outcome,
+                outcome = self.finish_part(key, part, acks) => outcome,
                 () = &mut deadline => Err(timed_out(WaitTarget::Majority, limit)),
             };
             if let Err(error) = &outcome {
@@ -201,140 +253,47 @@ impl Broker {
         replies
     }
 
-    fn offer_part(
+    async fn finish_part(
         &self,
-        part: ProducePart,
+        key: PartitionKey,
+        part: PendingPart,
         acks: Acks,
-        request_bytes: usize,
-        admitted: &Arc<ProduceMemory>,
-    ) -> PendingPart {
-        let (key, batches) = (part.key, part.batches.len());
-        let nowhere = |refusal| PendingPart {
-            key,
-            partition: None,
-            batches,
-            offering: OfferAnswer::Judged(RequestOutcome::default()),
-            refusal: Some(refusal),
-            append_time_ms: None,
-        };
-        match self.locate(key) {
-            Location::Here(partition) => {
-                let epoch = partition.role().epoch;
-                let intake = self.intake(&partition, request_bytes);
-                let append_time_ms = intake.append_time_ms();
-                let (offering, refusal) =
-                    self.offer_batches(&partition, &intake, part.batches, acks, admitted);
-                PendingPart {
-                    key,
-                    partition: Some((partition, epoch)),
-                    batches,
-                    offering,
-                    refusal,
-                    append_time_ms,
-                }
-            }
-            Location::Elsewhere(failure) => nowhere(PartRefusal::Final(failure)),
-            Location::Unknown => nowhere(PartRefusal::Unknown),
-        }
-    }
-
-    fn offer_batches(
-        &self,
-        partition: &Arc<Partition>,
-        intake: &BatchValidator,
-        batches: Vec<Bytes>,
-        acks: Acks,
-        admitted: &Arc<ProduceMemory>,
-    ) -> (OfferAnswer, Option<PartRefusal>) {
-        if let Err(failure) = partition.check_elected() {
-            partition.remember_refused(identities(&batches));
-            let nothing = OfferAnswer::Judged(RequestOutcome::default());
-            return (nothing, Some(PartRefusal::Final(failure)));
-        }
-        let (mut offers, mut records, mut bytes) = (Vec::with_capacity(batches.len()), 0, 0);
-        let mut invalid = None;
-        for (place, batch) in batches.into_iter().enumerate() {
-            bytes += batch.len() as u64;
-            match intake.take(place, batch) {
-                Ok((batch, identity)) => {
-                    records += u64::from(batch.offset_count());
-                    let admitted = Arc::clone(admitted);
-                    offers.push(NewBatch {
-                        batch,
-                        identity,
-                        acks,
-                        admitted,
-                    });
-                }
-                Err(failure) => {
-                    invalid = Some(PartRefusal::Final(failure));
-                    break;
-                }
-            }
-        }
-        self.core.metrics.produce_records.inc_by(records);
-        self.core.metrics.produce_bytes.inc_by(bytes);
-        (partition.offer(offers), invalid)
-    }
-
-    fn intake(&self, partition: &Partition, request_bytes: usize) -> BatchValidator {
-        let now_ms = self.core.clock.wall_ms();
-        let rules = partition.produce_policy(&self.core.metadata.state());
-        BatchValidator::new(rules, now_ms, request_bytes)
-    }
-
-    async fn settle_part(&self, part: PendingPart, acks: Acks) -> Result<ProduceReceipt, Error> {
-        let nobody_waits = acks == Acks::None;
-        let judged = match part.offering {
-            OfferAnswer::Judged(judged) => judged,
-            OfferAnswer::Early(_) if nobody_waits && part.refusal.is_none() => {
-                RequestOutcome::default()
-            }
-            OfferAnswer::Early(judged) => judged.await.unwrap_or_else(|_| RequestOutcome {
-                refusal: Some(Error::Timeout),
-                ..RequestOutcome::default()
-            }),
-        };
-        let refusal = judged.refusal.map(PartRefusal::Final).or(part.refusal);
-        // Nobody waits for what was queued, but a refusal is known already.
-        if nobody_waits && refusal.is_none() {
-            let base_offsets = vec![NO_OFFSET; part.batches];
-            return Ok(ProduceReceipt {
-                base_offsets,
+    ) -> Result<ProduceReceipt, Error> {
+        match part {
+            // With acks=0 the producer does not wait, so only errors that are already known are reported.
+            PendingPart::Appending {
+                append,
+                batch_count,
+                invalid: None,
+                ..
+            } if acks == Acks::None && !append.is_refused() => Ok(ProduceReceipt {
+                base_offsets: vec![NO_OFFSET; batch_count],
                 leader_epoch: LeaderEpoch(-1),
                 append_time_ms: None,
-            });
-        }
-        let mut base_offsets = Vec::with_capacity(judged.offered.len());
-        let mut leader_epoch = LeaderEpoch(-1);
-        let mut append_time_ms = part.append_time_ms;
-        for offered in judged.offered {
-            let BatchPosition { base_offset, epoch } = match offered {
-                SequencedBatch::Duplicate(placed) => {
-                    // A repeated batch keeps the time that it got when it was first sent.
-                    append_time_ms = None;
-                    placed
-                }
-                // Dropped without an answer only when the node stops.
-                SequencedBatch::Pending(answer) => {
-                    answer.await.unwrap_or_else(|_| Err(Error::Timeout))?
-                }
-            };
-            base_offsets.push(base_offset);
-            leader_epoch = epoch;
-        }
-        match refusal {
-            None => Ok(ProduceReceipt {
-                base_offsets,
-                leader_epoch,
+            }),
+            PendingPart::Appending {
+                append,
+                invalid,
                 append_time_ms,
-            }),
-            Some(PartRefusal::Final(failure)) => Err(confirm(part.partition, failure).await),
-            // If the partition is known by now, the client must retry: the batches were not kept.
-            Some(PartRefusal::Unknown) => Err(match self.resolve(part.key).await {
-                Ok(_) => Error::NotLeader(None),
-                Err(failure) => failure,
-            }),
+                ..
+            } => {
+                let appended = append.wait().await?;
+                if let Some(error) = invalid {
+                    return Err(error);
+                }
+                Ok(ProduceReceipt {
+                    base_offsets: appended.base_offsets,
+                    leader_epoch: appended.leader_epoch,
+                    // A duplicate keeps the timestamp of the original, which is not known here.
+                    append_time_ms: append_time_ms.filter(|_| !appended.has_duplicate),
+                })
+            }
+            PendingPart::Refused(error) => Err(error),
+            PendingPart::Unknown => {
+                self.resolve(key).await?;
+                // The partition exists after all. Its batches were dropped, so the client must retry.
+                Err(Error::NotLeader(None))
+            }
         }
     }
 }
@@ -353,17 +312,4 @@ fn identities(batches: &[Bytes]) -> impl Iterator<Item = BatchIdentity> {
     batches
         .iter()
         .filter_map(|batch| BatchIdentity::of(&BatchHeader::read(batch).ok()?))
-}
-
-/// A verdict about a producer's sequence stands only if this node led when it was made: a leader
-/// that was replaced unnoticed does not know what its successor appended, and a producer that
-/// believed it would send under a new identity what is in the log already.
-async fn confirm(partition: Option<(Arc<Partition>, LeaderEpoch)>, failure: Error) -> Error {
-    let judged = matches!(failure, Error::OutOfOrderSequence | Error::ProducerFenced);
-    match partition {
-        Some((partition, epoch)) if judged && !partition.leads_for_certain(epoch).await => {
-            Error::NotLeader(None)
-        }
-        Some(_) | None => failure,
-    }
 }

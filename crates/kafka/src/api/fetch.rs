@@ -222,7 +222,7 @@ async fn check_position(
         return Ok(());
     };
     let offset = Offset(one.position.offset);
-    let parting = cx.broker().parting(key, last, offset).await;
+    let parting = cx.broker().diverging_epoch(key, last, offset).await;
     match parting.map_err(Fault::Node)? {
         Some(end) => Err(Fault::Parted { end, log }),
         None => Ok(()),
