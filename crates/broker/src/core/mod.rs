@@ -39,7 +39,8 @@ use self::cluster::ClusterState;
 pub(crate) use self::cluster::inventory::Inventory;
 pub(crate) use self::cluster::peer_facts::PeerFacts;
 pub(crate) use self::cluster::stop_turn::{StopTurn, Turn};
-pub(crate) use self::cluster_clock::age::{JumpWatch, Moment};
+use self::cluster_clock::age::ExpiryTimer;
+pub(crate) use self::cluster_clock::age::Moment;
 pub(crate) use self::cluster_clock::{ClockDifference, ClusterClock};
 pub(crate) use self::coordinator_request::{CoordinatorRequest, MemberReply, Reply};
 pub use self::coordinator_request::{ListedGroup, Readership};
@@ -172,6 +173,12 @@ impl Core {
             }
             first
         });
+    }
+
+    /// A timer for the tasks that enforce the retention of records and of committed offsets.
+    pub(crate) fn expiry_timer(&self) -> ExpiryTimer {
+        let (clock, metadata) = (Arc::clone(&self.clock), self.metadata.clone());
+        ExpiryTimer::new(clock, metadata, self.config.retention_check)
     }
 
     pub(crate) fn count_examined(&self, count: usize) {

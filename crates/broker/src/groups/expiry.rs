@@ -3,16 +3,24 @@
 //! The coordinator decides by the time that retention goes by; the offsets log judges once more when it applies, so
 //! that nothing goes that was used meanwhile.
 
+use std::sync::Arc;
+
 use floe_group::offsets;
 use floe_model::GroupName;
 
 use crate::core::{Core, Moment, OffsetsReplica};
 use crate::groups;
 
-/// Looks at all groups of an offsets partition, if this node coordinates them.
-pub(crate) async fn expire(core: &Core, replica: &OffsetsReplica, moment: Moment) {
-    expire_offsets(core, replica, moment).await;
-    delete_unused(core, replica).await;
+/// Periodically expires the offsets and groups that this node coordinates. Runs until it is dropped.
+pub(crate) async fn run(core: Arc<Core>) {
+    let mut timer = core.expiry_timer();
+    loop {
+        let moment = timer.tick().await;
+        for replica in core.coordinators.all() {
+            expire_offsets(&core, &replica, moment).await;
+            delete_unused(&core, &replica).await;
+        }
+    }
 }
 
 /// Drops old offsets of groups without members, as their coordinator.

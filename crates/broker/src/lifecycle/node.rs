@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 
 use crate::cluster::node_facts;
 use crate::core::{ClusterClock, Core};
+use crate::groups::expiry;
 use crate::health;
 use crate::lifecycle::bootstrap;
 use crate::lifecycle::cluster_check;
@@ -113,6 +114,7 @@ fn start_background_tasks(core: &Arc<Core>) {
     let one = Arc::clone(core);
     core.spawn_until_stop(async move { one.clock.follow(&one.cluster.peer_facts).await });
     core.spawn_until_stop(retention::run(Arc::clone(core)));
+    core.spawn_until_stop(expiry::run(Arc::clone(core)));
     core.spawn_until_stop(node_facts::run(Arc::clone(core)));
     health::start(core);
     core.spawn_until_stop(upgrade::follow(Arc::clone(core)));

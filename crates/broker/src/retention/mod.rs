@@ -9,33 +9,19 @@ mod delete_records;
 mod limits;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use floe_metadata::LayoutCursor;
 
 use self::contents::{Contents, RetentionBounds};
-use crate::core::{Core, JumpWatch, Moment};
+use crate::core::{Core, Moment};
 use crate::error::Error;
-use crate::groups::expiry;
 use crate::partition::{Control, Partition};
-
-/// A node waits so long for the clock of another one before it deletes anything by its own.
-const HEARING: Duration = Duration::from_secs(60);
 
 /// Looks at what is due, once in a while. Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
-    let begun = core.env.clock.now();
-    let (mut jumps, mut layout) = (JumpWatch::default(), LayoutCursor::default());
-    // A clock that jumps before the first look is noticed as well.
-    jumps.observe(core.clock.deletion_time());
+    let (mut timer, mut layout) = (core.expiry_timer(), LayoutCursor::default());
     loop {
-        tokio::time::sleep(core.config.retention_check).await;
-        let is_alone = core.metadata.state().nodes().count() <= 1;
-        let has_waited = core.env.clock.now().saturating_sub(begun) >= HEARING;
-        if !is_alone && !has_waited && !core.clock.knows_others() {
-            continue;
-        }
-        let moment = jumps.observe(core.clock.deletion_time());
+        let moment = timer.tick().await;
         limits::follow(&core, &mut layout);
         for group in core.due.take(moment.now_ms) {
             let Some(partition) = core.partitions.by_group(group) else {
@@ -44,9 +30,6 @@ pub(crate) async fn run(core: Arc<Core>) {
             if let Some(at_ms) = enforce(&core, &partition, moment).await {
                 core.due.postpone(group, at_ms);
             }
-        }
-        for replica in core.coordinators.all() {
-            expiry::expire(&core, &replica, moment).await;
         }
     }
 }

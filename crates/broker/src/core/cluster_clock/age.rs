@@ -3,16 +3,62 @@
 //! The monotonic clock sees all time that passes in the life of the process. What the wall clock gains
 //! beyond that may never have passed, so it does not count as age for what was there before.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::DeletionTime;
+use floe_env::Clock as _;
+
+use super::{ClusterClock, DeletionTime};
+use crate::metadata::MetadataWatch;
 
 /// A smaller jump is a clock correction or a short suspension of the machine.
 const JUMP_MIN_MS: i64 = 3_600_000;
+/// How long a node waits for the clock of another node before it deletes data by its own clock alone.
+const PEER_CLOCK_WAIT: Duration = Duration::from_secs(60);
+
+/// Paces a task that deletes data by age, and gives it a time that is safe to delete by.
+pub(crate) struct ExpiryTimer {
+    clock: Arc<ClusterClock>,
+    metadata: MetadataWatch,
+    interval: Duration,
+    started_at: Duration,
+    jumps: JumpWatch,
+}
+
+impl ExpiryTimer {
+    pub(crate) fn new(
+        clock: Arc<ClusterClock>,
+        metadata: MetadataWatch,
+        interval: Duration,
+    ) -> Self {
+        let mut jumps = JumpWatch::default();
+        // This first reading reveals a jump that happens before the first tick.
+        jumps.observe(clock.deletion_time());
+        Self {
+            started_at: clock.now(),
+            clock,
+            metadata,
+            interval,
+            jumps,
+        }
+    }
+
+    /// Waits for one interval, and longer while this node's clock has not been compared with another.
+    pub(crate) async fn tick(&mut self) -> Moment {
+        loop {
+            tokio::time::sleep(self.interval).await;
+            let is_alone = self.metadata.state().nodes().count() <= 1;
+            let has_waited = self.clock.now().saturating_sub(self.started_at) >= PEER_CLOCK_WAIT;
+            if is_alone || has_waited || self.clock.knows_others() {
+                return self.jumps.observe(self.clock.deletion_time());
+            }
+        }
+    }
+}
 
 /// Looks for jumps between one reading of the time and the next.
 #[derive(Default)]
-pub(crate) struct JumpWatch {
+struct JumpWatch {
     last: Option<DeletionTime>,
     jump: Option<Jump>,
 }
@@ -36,7 +82,7 @@ pub(crate) struct Moment {
 
 impl JumpWatch {
     /// Takes in a reading of the time.
-    pub(crate) fn observe(&mut self, time: DeletionTime) -> Moment {
+    fn observe(&mut self, time: DeletionTime) -> Moment {
         let now_ms = time.wall_ms;
         if let Some(last) = self.last.replace(time) {
             let expected_ms = last.wall_ms.saturating_add(passed_ms(&last, &time));
