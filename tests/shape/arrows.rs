@@ -139,9 +139,10 @@ fn crates_below_the_testkit_use_it_only_from_their_tests_folder() {
 /// would depend on every other.
 #[test]
 fn the_shared_state_of_a_node_does_not_use_the_parts_that_work_on_it() {
-    let shared = ["core", "partition", "metadata"];
+    let shared = ["core", "partition", "offsets_partition", "metadata"];
     let allowed = [
         "partition",
+        "offsets_partition",
         "metadata",
         "error",
         "NodeConfig",

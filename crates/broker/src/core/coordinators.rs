@@ -1,4 +1,8 @@
-//! This node's replicas of offsets partitions, each with the mailbox of its coordinator.
+//! The handles through which requests reach the group coordinators on this node.
+//!
+//! Each replica of an offsets partition has one coordinator. Its task owns the membership of the groups (see
+//! `groups/coordinator.rs`) and receives requests through a bounded mailbox. Committed offsets are replicated
+//! state, so callers read them directly and change them by proposing a command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,61 +11,51 @@ use floe_group::Description;
 use floe_group::offsets::{self, OffsetsState};
 use floe_metadata::{State, offsets_partition_of};
 use floe_model::{GroupName, LeaderEpoch, TopicId};
-use floe_raft::{ProposeError, RaftGroup, ReadIndexError, RoleState};
-use floe_rpc::LeaderHint;
+use floe_raft::ProposeError;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, oneshot};
-use tokio_util::sync::CancellationToken;
 
 use super::coordinator_request::{CoordinatorRequest, ListedGroup, Readership};
 use crate::error::Error;
 use crate::metadata::METADATA_TIMEOUT;
+use crate::offsets_partition::OffsetsReplica;
 
-/// Requests that wait for one coordinator; more are answered `Busy`.
+/// How many requests can wait for one coordinator. Further requests fail with `Busy`.
 const MAILBOX: usize = 4096;
 
-/// This node's replica of one offsets partition.
-pub(crate) struct OffsetsReplica {
-    pub(crate) index: u32,
-    pub(crate) raft: RaftGroup,
-    /// Changed by apply only. Locked only for one read.
+/// The coordinator of the consumer groups that hash to one offsets partition.
+pub(crate) struct Coordinator {
+    pub(crate) replica: Arc<OffsetsReplica>,
+    /// The committed offsets and fences. Only the state machine changes them.
     pub(crate) state: Arc<Mutex<OffsetsState>>,
     mailbox: mpsc::Sender<CoordinatorRequest>,
-    /// Cancelled when another replica takes its place.
-    pub(crate) replaced: CancellationToken,
 }
 
-/// The offsets partitions with a replica here.
+/// The group coordinators on this node, by the index of their offsets partition.
 #[derive(Default)]
 pub(crate) struct Coordinators {
-    /// Locked only for one read or change.
-    open: RwLock<BTreeMap<u32, Arc<OffsetsReplica>>>,
+    open: RwLock<BTreeMap<u32, Arc<Coordinator>>>,
 }
 
 impl Coordinators {
-    /// Adds a replica in place of the former one, and returns it with the requests to its coordinator.
+    /// Registers the coordinator of a replica, and returns it with the receiving end of its mailbox.
     pub(crate) fn insert(
         &self,
-        index: u32,
-        raft: RaftGroup,
+        replica: Arc<OffsetsReplica>,
         state: Arc<Mutex<OffsetsState>>,
-    ) -> (Arc<OffsetsReplica>, mpsc::Receiver<CoordinatorRequest>) {
-        let (mailbox, asks) = mpsc::channel(MAILBOX);
-        let replica = Arc::new(OffsetsReplica {
-            index,
-            raft,
+    ) -> (Arc<Coordinator>, mpsc::Receiver<CoordinatorRequest>) {
+        let (mailbox, requests) = mpsc::channel(MAILBOX);
+        let index = replica.index;
+        let coordinator = Arc::new(Coordinator {
+            replica,
             state,
             mailbox,
-            replaced: CancellationToken::new(),
         });
-        let former = self.open.write().insert(index, Arc::clone(&replica));
-        if let Some(former) = former {
-            former.replaced.cancel();
-        }
-        (replica, asks)
+        self.open.write().insert(index, Arc::clone(&coordinator));
+        (coordinator, requests)
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<OffsetsReplica>> {
+    pub(crate) fn all(&self) -> Vec<Arc<Coordinator>> {
         self.open.read().values().cloned().collect()
     }
 
@@ -69,45 +63,27 @@ impl Coordinators {
         self.open.write().clear();
     }
 
-    /// The replica that coordinates `group` and its epoch, if that is here and may serve.
-    pub(crate) fn of(
-        &self,
-        group: &GroupName,
-    ) -> Result<(Arc<OffsetsReplica>, LeaderEpoch), Error> {
-        let replica = self.open.read().get(&offsets_partition_of(group)).cloned();
-        let replica = replica.ok_or(Error::NotCoordinator(None))?;
-        let epoch = replica.serving_epoch()?;
-        Ok((replica, epoch))
+    /// The coordinator of `group` and its epoch, if this node leads the group's offsets partition.
+    pub(crate) fn of(&self, group: &GroupName) -> Result<(Arc<Coordinator>, LeaderEpoch), Error> {
+        let coordinator = self.open.read().get(&offsets_partition_of(group)).cloned();
+        let coordinator = coordinator.ok_or(Error::NotCoordinator(None))?;
+        let epoch = coordinator.replica.serving_epoch()?;
+        Ok((coordinator, epoch))
     }
 }
 
-impl OffsetsReplica {
-    pub(crate) fn serving_epoch(&self) -> Result<LeaderEpoch, Error> {
-        let role = self.raft.role();
-        let hint = role.leader.map(|node| LeaderHint {
-            node,
-            epoch: role.epoch,
-        });
-        let elsewhere = Error::NotCoordinator(hint);
-        role.serving_epoch().ok_or(elsewhere)
-    }
-
-    /// Whether this replica was elected and does not serve yet.
-    pub(crate) fn is_taking_over(&self) -> bool {
-        self.raft.role().state == RoleState::Leader { ready: false }
-    }
-
+impl Coordinator {
     /// Puts a question to the coordinator and waits for its answer.
     pub(crate) async fn ask<T>(
         &self,
-        question: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> CoordinatorRequest,
+        request: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> CoordinatorRequest,
     ) -> Result<T, Error> {
-        let (answer, answered) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.mailbox
-            .try_send(question(answer))
+            .try_send(request(reply))
             .map_err(|_| Error::Busy)?;
         // The channel closes when the coordinator ends before it has answered.
-        answered
+        response
             .await
             .unwrap_or_else(|_| Err(Error::NotCoordinator(None)))
     }
@@ -123,7 +99,7 @@ impl OffsetsReplica {
 
     /// The group in full, with all that was decided before.
     pub(crate) async fn describe(&self, group: GroupName) -> Result<Description, Error> {
-        self.read_index().await?;
+        self.replica.read_index().await?;
         self.ask(|reply| CoordinatorRequest::Describe { group, reply })
             .await
     }
@@ -139,25 +115,12 @@ impl OffsetsReplica {
         group: GroupName,
         topics: Vec<String>,
     ) -> Result<Readership, Error> {
-        let question = |reply| CoordinatorRequest::Readership {
+        let request = |reply| CoordinatorRequest::Readership {
             group,
             topics,
             reply,
         };
-        self.ask(question).await
-    }
-
-    /// Makes sure that `state` has all that was committed before.
-    pub(crate) async fn read_index(&self) -> Result<(), Error> {
-        let read = tokio::time::timeout(METADATA_TIMEOUT, self.raft.read_index()).await;
-        match read {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(ReadIndexError::NotLeader { .. } | ReadIndexError::NoQuorum)) => {
-                Err(Error::NotCoordinator(None))
-            }
-            Ok(Err(ReadIndexError::ShuttingDown)) => Err(Error::ShuttingDown),
-            Err(_) => Err(Error::Timeout),
-        }
+        self.ask(request).await
     }
 
     /// Topics that have stored offsets but are missing from metadata.
@@ -198,14 +161,8 @@ impl OffsetsReplica {
         command: &offsets::Command,
     ) -> Result<offsets::Outcome, ProposeError> {
         let bytes = offsets::encode(command).into();
-        let proposed = self
-            .raft
-            .propose(epoch, floe_raft::Proposal::Control(bytes));
-        let unknown = |_| Err(ProposeError::Unknown);
-        let applied = tokio::time::timeout(METADATA_TIMEOUT, proposed)
-            .await
-            .unwrap_or_else(unknown)?;
-        offsets::decode_outcome(&applied.outcome).map_err(|error| {
+        let outcome = self.replica.propose(epoch, bytes).await?;
+        offsets::decode_outcome(&outcome).map_err(|error| {
             tracing::error!(%error, "unreadable outcome of an offsets command");
             ProposeError::Unknown
         })

@@ -44,8 +44,8 @@ pub(crate) use self::cluster_clock::age::Moment;
 pub(crate) use self::cluster_clock::{ClockDifference, ClusterClock};
 pub(crate) use self::coordinator_request::{CoordinatorRequest, MemberReply, Reply};
 pub use self::coordinator_request::{ListedGroup, Readership};
+pub(crate) use self::coordinators::Coordinator;
 use self::coordinators::Coordinators;
-pub(crate) use self::coordinators::OffsetsReplica;
 pub(crate) use self::counters::Counters;
 pub(crate) use self::fetch_budget::{FetchBudget, hold};
 pub use self::gateway_metrics::GatewayMetrics;
@@ -63,6 +63,7 @@ pub(crate) use self::security::audit_log::{AuditLine, Origin, Rejection};
 pub use self::warning_limit::WarningLimit;
 pub(crate) use crate::metadata::METADATA_TIMEOUT;
 use crate::metadata::{Confirmer, ControllerClient, MetadataWatch};
+use crate::offsets_partition::OffsetsPartitions;
 use crate::partition::DueQueue;
 use crate::{NodeConfig, NodeFailure};
 
@@ -82,6 +83,7 @@ pub(crate) struct Core {
     pub(crate) controller: ControllerClient,
     pub(crate) confirmer: Confirmer,
     pub(crate) partitions: Partitions,
+    pub(crate) offsets_partitions: OffsetsPartitions,
     pub(crate) coordinators: Coordinators,
     pub(crate) due: DueQueue,
     pub(crate) fetch_budget: FetchBudget,
@@ -125,6 +127,7 @@ impl Core {
             confirmer: Confirmer::new(),
             metadata,
             partitions: Partitions::default(),
+            offsets_partitions: OffsetsPartitions::default(),
             coordinators: Coordinators::default(),
             due: DueQueue::default(),
             fetch_budget: FetchBudget::new(config.answer_bytes_max),

@@ -13,65 +13,66 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use floe_group::offsets::OffsetsState;
 use floe_group::{Action, Event, StandaloneCommits, Ticket, TopicShape, Topics, offsets};
 use floe_metadata::{Command, LayoutChanges, LayoutCursor, Refusal, State, offsets_partition_of};
 use floe_model::{GroupName, LeaderEpoch, MembershipKind, TopicId, TopicName};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use self::loaded_groups::LoadedGroups;
 use self::members::Occupancy;
-use crate::core::{CoordinatorRequest, Core, METADATA_TIMEOUT, MemberReply, OffsetsReplica, Reply};
+use crate::core::{Coordinator, CoordinatorRequest, Core, METADATA_TIMEOUT, MemberReply, Reply};
 use crate::error::Error;
 use crate::metadata::ProposalError;
+use crate::offsets_partition::OffsetsReplica;
 
-/// Runs one tenure after the other. Runs until it is dropped.
-pub(crate) async fn run(
-    core: Arc<Core>,
+/// Starts the group coordinator of a replica. It runs until the node stops or the replica is reopened.
+pub(crate) fn start(
+    core: &Arc<Core>,
     replica: Arc<OffsetsReplica>,
+    state: Arc<Mutex<OffsetsState>>,
+) {
+    let replaced = replica.replaced.clone();
+    let (coordinator, requests) = core.coordinators.insert(replica, state);
+    let running = run(Arc::clone(core), coordinator, requests);
+    core.spawn_until_stop(async move {
+        let _replaced = replaced.run_until_cancelled(running).await;
+    });
+}
+
+/// Coordinates whenever the replica leads, and refuses requests in between.
+async fn run(
+    core: Arc<Core>,
+    coordinator: Arc<Coordinator>,
     mut requests: mpsc::Receiver<CoordinatorRequest>,
 ) {
-    let mut role = replica.raft.watch_role();
-    loop {
-        let serving = role.borrow_and_update().serving_epoch();
-        let Some(epoch) = serving else {
-            tokio::select! {
-                changed = role.changed() => if changed.is_err() { return },
-                Some(request) = requests.recv() => request.refuse(Error::NotCoordinator(None)),
-            }
-            continue;
+    let replica = &coordinator.replica;
+    while let Some(epoch) = refuse_until(replica.leadership_begins(), &mut requests).await {
+        let end = tokio::select! {
+            () = replica.leadership_ends(epoch) => continue,
+            end = serve(&core, &coordinator, epoch, &mut requests) => end,
         };
-        let over = async {
-            // An error means that the replica closed.
-            drop(
-                role.wait_for(|role| role.serving_epoch() != Some(epoch))
-                    .await,
-            );
-        };
-        tokio::select! {
-            () = over => {}
-            end = serve(&core, &replica, epoch, &mut requests) => match end {
-                // Wait until this replica learns that it no longer leads.
-                End::Fenced => {
-                    let over = role.wait_for(|role| role.serving_epoch() != Some(epoch));
-                    refuse_until(over, &mut requests).await;
-                }
-                End::Again => {}
-                End::Closed => return,
-            }
+        match end {
+            // The replica has not learned yet that it no longer leads.
+            End::Fenced => refuse_until(replica.leadership_ends(epoch), &mut requests).await,
+            End::Again => {}
+            End::Closed => return,
         }
     }
 }
 
 async fn refuse_until<T>(
-    over: impl Future<Output = T>,
+    event: impl Future<Output = T>,
     requests: &mut mpsc::Receiver<CoordinatorRequest>,
-) {
-    tokio::pin!(over);
+) -> T {
+    tokio::pin!(event);
     loop {
         tokio::select! {
-            _ = &mut over => return,
+            biased;
+            outcome = &mut event => return outcome,
             Some(request) = requests.recv() => request.refuse(Error::NotCoordinator(None)),
         }
     }
@@ -90,14 +91,14 @@ enum End {
 /// Commits this coordinator's epoch, then coordinates until it learns that another node may have taken over.
 async fn serve(
     core: &Arc<Core>,
-    replica: &Arc<OffsetsReplica>,
+    coordinator: &Arc<Coordinator>,
     epoch: LeaderEpoch,
     requests: &mut mpsc::Receiver<CoordinatorRequest>,
 ) -> End {
-    if !commit_epoch(core, replica.index, epoch, requests).await {
+    if !commit_epoch(core, coordinator.replica.index, epoch, requests).await {
         return End::Fenced;
     }
-    let mut active = ActiveCoordinator::begin(core, replica, epoch);
+    let mut active = ActiveCoordinator::begin(core, coordinator, epoch);
     let mut metadata = core.metadata.clone();
     loop {
         let deadline = active.groups.next_deadline_ms();
@@ -164,7 +165,7 @@ fn now_ms(core: &Core) -> u64 {
 
 struct ActiveCoordinator {
     core: Arc<Core>,
-    replica: Arc<OffsetsReplica>,
+    coordinator: Arc<Coordinator>,
     epoch: LeaderEpoch,
     groups: LoadedGroups,
     layout: LayoutCursor,
@@ -181,11 +182,11 @@ struct ActiveCoordinator {
 impl ActiveCoordinator {
     /// Reads what the former coordinator left. Groups with members are loaded at once, so that members that
     /// died with it time out; the other groups are loaded on first use.
-    fn begin(core: &Arc<Core>, replica: &Arc<OffsetsReplica>, epoch: LeaderEpoch) -> Self {
+    fn begin(core: &Arc<Core>, coordinator: &Arc<Coordinator>, epoch: LeaderEpoch) -> Self {
         let state = core.metadata.state();
         let mut active = Self {
             core: Arc::clone(core),
-            replica: Arc::clone(replica),
+            coordinator: Arc::clone(coordinator),
             epoch,
             groups: LoadedGroups::default(),
             layout: LayoutCursor::default(),
@@ -196,13 +197,13 @@ impl ActiveCoordinator {
             is_over: false,
         };
         active.follow_topics(&state);
-        let mine = |name: &GroupName| offsets_partition_of(name) == replica.index;
+        let mine = |name: &GroupName| offsets_partition_of(name) == coordinator.replica.index;
         for (name, record) in state.groups().filter(|(name, _)| mine(name)) {
             if !record.members.is_empty() {
                 active.load(name, record.kind, &state);
             }
         }
-        active.forget_topics(replica.topics_gone_from(&state));
+        active.forget_topics(coordinator.topics_gone_from(&state));
         active
     }
 
@@ -212,10 +213,10 @@ impl ActiveCoordinator {
         if topic_ids.is_empty() {
             return;
         }
-        let (replica, epoch) = (Arc::clone(&self.replica), self.epoch);
+        let (coordinator, epoch) = (Arc::clone(&self.coordinator), self.epoch);
         self.core.spawn_until_stop(async move {
             let command = offsets::Command::ForgetTopics { topic_ids };
-            if let Err(failure) = replica.command(epoch, &command).await {
+            if let Err(failure) = coordinator.command(epoch, &command).await {
                 // The next coordinator does it.
                 tracing::debug!(%failure, "offsets of deleted topics are kept for now");
             }
@@ -240,7 +241,7 @@ impl ActiveCoordinator {
 
     fn act(&mut self, name: &GroupName, actions: Vec<Action>) {
         for action in actions {
-            let (core, replica) = (Arc::clone(&self.core), Arc::clone(&self.replica));
+            let (core, coordinator) = (Arc::clone(&self.core), Arc::clone(&self.coordinator));
             let (name, epoch) = (name.clone(), self.epoch);
             match action {
                 Action::Answer(ticket, answer) => {
@@ -254,7 +255,7 @@ impl ActiveCoordinator {
                     (name, event)
                 })),
                 Action::Fence(fence) => self.proposals.push(Box::pin(async move {
-                    (name, proposal::fence(&replica, epoch, fence).await)
+                    (name, proposal::fence(&coordinator, epoch, fence).await)
                 })),
                 Action::ReadRecord => self.proposals.push(Box::pin(async move {
                     let event = proposal::read(&core, &name).await;
@@ -266,7 +267,7 @@ impl ActiveCoordinator {
     }
 
     fn metadata_changed(&mut self, state: &State) {
-        let index = self.replica.index;
+        let index = self.coordinator.replica.index;
         let newest = state
             .offsets_partition(index)
             .map(|one| one.coordinator_epoch);
@@ -359,7 +360,7 @@ impl ActiveCoordinator {
 
     fn is_recorded(&self, name: &GroupName) -> bool {
         self.core.metadata.state().group(name).is_some()
-            || self.replica.state.lock().fenced(name).is_some()
+            || self.coordinator.state.lock().fenced(name).is_some()
     }
 
     /// Loads the group with the kind that it had last, unless it is loaded already.

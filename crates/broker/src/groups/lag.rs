@@ -43,9 +43,9 @@ impl Broker {
         while positions < POSITIONS_MAX
             && let Some(one) = wanted.next()
         {
-            let (replica, _) = self.core.coordinators.of(&one.group)?;
-            let active_at_ms = replica.state.lock().aging_since_ms(&one.group);
-            let offsets = committed(&replica, &one.group);
+            let (coordinator, _) = self.core.coordinators.of(&one.group)?;
+            let active_at_ms = coordinator.state.lock().aging_since_ms(&one.group);
+            let offsets = committed(&coordinator, &one.group);
             positions += 1 + offsets.len();
             page.groups.push(GroupPositions {
                 phase: wire_phase(one.state),

@@ -14,7 +14,7 @@ use floe_rpc::{
 };
 
 use crate::Broker;
-use crate::core::{CoordinatorRequest, OffsetsReplica};
+use crate::core::{Coordinator, CoordinatorRequest};
 use crate::error::Error;
 
 /// What became of a join.
@@ -28,12 +28,12 @@ pub enum JoinOutcome {
 
 /// Puts a member's question to its group and waits for the answer.
 pub(crate) async fn ask(
-    replica: &OffsetsReplica,
+    coordinator: &Coordinator,
     group: GroupName,
     question: Question,
 ) -> Result<Answer, Error> {
     let question = Box::new(question);
-    let asked = replica.ask(|reply| CoordinatorRequest::Member {
+    let asked = coordinator.ask(|reply| CoordinatorRequest::Member {
         group,
         question,
         reply,
@@ -186,8 +186,8 @@ impl Broker {
 
     async fn ask_group(&self, group: GroupName, question: Question) -> Result<Answer, Error> {
         self.check_serving()?;
-        let (replica, _) = self.core.coordinators.of(&group)?;
-        ask(&replica, group, question).await
+        let (coordinator, _) = self.core.coordinators.of(&group)?;
+        ask(&coordinator, group, question).await
     }
 
     fn name_partitions(

@@ -20,7 +20,7 @@ use floe_rpc::{
 };
 
 use crate::Broker;
-use crate::core::{Core, ListedGroup, METADATA_TIMEOUT, OffsetsReplica};
+use crate::core::{Coordinator, Core, ListedGroup, METADATA_TIMEOUT};
 use crate::error::Error;
 use crate::groups::offsets::committed;
 
@@ -28,12 +28,12 @@ use crate::groups::offsets::committed;
 /// command is given the generation that the deletion has.
 pub(crate) async fn delete(
     core: &Core,
-    replica: &OffsetsReplica,
+    coordinator: &Coordinator,
     epoch: LeaderEpoch,
     group: GroupName,
     command: impl FnOnce(GroupName, Generation) -> OffsetsCommand,
 ) -> Result<(), Error> {
-    replica.standalone(group.clone()).await?;
+    coordinator.standalone(group.clone()).await?;
     let deletion = Command::DeleteGroup {
         group: group.clone(),
         coordinator_epoch: epoch,
@@ -41,9 +41,9 @@ pub(crate) async fn delete(
     core.controller.propose(&deletion, METADATA_TIMEOUT).await?;
     let generation = core.metadata.state().generation_of(&group);
     let command = command(group.clone(), generation);
-    let applied = replica.command(epoch, &command).await;
+    let applied = coordinator.command(epoch, &command).await;
     // The membership's generation is over, whether or not the offsets were deleted.
-    replica.forget(group).await;
+    coordinator.forget(group).await;
     let OffsetsEffect::Done = applied?;
     Ok(())
 }
@@ -51,11 +51,11 @@ pub(crate) async fn delete(
 /// Refuses a group that neither metadata nor the offsets log has.
 pub(crate) fn check_known(
     core: &Core,
-    replica: &OffsetsReplica,
+    coordinator: &Coordinator,
     group: &GroupName,
 ) -> Result<(), Error> {
     let is_recorded = core.metadata.state().group(group).is_some();
-    match is_recorded || replica.state.lock().fenced(group).is_some() {
+    match is_recorded || coordinator.state.lock().fenced(group).is_some() {
         true => Ok(()),
         false => Err(Error::UnknownGroup),
     }
@@ -97,12 +97,12 @@ impl Broker {
     pub async fn listed_groups(&self) -> Result<Vec<ListedGroup>, Error> {
         self.check_serving()?;
         let mut groups = Vec::new();
-        for replica in self.core.coordinators.all() {
-            if replica.is_taking_over() {
+        for coordinator in self.core.coordinators.all() {
+            if coordinator.replica.is_taking_over() {
                 return Err(Error::CoordinatorLoading);
             }
-            if replica.serving_epoch().is_ok() {
-                groups.extend(replica.list().await?);
+            if coordinator.replica.serving_epoch().is_ok() {
+                groups.extend(coordinator.list().await?);
             }
         }
         groups.sort_by(|a, b| a.group.cmp(&b.group));
@@ -129,8 +129,8 @@ impl Broker {
     /// There is no such group, or another node coordinates.
     pub async fn group_description(&self, group: GroupName) -> Result<Description, Error> {
         self.check_serving()?;
-        let (replica, _) = self.core.coordinators.of(&group)?;
-        replica.describe(group).await
+        let (coordinator, _) = self.core.coordinators.of(&group)?;
+        coordinator.describe(group).await
     }
 
     /// The same in the words of the native protocol, with its offsets.
@@ -139,7 +139,7 @@ impl Broker {
     /// There is no such group, or another node coordinates.
     pub async fn describe_group(&self, group: GroupName) -> Result<GroupDescription, Error> {
         let description = self.group_description(group.clone()).await?;
-        let (replica, _) = self.core.coordinators.of(&group)?;
+        let (coordinator, _) = self.core.coordinators.of(&group)?;
         let members = description.members.into_iter();
         Ok(GroupDescription {
             phase: wire_phase(description.state),
@@ -151,7 +151,7 @@ impl Broker {
             },
             coordinator: self.core.config.node_id,
             members: members.map(|member| self.group_member(member)).collect(),
-            offsets: committed(&replica, &group),
+            offsets: committed(&coordinator, &group),
             group,
         })
     }
@@ -183,10 +183,10 @@ impl Broker {
     /// There is no such group, it has members, or another node coordinates.
     pub async fn delete_group(&self, group: GroupName) -> Result<(), Error> {
         self.check_serving()?;
-        let (replica, epoch) = self.core.coordinators.of(&group)?;
-        check_known(&self.core, &replica, &group)?;
+        let (coordinator, epoch) = self.core.coordinators.of(&group)?;
+        check_known(&self.core, &coordinator, &group)?;
         let command = |group, generation| OffsetsCommand::DeleteGroup { group, generation };
-        delete(&self.core, &replica, epoch, group, command).await
+        delete(&self.core, &coordinator, epoch, group, command).await
     }
 }
 

@@ -9,7 +9,7 @@ use floe_model::{GroupName, LeaderEpoch, Offset, TopicIdPartition};
 use floe_rpc::{CommitOffsets, FetchOffsets};
 
 use crate::Broker;
-use crate::core::{OffsetsReplica, Readership};
+use crate::core::{Coordinator, Readership};
 use crate::error::Error;
 use crate::groups::check_known;
 use crate::groups::lost_offsets::{check_token_holder, limit_to_log};
@@ -37,12 +37,12 @@ impl Broker {
     /// The committer is not who may commit, another node coordinates, or time is up.
     pub async fn commit_offsets(&self, request: CommitOffsets) -> Result<(), Error> {
         self.check_serving()?;
-        let (replica, epoch) = self.core.coordinators.of(&request.group)?;
+        let (coordinator, epoch) = self.core.coordinators.of(&request.group)?;
         let committer = if request.member_id.is_empty() {
-            replica.standalone(request.group.clone()).await?;
+            coordinator.standalone(request.group.clone()).await?;
             Committer::Standalone
         } else {
-            check_token_holder(&replica.state.lock(), &request)?;
+            check_token_holder(&coordinator.state.lock(), &request)?;
             let number = request.number;
             Committer::Owner { number }
         };
@@ -61,7 +61,7 @@ impl Broker {
             at_ms: self.core.clock.wall_ms(),
             offsets: request.offsets.into_iter().map(commit).collect(),
         };
-        let offsets::OffsetsEffect::Done = replica.command(epoch, &command).await?;
+        let offsets::OffsetsEffect::Done = coordinator.command(epoch, &command).await?;
         Ok(())
     }
 
@@ -76,7 +76,7 @@ impl Broker {
         offsets: Vec<(TopicIdPartition, CommittedOffset)>,
     ) -> Result<(), Error> {
         self.check_serving()?;
-        let (replica, epoch) = self.core.coordinators.of(&group)?;
+        let (coordinator, epoch) = self.core.coordinators.of(&group)?;
         let commit = |(partition, mut committed)| {
             limit_to_log(&self.core, &group, &partition, &mut committed);
             OffsetCommit {
@@ -87,14 +87,14 @@ impl Broker {
         };
         let offsets: Vec<_> = offsets.into_iter().map(commit).collect();
         let mut command = offsets::Command::Commit {
-            committer: committer(&replica, &group, &claimant, &offsets).await?,
+            committer: committer(&coordinator, &group, &claimant, &offsets).await?,
             group,
             at_ms: self.core.clock.wall_ms(),
             offsets,
         };
         let mut tries_left = COMMIT_TRIES;
         loop {
-            let Err(failure) = replica.command(epoch, &command).await else {
+            let Err(failure) = coordinator.command(epoch, &command).await else {
                 return Ok(());
             };
             let offsets::Command::Commit {
@@ -112,7 +112,7 @@ impl Broker {
             }
             // The fence moved on between the coordinator's look and the log's: only the coordinator
             // knows whether the member has its partitions still.
-            *right = committer(&replica, group, &claimant, offsets).await?;
+            *right = committer(&coordinator, group, &claimant, offsets).await?;
         }
     }
 
@@ -125,11 +125,11 @@ impl Broker {
         request: FetchOffsets,
     ) -> Result<Vec<floe_rpc::CommittedOffset>, Error> {
         self.check_serving()?;
-        let (replica, _) = self.core.coordinators.of(&request.group)?;
-        replica.read_index().await?;
+        let (coordinator, _) = self.core.coordinators.of(&request.group)?;
+        coordinator.replica.read_index().await?;
         let wanted: Option<BTreeSet<TopicIdPartition>> =
             request.partitions.map(|keys| keys.into_iter().collect());
-        let mut committed = committed(&replica, &request.group);
+        let mut committed = committed(&coordinator, &request.group);
         committed.retain(|one| wanted.as_ref().is_none_or(|ids| ids.contains(&one.key)));
         Ok(committed)
     }
@@ -143,9 +143,9 @@ impl Broker {
         group: &GroupName,
     ) -> Result<BTreeMap<TopicIdPartition, CommittedOffset>, Error> {
         self.check_serving()?;
-        let (replica, _) = self.core.coordinators.of(group)?;
-        replica.read_index().await?;
-        let state = replica.state.lock();
+        let (coordinator, _) = self.core.coordinators.of(group)?;
+        coordinator.replica.read_index().await?;
+        let state = coordinator.state.lock();
         let stored = state.committed_by(group);
         Ok(stored.map(|(id, stored)| (*id, stored.clone())).collect())
     }
@@ -157,8 +157,8 @@ impl Broker {
     /// It is no member, not in that epoch, or another node coordinates.
     pub async fn check_offsets_reader(&self, group: GroupName, claim: Claim) -> Result<(), Error> {
         self.check_serving()?;
-        let (replica, _) = self.core.coordinators.of(&group)?;
-        ask(&replica, group, Question::ReadOffsets(claim)).await?;
+        let (coordinator, _) = self.core.coordinators.of(&group)?;
+        ask(&coordinator, group, Question::ReadOffsets(claim)).await?;
         Ok(())
     }
 
@@ -171,9 +171,9 @@ impl Broker {
         group: GroupName,
         topics: Vec<String>,
     ) -> Result<Readership, Error> {
-        let (replica, _) = self.core.coordinators.of(&group)?;
-        check_known(&self.core, &replica, &group)?;
-        replica.readership(group, topics).await
+        let (coordinator, _) = self.core.coordinators.of(&group)?;
+        check_known(&self.core, &coordinator, &group)?;
+        coordinator.readership(group, topics).await
     }
 
     /// Forgets offsets of a group, of partitions that by its readership no member reads.
@@ -187,7 +187,7 @@ impl Broker {
         partitions: BTreeSet<TopicIdPartition>,
     ) -> Result<(), Error> {
         self.check_serving()?;
-        let (replica, epoch) = self.core.coordinators.of(&group)?;
+        let (coordinator, epoch) = self.core.coordinators.of(&group)?;
         let command = match readership.generation {
             Some(generation) => offsets::Command::DeleteUnread {
                 group,
@@ -195,11 +195,11 @@ impl Broker {
                 partitions,
             },
             None => {
-                replica.standalone(group.clone()).await?;
+                coordinator.standalone(group.clone()).await?;
                 offsets::Command::DeleteOffsets { group, partitions }
             }
         };
-        match replica.command(epoch, &command).await {
+        match coordinator.command(epoch, &command).await {
             Ok(offsets::OffsetsEffect::Done) => Ok(()),
             // The group rebalances.
             Err(failure) if is_stale(&failure) => Err(Error::CoordinatorLoading),
@@ -210,21 +210,27 @@ impl Broker {
 
 /// By what right somebody commits these offsets, as the coordinator sees it.
 async fn committer(
-    replica: &OffsetsReplica,
+    coordinator: &Coordinator,
     group: &GroupName,
     claimant: &Claimant,
     offsets: &[OffsetCommit],
 ) -> Result<Committer, Error> {
     let group = group.clone();
     match claimant {
-        Claimant::Standalone => match replica.standalone(group).await {
+        Claimant::Standalone => match coordinator.standalone(group).await {
             Ok(()) => Ok(Committer::Standalone),
             Err(Error::GroupNotEmpty) => Err(Refusal::UnknownMember.into()),
             Err(failure) => Err(failure),
         },
         Claimant::Member(claim) => {
             let partitions = offsets.iter().map(|one| one.partition).collect();
-            match ask(replica, group, Question::Commit(claim.clone(), partitions)).await? {
+            match ask(
+                coordinator,
+                group,
+                Question::Commit(claim.clone(), partitions),
+            )
+            .await?
+            {
                 Answer::Commit(committer) => Ok(committer),
                 answer => Err(unexpected(&answer)),
             }
@@ -252,10 +258,10 @@ fn consumer_refusal(error: Error) -> Error {
 
 /// What a group committed, in the words of the native protocol.
 pub(crate) fn committed(
-    replica: &OffsetsReplica,
+    coordinator: &Coordinator,
     group: &GroupName,
 ) -> Vec<floe_rpc::CommittedOffset> {
-    let state = replica.state.lock();
+    let state = coordinator.state.lock();
     // Kafka clients store negative offsets to start over. Those are not positions in a log, so leave them out.
     let places = state.committed_by(group);
     let places = places.filter(|(_, stored)| stored.offset >= Offset::ZERO);

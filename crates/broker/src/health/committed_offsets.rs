@@ -16,7 +16,7 @@ use floe_model::{GroupName, LogId, NodeId, Offset, RaftGroupId};
 use futures::future::join_all;
 
 use super::log_positions;
-use crate::core::{Core, OffsetsReplica};
+use crate::core::{Coordinator, Core};
 
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -35,10 +35,16 @@ pub(super) async fn run(core: Arc<Core>) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let state = core.metadata.state();
         let mut checked = Vec::new();
-        for replica in core.coordinators.all() {
-            let applied = replica.raft.log().progress().applied;
-            if replica.serving_epoch().is_ok() && clean_at.get(&replica.index) != Some(&applied) {
-                checked.push((replica.index, applied, unproven(&core, &state, &replica)));
+        for coordinator in core.coordinators.all() {
+            let applied = coordinator.replica.raft.log().progress().applied;
+            if coordinator.replica.serving_epoch().is_ok()
+                && clean_at.get(&coordinator.replica.index) != Some(&applied)
+            {
+                checked.push((
+                    coordinator.replica.index,
+                    applied,
+                    unproven(&core, &state, &coordinator),
+                ));
             }
         }
         let offsets = checked.iter().flat_map(|(_, _, offsets)| offsets);
@@ -62,8 +68,8 @@ pub(super) async fn run(core: Arc<Core>) {
     }
 }
 
-fn unproven(core: &Core, state: &State, replica: &OffsetsReplica) -> Vec<UnprovenOffset> {
-    let stored = replica.state.lock();
+fn unproven(core: &Core, state: &State, coordinator: &Coordinator) -> Vec<UnprovenOffset> {
+    let stored = coordinator.state.lock();
     let mut offsets = Vec::new();
     for group in stored.groups() {
         for (id, committed) in stored.committed_by(group) {

@@ -64,9 +64,9 @@ impl Broker {
             state_of(partition.raft(), bytes.into())
         });
         let offsets = self.core.coordinators.all();
-        let offsets = offsets.iter().filter_map(|replica| {
-            let bytes = replica.state.lock().snapshot();
-            state_of(&replica.raft, bytes)
+        let offsets = offsets.iter().filter_map(|coordinator| {
+            let bytes = coordinator.state.lock().snapshot();
+            state_of(&coordinator.replica.raft, bytes)
         });
         let metadata = self.core.raft.group(RaftGroupId::METADATA);
         let metadata = metadata

@@ -176,6 +176,7 @@ impl Node {
             // only when the storage closes.
             core.partitions.clear();
             core.coordinators.clear();
+            core.offsets_partitions.clear();
             let patience = (deadline / 3).max(CLOSE_LIMIT_MIN);
             let raft = core.raft.clone();
             let mut closing = raft.shutdown();

@@ -1,4 +1,7 @@
-//! The state machine of an offsets partition behind Raft.
+//! The Raft state machine of an offsets partition.
+//!
+//! The first byte of a command says which state it belongs to. Today the only state is that of consumer
+//! groups: their committed offsets and commit fences.
 
 use std::sync::Arc;
 
@@ -10,38 +13,51 @@ use parking_lot::Mutex;
 
 use crate::metadata::{MetadataWatch, skip_or_stop};
 
-/// Committed offsets and fences.
+/// The first byte of a consumer group command. It is the version byte of that encoding.
+const GROUP_COMMAND: u8 = 1;
+
+/// Applies the committed entries of one offsets partition.
 pub(crate) struct OffsetsMachine {
-    /// Held for one entry or one snapshot.
-    state: Arc<Mutex<OffsetsState>>,
+    /// Shared with the group coordinator, which only reads it.
+    groups: Arc<Mutex<OffsetsState>>,
     metadata: MetadataWatch,
 }
 
 impl OffsetsMachine {
-    pub(crate) fn new(state: Arc<Mutex<OffsetsState>>, metadata: MetadataWatch) -> Self {
-        Self { state, metadata }
+    pub(crate) fn new(groups: Arc<Mutex<OffsetsState>>, metadata: MetadataWatch) -> Self {
+        Self { groups, metadata }
+    }
+
+    /// Returns the encoded result of the command, or the reason why the command is unreadable.
+    fn apply_command(&self, command: &[u8], log_time_ms: i64) -> Result<Bytes, String> {
+        match command.first() {
+            Some(&GROUP_COMMAND) => {
+                let command = offsets::decode(command).map_err(|error| error.to_string())?;
+                let outcome = offsets::apply(&mut self.groups.lock(), log_time_ms, command);
+                Ok(offsets::encode_outcome(&outcome).into())
+            }
+            Some(kind) => Err(format!("unknown kind of command: {kind}")),
+            None => Err("empty command".to_owned()),
+        }
     }
 }
 
 impl StateMachine for OffsetsMachine {
     fn apply(&mut self, entry: &Entry) -> Result<Bytes, UnreadableEntry> {
-        let EntryBody::Control(bytes) = &entry.body else {
+        let EntryBody::Control(command) = &entry.body else {
             return Ok(Bytes::new());
         };
-        match offsets::decode(bytes) {
-            Ok(command) => {
-                let outcome = offsets::apply(&mut self.state.lock(), entry.appended_at_ms, command);
-                Ok(offsets::encode_outcome(&outcome).into())
-            }
-            Err(error) => {
-                skip_or_stop(&self.metadata, entry, &error.to_string())?;
+        match self.apply_command(command, entry.appended_at_ms) {
+            Ok(outcome) => Ok(outcome),
+            Err(reason) => {
+                skip_or_stop(&self.metadata, entry, &reason)?;
                 Ok(Bytes::new())
             }
         }
     }
 
     fn snapshot(&mut self) -> Bytes {
-        let state = self.state.lock().clone();
+        let state = self.groups.lock().clone();
         state.snapshot().into()
     }
 
@@ -55,7 +71,7 @@ impl StateMachine for OffsetsMachine {
             })?,
             None => OffsetsState::new(),
         };
-        *self.state.lock() = restored;
+        *self.groups.lock() = restored;
         Ok(())
     }
 }

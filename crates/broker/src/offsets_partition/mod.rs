@@ -1,33 +1,15 @@
-//! Coordinators of consumer groups: one per offsets partition with a replica here.
+//! The replicas of the offsets partitions on this node.
 //!
-//! The leader of an offsets partition coordinates the groups that hash to it. What was committed
-//! is replicated state; membership is soft state of one task per partition, the [`coordinator`],
-//! which lives as long as the leadership. Others talk to it through a bounded mailbox.
+//! An offsets partition is a Raft group with the role of one partition of Kafka's `__consumer_offsets`. This
+//! folder provides its log, leader epoch and linearizable reads, without knowing what the commands mean.
+//! Consumer groups are the first user of that log: see `groups/coordinator.rs`.
+//!
+//! To store another kind of state in the log, give its commands their own first byte in [`OffsetsMachine`],
+//! and run its leader's task between [`OffsetsReplica::leadership_begins`] and
+//! [`OffsetsReplica::leadership_ends`].
 
 mod machine;
-
-use std::sync::Arc;
-
-use floe_group::offsets::OffsetsState;
-use floe_raft::RaftGroup;
-use parking_lot::Mutex;
+mod replica;
 
 pub(crate) use machine::OffsetsMachine;
-
-use crate::core::Core;
-use crate::groups::coordinator;
-
-/// Starts the coordinator of a replica. It runs until the node stops or the replica is replaced.
-pub(crate) fn start(
-    core: &Arc<Core>,
-    index: u32,
-    raft: RaftGroup,
-    state: Arc<Mutex<OffsetsState>>,
-) {
-    let (replica, asks) = core.coordinators.insert(index, raft, state);
-    let replaced = replica.replaced.clone();
-    let coordinating = coordinator::run(Arc::clone(core), replica, asks);
-    core.spawn_until_stop(async move {
-        let _replaced = replaced.run_until_cancelled(coordinating).await;
-    });
-}
+pub(crate) use replica::{OffsetsPartitions, OffsetsReplica};

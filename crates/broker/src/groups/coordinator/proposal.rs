@@ -8,7 +8,7 @@ use floe_metadata::{Command, MetadataEffect, Rebalance, Refusal, State};
 use floe_model::{GroupName, LeaderEpoch};
 use floe_raft::ProposeError;
 
-use crate::core::{Core, METADATA_TIMEOUT, OffsetsReplica};
+use crate::core::{Coordinator, Core, METADATA_TIMEOUT};
 use crate::metadata::ProposalError;
 
 /// Proposes what a group decided to metadata.
@@ -84,10 +84,10 @@ pub(super) async fn propose(
 }
 
 /// Proposes a fence to the offsets log.
-pub(super) async fn fence(replica: &OffsetsReplica, epoch: LeaderEpoch, fence: Fence) -> Event {
+pub(super) async fn fence(coordinator: &Coordinator, epoch: LeaderEpoch, fence: Fence) -> Event {
     let generation = fence.generation;
     let command = offsets::Command::Fence(fence);
-    match replica.propose(epoch, &command).await {
+    match coordinator.propose(epoch, &command).await {
         Ok(Ok(_)) => Event::FenceApplied(generation),
         Ok(Err(refused)) => {
             tracing::warn!(%refused, "fence refused");

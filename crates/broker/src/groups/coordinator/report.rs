@@ -54,12 +54,12 @@ impl ActiveCoordinator {
             state: GroupState::Empty,
             members: 0,
         };
-        for group in self.replica.state.lock().groups() {
+        for group in self.coordinator.state.lock().groups() {
             // Kafka treats a group that only stores offsets as a classic group without a type.
             listed.insert(group.clone(), empty(group, MembershipKind::Classic, ""));
         }
         for (name, record) in state.groups() {
-            if offsets_partition_of(name) == self.replica.index {
+            if offsets_partition_of(name) == self.coordinator.replica.index {
                 listed.insert(name.clone(), empty(name, record.kind, CONSUMER));
             }
         }

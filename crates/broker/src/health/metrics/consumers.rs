@@ -12,7 +12,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use super::gauges::value;
-use crate::core::{Core, OffsetsReplica};
+use crate::core::{Coordinator, Core};
 
 /// The maximum number of groups with their own series.
 const GROUPS_MAX: usize = 2_000;
@@ -36,11 +36,11 @@ pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
     let members = Family::<GroupLabel, Gauge>::default();
     let lag = Family::<LagLabels, Gauge>::default();
     let (mut groups_left, mut lags_left, mut omitted) = (GROUPS_MAX, LAGS_MAX, 0);
-    for replica in core.coordinators.all() {
-        if replica.serving_epoch().is_err() {
+    for coordinator in core.coordinators.all() {
+        if coordinator.replica.serving_epoch().is_err() {
             continue;
         }
-        let groups: Vec<GroupName> = replica.state.lock().groups().cloned().collect();
+        let groups: Vec<GroupName> = coordinator.state.lock().groups().cloned().collect();
         omitted += groups.len().saturating_sub(groups_left);
         for group in groups.iter().take(groups_left) {
             groups_left -= 1;
@@ -49,7 +49,7 @@ pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
             };
             let count = state.group(group).map_or(0, |record| record.members.len());
             members.get_or_create(&label).set(value(count));
-            let lags = lags(core, state, &replica, group);
+            let lags = lags(core, state, &coordinator, group);
             omitted += lags.len().saturating_sub(lags_left);
             for (labels, records) in lags.into_iter().take(lags_left) {
                 lags_left -= 1;
@@ -75,10 +75,10 @@ pub(super) fn add(core: &Core, state: &State, to: &mut Registry) -> usize {
 fn lags(
     core: &Core,
     state: &State,
-    replica: &OffsetsReplica,
+    coordinator: &Coordinator,
     group: &GroupName,
 ) -> Vec<(LagLabels, i64)> {
-    let committed = replica.state.lock();
+    let committed = coordinator.state.lock();
     let lag = |(id, stored): (&TopicIdPartition, &CommittedOffset)| {
         let (topic, partition) = state.topic(&id.topic_id).zip(core.partitions.get(id))?;
         let labels = LagLabels {

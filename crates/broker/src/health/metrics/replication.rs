@@ -20,7 +20,7 @@ pub(super) fn add(core: &Core, to: &mut Registry) {
     if let Some(metadata) = core.raft.group(RaftGroupId::METADATA) {
         gather(core, &metadata, &mut behind);
     }
-    for replica in core.coordinators.all() {
+    for replica in core.offsets_partitions.all() {
         gather(core, &replica.raft, &mut behind);
     }
     for partition in core.partitions.all() {

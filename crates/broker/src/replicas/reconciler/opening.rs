@@ -11,7 +11,8 @@ use parking_lot::Mutex;
 
 use super::Roll;
 use crate::core::{Core, METADATA_TIMEOUT};
-use crate::offsets_partition::{self, OffsetsMachine};
+use crate::groups::coordinator;
+use crate::offsets_partition::OffsetsMachine;
 use crate::partition::{Partition, PartitionMachine};
 
 /// The delay before a replica that stopped because of an error is reopened.
@@ -74,7 +75,8 @@ pub(super) async fn open(
             let applied = Arc::new(Mutex::default());
             let machine = OffsetsMachine::new(Arc::clone(&applied), core.metadata.clone());
             let raft = run(core, assigned, spec, Box::new(machine)).await?;
-            offsets_partition::start(core, index, raft, applied);
+            let replica = core.offsets_partitions.insert(index, raft);
+            coordinator::start(core, replica, applied);
             Ok(())
         }
         Some(RaftGroupOwner::Metadata) | None => Ok(()),
