@@ -1,6 +1,6 @@
 //! The requests that members send to their group and the responses, for all protocols.
 
-use floe_model::{Generation, MemberId, TopicIdPartition};
+use floe_model::{Generation, MemberId, MembershipKind, TopicIdPartition};
 
 use crate::offsets::Committer;
 use crate::{Refusal, classic, consumer};
@@ -52,6 +52,50 @@ pub enum Question {
     NativeHeartbeat(consumer::NativeHeartbeat),
     /// Native: leave the group.
     NativeLeave(MemberId),
+}
+
+impl Question {
+    /// The kind of group that the request is for. `None` if classic and KIP-848 groups both accept it.
+    #[must_use]
+    pub fn kind(&self) -> Option<MembershipKind> {
+        match self {
+            Self::Join(_) | Self::Sync(_) | Self::Heartbeat(_) => Some(MembershipKind::Classic),
+            Self::ConsumerHeartbeat(_) | Self::ReadOffsets(_) => Some(MembershipKind::Consumer),
+            Self::NativeJoin(_) | Self::NativeHeartbeat(_) | Self::NativeLeave(_) => {
+                Some(MembershipKind::Native)
+            }
+            Self::Commit(..) | Self::Leave(_) => None,
+        }
+    }
+
+    /// Whether the request may create the group, or change the kind of an empty group. Every native request
+    /// counts as a join, because a native group refuses unknown members itself.
+    #[must_use]
+    pub fn is_join(&self) -> bool {
+        match self {
+            Self::Join(_) => true,
+            Self::ConsumerHeartbeat(beat) => beat.member_epoch == consumer::JOIN_EPOCH,
+            Self::NativeJoin(_) | Self::NativeHeartbeat(_) | Self::NativeLeave(_) => true,
+            Self::Sync(_)
+            | Self::Heartbeat(_)
+            | Self::Leave(_)
+            | Self::Commit(..)
+            | Self::ReadOffsets(_) => false,
+        }
+    }
+
+    /// The refusal for this request if the group is not of the `wanted` kind. A group without members is
+    /// about to become free, so most clients are told to retry.
+    #[must_use]
+    pub fn wrong_kind_refusal(&self, wanted: MembershipKind, has_members: bool) -> Refusal {
+        match wanted {
+            MembershipKind::Classic if !self.is_join() => Refusal::UnknownMember,
+            _ if !has_members => Refusal::Loading,
+            MembershipKind::Classic => Refusal::InconsistentProtocol,
+            MembershipKind::Consumer => Refusal::UnknownGroup,
+            MembershipKind::Native => Refusal::Invalid,
+        }
+    }
 }
 
 /// A successful response to a [`MemberRequest`].

@@ -17,7 +17,7 @@ pub(crate) enum CoordinatorRequest {
     /// A request of a member, for its group to answer.
     Member {
         group: GroupName,
-        question: Box<Question>,
+        request: Box<Question>,
         reply: MemberReply,
     },
     /// Wait until the group is empty for certain, so that outsiders may commit.

@@ -318,9 +318,9 @@ impl ActiveCoordinator {
         match request {
             CoordinatorRequest::Member {
                 group,
-                question,
+                request,
                 reply,
-            } => self.handle_member_request(&group, *question, reply),
+            } => self.handle_member_request(&group, *request, reply),
             CoordinatorRequest::Standalone { group, reply } => self.standalone(&group, reply),
             CoordinatorRequest::Describe { group, reply } => {
                 drop(reply.send(self.describe(&group)))

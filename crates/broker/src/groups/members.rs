@@ -30,12 +30,12 @@ pub enum JoinOutcome {
 pub(crate) async fn ask(
     coordinator: &Coordinator,
     group: GroupName,
-    question: Question,
+    request: Question,
 ) -> Result<Answer, Error> {
-    let question = Box::new(question);
+    let request = Box::new(request);
     let asked = coordinator.ask(|reply| CoordinatorRequest::Member {
         group,
-        question,
+        request,
         reply,
     });
     asked.await
@@ -107,8 +107,8 @@ impl Broker {
         group: GroupName,
         beat: Heartbeat,
     ) -> Result<HeartbeatReply, Error> {
-        let question = Question::ConsumerHeartbeat(beat);
-        match self.ask_group(group, question).await? {
+        let request = Question::ConsumerHeartbeat(beat);
+        match self.ask_group(group, request).await? {
             Answer::ConsumerHeartbeat(reply) => Ok(reply),
             answer => Err(unexpected(&answer)),
         }
@@ -134,8 +134,8 @@ impl Broker {
                 Assignor::Members => return Err(Error::InvalidRequest(None)),
             },
         };
-        let question = Question::NativeJoin(join);
-        match self.ask_group(request.group, question).await? {
+        let native = Question::NativeJoin(join);
+        match self.ask_group(request.group, native).await? {
             Answer::NativeJoin(NativeJoinReply {
                 generation,
                 heartbeat_interval_ms,
@@ -155,12 +155,12 @@ impl Broker {
         &self,
         request: GroupHeartbeat,
     ) -> Result<GroupHeartbeatReply, Error> {
-        let question = Question::NativeHeartbeat(NativeHeartbeat {
+        let native = Question::NativeHeartbeat(NativeHeartbeat {
             member_id: member_id(request.member_id)?,
             generation: request.generation,
             held: request.held.into_iter().collect(),
         });
-        match self.ask_group(request.group, question).await? {
+        match self.ask_group(request.group, native).await? {
             Answer::NativeHeartbeat(NativeHeartbeatReply {
                 generation,
                 partitions,
@@ -179,15 +179,15 @@ impl Broker {
     /// # Errors
     /// Another node coordinates, or the group has no such member.
     pub async fn leave_group(&self, request: LeaveGroup) -> Result<(), Error> {
-        let question = Question::NativeLeave(member_id(request.member_id)?);
-        self.ask_group(request.group, question).await?;
+        let native = Question::NativeLeave(member_id(request.member_id)?);
+        self.ask_group(request.group, native).await?;
         Ok(())
     }
 
-    async fn ask_group(&self, group: GroupName, question: Question) -> Result<Answer, Error> {
+    async fn ask_group(&self, group: GroupName, request: Question) -> Result<Answer, Error> {
         self.check_serving()?;
         let (coordinator, _) = self.core.coordinators.of(&group)?;
-        ask(&coordinator, group, question).await
+        ask(&coordinator, group, request).await
     }
 
     fn name_partitions(
@@ -209,7 +209,10 @@ impl Broker {
 }
 
 pub(crate) fn unexpected(answer: &Answer) -> Error {
-    tracing::error!(?answer, "a group answered another question");
+    tracing::error!(
+        ?answer,
+        "a consumer group returned the wrong type of response"
+    );
     Error::Internal
 }
 

@@ -4,7 +4,7 @@
 //! and an empty one takes the kind of the member that joins it.
 
 use floe_group::classic::ClassicGroup;
-use floe_group::consumer::{ConsumerGroup, JOIN_EPOCH};
+use floe_group::consumer::ConsumerGroup;
 use floe_group::{Answer, Event, Membership, Question, Refusal, Ticket};
 use floe_metadata::State;
 use floe_model::{GroupName, MembershipKind};
@@ -27,54 +27,38 @@ impl ActiveCoordinator {
     pub(super) fn handle_member_request(
         &mut self,
         name: &GroupName,
-        question: Question,
+        request: Question,
         reply: MemberReply,
     ) {
-        if matches!(question, Question::ReadOffsets(_)) && !self.is_consumer(name) {
+        if matches!(request, Question::ReadOffsets(_)) && !self.is_consumer(name) {
             return drop(reply.send(Ok(Answer::Done)));
         }
-        if let Err(refusal) = self.find_for(name, &question) {
+        if let Err(refusal) = self.find_for(name, &request) {
             return drop(reply.send(Err(refusal.into())));
         }
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
         self.waiting.insert(ticket, reply);
-        self.dispatch(name, Event::Question(ticket, question));
+        self.dispatch(name, Event::Question(ticket, request));
         self.unload_if_unused(name);
     }
 
     /// Makes sure that the group is taken up as one of the kind that the question is for.
-    fn find_for(&mut self, name: &GroupName, question: &Question) -> Result<(), Refusal> {
-        let kind = match question {
-            Question::Join(_) | Question::Sync(_) | Question::Heartbeat(_) => {
-                MembershipKind::Classic
-            }
-            Question::ConsumerHeartbeat(_) | Question::ReadOffsets(_) => MembershipKind::Consumer,
-            Question::Commit(..) if !self.is_known(name) => return Err(Refusal::IllegalGeneration),
-            Question::Commit(..) | Question::Leave(_) => match self.is_consumer(name) {
+    fn find_for(&mut self, name: &GroupName, request: &Question) -> Result<(), Refusal> {
+        if matches!(request, Question::Commit(..)) && !self.is_known(name) {
+            return Err(Refusal::IllegalGeneration);
+        }
+        let kind = request
+            .kind()
+            .unwrap_or_else(|| match self.is_consumer(name) {
                 true => MembershipKind::Consumer,
                 false => MembershipKind::Classic,
-            },
-            Question::NativeJoin(_) | Question::NativeHeartbeat(_) | Question::NativeLeave(_) => {
-                MembershipKind::Native
-            }
-        };
-        let is_join = match question {
-            Question::Join(_) => true,
-            Question::ConsumerHeartbeat(beat) => beat.member_epoch == JOIN_EPOCH,
-            _ => kind == MembershipKind::Native,
-        };
-        if !is_join {
+            });
+        if !request.is_join() {
             self.check_members(name, kind)?;
         }
-        self.find(name, kind).map_err(|occupancy| match occupancy {
-            _ if kind == MembershipKind::Classic && !is_join => Refusal::UnknownMember,
-            Occupancy::Settling => Refusal::Loading,
-            Occupancy::Members => match kind {
-                MembershipKind::Classic => Refusal::InconsistentProtocol,
-                MembershipKind::Consumer => Refusal::UnknownGroup,
-                MembershipKind::Native => Refusal::Invalid,
-            },
+        self.find(name, kind).map_err(|occupancy| {
+            request.wrong_kind_refusal(kind, matches!(occupancy, Occupancy::Members))
         })
     }
 
