@@ -9,8 +9,8 @@ pub use floe_group::{
     classic, consumer,
 };
 pub use floe_metadata::{
-    ConfigEdit, Effect, MoveRate, SETTINGS, Setting, SettingKind, StoredCompression, TopicConfig,
-    setting, setting_at, settings_table,
+    ClientListener, ConfigEdit, Effect, MoveRate, SETTINGS, Setting, SettingKind,
+    StoredCompression, TopicConfig, setting, setting_at, settings_table,
 };
 pub use floe_rpc::{
     AlterTopic, ClusterInfo, CreateTopic, ElectLeaders, LeaderHint, MetadataGroup, MetadataReplica,

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use floe_access::{Credential, Mechanism, Principal, Protocol, UserName};
+use floe_broker::api::ClientListener;
 use floe_broker::{AuditedChange, Broker, OpenSession, WarningLimit};
 use floe_env::{Env, Strangers};
 use tokio_util::sync::CancellationToken;
@@ -133,6 +134,6 @@ impl RequestContext {
 
     /// Where Kafka clients reach each node now.
     pub(crate) fn endpoints(&self) -> Endpoints {
-        Endpoints::of(&self.shared.broker.nodes())
+        Endpoints::of(&self.shared.broker.nodes(ClientListener::Kafka))
     }
 }

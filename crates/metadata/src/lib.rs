@@ -23,7 +23,7 @@ pub use command::{Command, NewTopic, Rebalance, decode, encode, encode_request};
 pub use floe_model::versioned::DecodeError;
 pub use outcome::{MetadataEffect, Outcome, decode_outcome, encode_outcome};
 pub use refusal::{AssignmentFault, Refusal};
-pub use state::cluster::{DeadReplica, Formation, NodeRecord, NodeRegistration};
+pub use state::cluster::{ClientListener, DeadReplica, Formation, NodeRecord, NodeRegistration};
 pub use state::group_record::GroupRecord;
 pub use state::indexes::NodeLoad;
 pub use state::layout_log::{LayoutChanges, LayoutCursor};

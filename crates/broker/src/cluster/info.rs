@@ -1,7 +1,7 @@
 //! Describes the cluster and this node to clients, and determines the current leader and replicas of a Raft group.
 
 use floe_journal::StoreStatus;
-use floe_metadata::{LeaderReport, Replica, ReplicaSet, State};
+use floe_metadata::{ClientListener, LeaderReport, Replica, ReplicaSet, State};
 use floe_model::limits::OFFSETS_PARTITIONS;
 use floe_model::{LeaderEpoch, NodeId, RaftGroupId};
 use floe_raft::{Member, RaftGroup, Role, RoleState};
@@ -77,11 +77,12 @@ impl Broker {
         let info = |node: &floe_metadata::NodeRecord| {
             let registration = &node.registration;
             let node_id = registration.node_id;
+            let advertised = |listener| registration.advertised(listener).map(str::to_owned);
             NodeInfo {
                 node: node_id,
-                client_addr: registration.client_addr.clone(),
-                kafka_addr: registration.kafka_addr.clone(),
-                http_addr: registration.http_addr.clone(),
+                client_addr: advertised(ClientListener::Native).unwrap_or_default(),
+                kafka_addr: advertised(ClientListener::Kafka),
+                http_addr: advertised(ClientListener::Http),
                 rack: registration.rack.clone(),
                 alive: self.core.is_running(node_id),
                 leaders: count(leaders.get(&node_id).copied().unwrap_or(0)),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use floe_metadata::{NodeRecord, Partition, Topic};
+use floe_metadata::{ClientListener, NodeRecord, Partition, Topic};
 use floe_model::{ClusterId, LeaderEpoch, NodeId, Offset, TopicId, TopicName};
 use floe_rpc::{PartitionKey, TopicInfo};
 
@@ -25,8 +25,8 @@ pub struct LogEnds {
 pub struct KnownNode {
     /// The node id.
     pub node_id: NodeId,
-    /// `host:port` for Kafka clients, if it listens for them.
-    pub kafka_addr: Option<String>,
+    /// The `host:port` of the listener that was asked for, if the node has that listener.
+    pub advertised: Option<String>,
     /// Its failure domain.
     pub rack: Option<String>,
     /// Whether this node or one of its peers receives its heartbeats.
@@ -47,16 +47,26 @@ impl Broker {
     /// All registered nodes, ordered by id. If this node cannot reach a majority, it reports all nodes as alive: it
     /// is probably the one that is isolated, and its clients need other nodes to try.
     #[must_use]
-    pub fn nodes(&self) -> Vec<KnownNode> {
+    pub fn nodes(&self, listener: ClientListener) -> Vec<KnownNode> {
         let state = self.core.metadata.state();
         let is_cut_off = self.core.is_cut_off();
         let known = |node: &NodeRecord| KnownNode {
             node_id: node.registration.node_id,
-            kafka_addr: node.registration.kafka_addr.clone(),
+            advertised: node.registration.advertised(listener).map(str::to_owned),
             rack: node.registration.rack.clone(),
             is_alive: is_cut_off || self.core.is_running(node.registration.node_id),
         };
         state.nodes().map(known).collect()
+    }
+
+    /// The ids of all registered nodes, ascending.
+    #[must_use]
+    pub fn node_ids(&self) -> Vec<NodeId> {
+        let state = self.core.metadata.state();
+        state
+            .nodes()
+            .map(|node| node.registration.node_id)
+            .collect()
     }
 
     /// The cluster, once the node belongs to one.

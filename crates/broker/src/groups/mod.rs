@@ -11,7 +11,7 @@ pub(crate) mod offsets;
 use floe_group::classic::assigned_partitions;
 use floe_group::offsets::{Command as OffsetsCommand, OffsetsEffect};
 use floe_group::{Description, GroupState, MemberDescription};
-use floe_metadata::{Command, offsets_partition_of};
+use floe_metadata::{ClientListener, Command, offsets_partition_of};
 use floe_model::{
     Generation, GroupName, LeaderEpoch, NodeAddress, NodeId, PartitionIndex, RaftGroupId, TopicName,
 };
@@ -75,10 +75,11 @@ impl Broker {
             .ok_or(Error::NotCoordinator(None))?;
         let hint = LeaderHint { node, epoch };
         let unregistered = Error::NotCoordinator(Some(hint));
-        let record = state.node(node).ok_or(unregistered)?;
+        let registration = state.node(node).map(|record| &record.registration);
+        let address = registration.and_then(|node| node.advertised(ClientListener::Native));
         Ok(NodeAddress {
             node,
-            client_addr: record.registration.client_addr.clone(),
+            client_addr: address.ok_or(unregistered)?.to_owned(),
         })
     }
 

@@ -1,5 +1,6 @@
 //! Degraded clusters must look degraded: lagging replicas, broken links, missing seeds, and unsafe layouts.
 
+use floe_broker::api::ClientListener;
 use floe_broker::{Broker, NodeConfig, NotReadyReason, Seed, start_node};
 use floe_env::{Env, ReservedPort, ResolvingNet};
 use floe_model::{GroupName, Level, NodeId, Offset};
@@ -176,7 +177,10 @@ async fn a_broken_link_is_named_and_clients_are_still_told_both_nodes_and_their_
             || async {
                 let info = broker.describe_cluster().await.unwrap();
                 let false_findings = ["nodes_silent", "without_leader", "without_controller"];
-                broker.nodes().iter().all(|node| node.is_alive)
+                broker
+                    .nodes(ClientListener::Kafka)
+                    .iter()
+                    .all(|node| node.is_alive)
                     && info.nodes.iter().all(|node| node.alive)
                     && info.nodes.iter().map(|node| node.leaders).sum::<u32>() == 3
                     && info.coordinators.iter().all(Option::is_some)

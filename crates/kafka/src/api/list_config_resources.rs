@@ -57,8 +57,8 @@ fn names(cx: &RequestContext, kind: ConfigResourceKind) -> Vec<String> {
             topics.iter().map(|topic| topic.name.to_string()).collect()
         }
         ConfigResourceKind::Broker | ConfigResourceKind::BrokerLogger => {
-            let nodes = cx.broker().nodes();
-            let ids = nodes.iter().map(|node| kafka_id(node.node_id).to_string());
+            let nodes = cx.broker().node_ids();
+            let ids = nodes.iter().map(|&node| kafka_id(node).to_string());
             ids.collect()
         }
         // None has settings of its own.

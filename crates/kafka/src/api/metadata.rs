@@ -288,7 +288,7 @@ mod tests {
     fn a_replica_on_its_way_to_a_live_node_is_not_in_sync_and_not_offline() {
         let node = |id, is_alive| KnownNode {
             node_id: NodeId(id),
-            kafka_addr: Some(format!("n{id}:9092")),
+            advertised: Some(format!("n{id}:9092")),
             rack: None,
             is_alive,
         };

@@ -25,11 +25,9 @@ pub(crate) async fn handle(
 async fn unregister(cx: &RequestContext, broker_id: i32) -> Result<(), AdminError> {
     let may = cx.may_use(ApiKey::UnregisterBroker).await;
     may.map_err(denied)?;
-    let nodes = cx.broker().nodes();
+    let nodes = cx.broker().node_ids();
     let node_id = u32::try_from(broker_id).map(NodeId);
-    let known = node_id
-        .ok()
-        .filter(|id| nodes.iter().any(|node| node.node_id == *id));
+    let known = node_id.ok().filter(|id| nodes.contains(id));
     let node_id = known.ok_or_else(|| {
         let text = format!("there is no node {broker_id}");
         AdminError::new(KafkaError::BROKER_ID_NOT_REGISTERED, text)

@@ -177,7 +177,7 @@ fn configured(cx: &RequestContext, config: &NodeConfig) -> Vec<NodeSetting> {
         source: ConfigSource::Node,
         doc,
     };
-    let replication = cx.broker().nodes().len().clamp(1, 3).to_string();
+    let replication = cx.broker().node_ids().len().clamp(1, 3).to_string();
     let data_dir = config.data_dir.display().to_string();
     vec![
         set(

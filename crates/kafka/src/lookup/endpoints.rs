@@ -42,7 +42,7 @@ impl Endpoints {
 
 /// Where a node listens for Kafka clients, if it does, alive or not.
 pub(crate) fn endpoint(node: &KnownNode) -> Option<NodeEndpoint> {
-    let (host, port) = split(node.kafka_addr.as_deref()?)?;
+    let (host, port) = split(node.advertised.as_deref()?)?;
     Some(NodeEndpoint {
         node_id: kafka_id(node.node_id),
         host,
@@ -68,10 +68,10 @@ fn split(addr: &str) -> Option<(String, i32)> {
 mod tests {
     use super::*;
 
-    fn node(id: u32, kafka_addr: Option<&str>, alive: bool) -> KnownNode {
+    fn node(id: u32, advertised: Option<&str>, alive: bool) -> KnownNode {
         KnownNode {
             node_id: NodeId(id),
-            kafka_addr: kafka_addr.map(str::to_owned),
+            advertised: advertised.map(str::to_owned),
             rack: None,
             is_alive: alive,
         }

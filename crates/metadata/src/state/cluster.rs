@@ -42,6 +42,29 @@ pub struct NodeRegistration {
     pub rack: Option<String>,
 }
 
+/// A listener whose address a node advertises to clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientListener {
+    /// The native client protocol.
+    Native,
+    /// The Kafka protocol.
+    Kafka,
+    /// The console, metrics and health checks.
+    Http,
+}
+
+impl NodeRegistration {
+    /// The `host:port` that clients of `listener` connect to, if the node has that listener.
+    #[must_use]
+    pub fn advertised(&self, listener: ClientListener) -> Option<&str> {
+        match listener {
+            ClientListener::Native => Some(&self.client_addr),
+            ClientListener::Kafka => self.kafka_addr.as_deref(),
+            ClientListener::Http => self.http_addr.as_deref(),
+        }
+    }
+}
+
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRecord {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use floe_metadata::{NodeRegistration, State};
+use floe_metadata::{ClientListener, NodeRegistration, State};
 use floe_model::{NodeId, RaftGroupId};
 
 use super::finding::{Finding, MetadataVotes, Names};
@@ -17,8 +17,8 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
     let mut findings = check_racks(core, state);
     let nodes = state.nodes().map(|node| &node.registration);
     let running: Vec<_> = nodes.filter(|it| core.is_running(it.node_id)).collect();
-    findings.extend(duplicates(&running, "kafka", |it| it.kafka_addr.as_ref()));
-    findings.extend(duplicates(&running, "client", |it| Some(&it.client_addr)));
+    findings.extend(duplicates(&running, "kafka", ClientListener::Kafka));
+    findings.extend(duplicates(&running, "client", ClientListener::Native));
     findings
 }
 
@@ -64,11 +64,11 @@ fn critical_racks<'a>(nodes: &[NodeId], racks: &BTreeMap<NodeId, &'a str>) -> Ve
 fn duplicates(
     nodes: &[&NodeRegistration],
     listener: &'static str,
-    address: fn(&NodeRegistration) -> Option<&String>,
+    kind: ClientListener,
 ) -> Vec<Finding> {
     let mut by_address: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
     for node in nodes {
-        if let Some(address) = address(node) {
+        if let Some(address) = node.advertised(kind) {
             // Host names are case-insensitive.
             let sharing = by_address.entry(address.to_lowercase()).or_default();
             sharing.push(node.node_id);
