@@ -1,4 +1,7 @@
-//! The services of a node, as a cheap handle for everybody in the process.
+//! [`Broker`], the handle to a running node, with the checks that requests of all kinds share.
+//!
+//! This file decides whether the node is ready and serving, and finds the local replica of a partition. The
+//! other folders of the crate add the methods for their own requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,19 +19,20 @@ use crate::partition::Partition;
 use crate::replicas::reconfiguration;
 use crate::{NodeStatus, NotReadyReason, PartitionStatus};
 
-/// A node's services. Clones share the node. Calls after the node stopped answer `ShuttingDown`.
+/// A handle to a running node. Clones are cheap and refer to the same node. Once the node is stopping,
+/// requests fail with `ShuttingDown`.
 #[derive(Clone)]
 pub struct Broker {
     pub(crate) core: Arc<Core>,
 }
 
-/// A partition as this node finds it without asking anybody.
+/// Where a partition is, according to this node's own metadata.
 pub(crate) enum Location {
-    /// A replica is here; it may lead or not.
+    /// This node has a replica, which may or may not be the leader.
     Here(Arc<Partition>),
-    /// It exists and this node cannot serve it.
+    /// The partition exists, but this node has no open replica of it.
     Elsewhere(Error),
-    /// This node's metadata, which may be behind, does not have it.
+    /// The partition is missing from this node's metadata, which may be stale.
     Unknown,
 }
 
@@ -37,12 +41,13 @@ impl Broker {
         Self { core }
     }
 
-    /// Why the node should get no traffic; empty when it should.
+    /// The reasons why the node should not receive traffic. Empty if the node is ready.
     #[must_use]
     pub fn readiness(&self) -> Vec<NotReadyReason> {
         let core = &self.core;
         let mut reasons = Vec::new();
-        // This start of this disk: metadata that is read again may still name a former one.
+        // Compare the whole registration, because metadata that is still being replayed may show an earlier
+        // start of this node.
         let state = core.metadata.state();
         let recorded = state.node(core.config.node_id);
         if recorded.is_none_or(|node| node.registration != core.lifecycle.registration) {
@@ -73,7 +78,7 @@ impl Broker {
         reasons.extend(core.lacks_leaders(&state));
         match core.store_health() {
             StoreHealth::Healthy => {}
-            // Where nothing is led nothing is refused.
+            // A full disk refuses writes only for the partitions that this node leads.
             StoreHealth::Full if core.led_partitions() == 0 => {}
             StoreHealth::Full => reasons.push(NotReadyReason::DiskFull),
             StoreHealth::Failed => reasons.push(NotReadyReason::StoreFailed),
@@ -84,31 +89,30 @@ impl Broker {
         reasons
     }
 
-    /// Where the Kafka gateway of this node counts.
+    /// The counters that the Kafka gateway of this node updates.
     #[must_use]
     pub fn gateway_metrics(&self) -> &crate::GatewayMetrics {
         &self.core.metrics.gateway
     }
 
-    /// Resolves when a reader waits for memory that answers to other readers hold.
+    /// Resolves when fetches have been waiting for memory that unsent fetch responses hold.
     pub async fn fetch_budget_exhausted(&self) {
         self.core.fetch_budget.exhausted().await;
     }
 
-    /// All metrics of the node, OpenMetrics text.
+    /// All metrics of the node, in the OpenMetrics text format.
     #[must_use]
     pub fn metrics_text(&self) -> String {
         crate::health::metrics::render(&self.core)
     }
 
-    /// Whether the node's store works and the node has not failed. That the answer comes shows
-    /// that the event loop turns.
+    /// Whether the node is running without a fatal error, such as a failed store. This is the liveness check.
     #[must_use]
     pub fn is_alive(&self) -> bool {
         self.core.failure.borrow().is_none()
     }
 
-    /// The node at a glance.
+    /// The node's readiness, its controller and the state of its partition replicas.
     #[must_use]
     pub fn status(&self) -> NodeStatus {
         let partitions = self.core.partitions.all();
@@ -123,7 +127,7 @@ impl Broker {
         }
     }
 
-    /// Refuses work that begins after the node started to stop or failed.
+    /// Fails if the node is stopping or has failed.
     pub(crate) fn check_serving(&self) -> Result<(), Error> {
         if self.core.draining.is_cancelled() {
             return Err(Error::ShuttingDown);
@@ -168,8 +172,8 @@ impl Broker {
         }
     }
 
-    /// Like [`Broker::locate`], but believes that a partition does not exist only when the
-    /// controller confirms how new the metadata here is.
+    /// Finds the local replica of a partition. Before it reports that the partition does not exist, it
+    /// confirms with the controller that the local metadata is current.
     pub(crate) async fn resolve(&self, key: PartitionKey) -> Result<Arc<Partition>, Error> {
         match self.locate(key) {
             Location::Here(partition) => return Ok(partition),
@@ -192,7 +196,7 @@ impl Broker {
         }
     }
 
-    /// The partition and its leader epoch, if this node may serve it now.
+    /// The partition and its leader epoch, if this node is its leader and is ready to serve.
     pub(crate) async fn led(
         &self,
         key: PartitionKey,
@@ -202,8 +206,8 @@ impl Broker {
         Ok((partition, epoch))
     }
 
-    /// Like [`Broker::led`], once a majority confirms that this node leads. `current` is the epoch
-    /// that the caller believes the leader to be in, if it knows one.
+    /// Like [`Broker::led`], but also confirms the leadership with a majority of the replicas. If the client
+    /// sent a leader epoch in `current`, it must match the leader's.
     pub(crate) async fn led_for_certain(
         &self,
         key: PartitionKey,
@@ -223,7 +227,7 @@ impl Broker {
 }
 
 impl Core {
-    /// Whether less than a majority of the metadata's voters is alive as far as this node can tell.
+    /// Whether this node is unable to reach a majority of the metadata voters.
     pub(crate) fn is_cut_off(&self) -> bool {
         let voters = self.controller.group().map(RaftGroup::voters);
         let voters = voters.unwrap_or_default();
@@ -243,7 +247,8 @@ impl Core {
         })
     }
 
-    /// A node that can serve some of its partitions should get traffic for them.
+    /// Reports a problem only if none of this node's partitions has a leader. A node that can serve some
+    /// partitions should receive traffic for them.
     fn lacks_leaders(&self, state: &State) -> Option<NotReadyReason> {
         let partitions = self.partitions.all();
         let sets = partitions.iter().map(|partition| partition.group());

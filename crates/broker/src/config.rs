@@ -1,5 +1,6 @@
-//! What a node must know before it starts. Plain data: files, flags and environment variables
-//! belong to the command line.
+//! The configuration of a node.
+//!
+//! These types are plain data. The CLI fills them from files, flags and environment variables.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,95 +15,97 @@ use floe_rpc::PeerGuard;
 /// Configuration of one node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// The node's place in the cluster, `1..=i32::MAX`.
+    /// The node id, in `1..=i32::MAX`.
     pub node_id: NodeId,
-    /// Keeps clusters apart that share a network; equal on all nodes.
+    /// The name of the cluster, which must be equal on all nodes. It separates clusters that share a network.
     pub cluster_name: String,
-    /// Where the node keeps everything.
+    /// The directory that holds all data of the node.
     pub data_dir: PathBuf,
-    /// `host:port` for native clients; port 0 takes a free one.
+    /// The `host:port` to listen on for native clients. Port 0 selects a free port.
     pub client_listen: String,
-    /// What clients are told; the bound address when absent.
+    /// The address advertised to native clients. Defaults to the bound address.
     pub client_advertised: Option<String>,
-    /// `host:port` for other nodes; port 0 takes a free one.
+    /// The `host:port` to listen on for other nodes. Port 0 selects a free port.
     pub peer_listen: String,
-    /// What other nodes are told; the bound address when absent.
+    /// The address advertised to other nodes. Defaults to the bound address.
     pub peer_advertised: Option<String>,
-    /// What Kafka clients are told, when the process also serves them.
+    /// The address advertised to Kafka clients, if this process runs the Kafka gateway.
     pub kafka_advertised: Option<String>,
-    /// Where metrics and health are served, when they are.
+    /// The advertised address of the HTTP listener, if this process has one.
     pub http_advertised: Option<String>,
-    /// The founding nodes, this one included; empty for a cluster of this node alone.
+    /// The nodes that form the cluster, including this one. Empty for a single-node cluster.
     pub seeds: Vec<Seed>,
-    /// The commit that the process was built from, shown with its metrics.
+    /// The Git commit that the binary was built from, which the metrics report.
     pub commit: &'static str,
-    /// Failure domain for placement.
+    /// The node's rack. Replicas of a partition are placed in different racks where possible.
     pub rack: Option<String>,
-    /// Whether asking for an unknown topic makes it. Left open, it does for Kafka clients, whose users
-    /// expect it, and not for native ones.
+    /// Whether a request for an unknown topic creates it. If unset, topics are created for Kafka clients,
+    /// whose users expect that, but not for native clients.
     pub auto_create_topics: Option<bool>,
-    /// Partitions of a topic made that way.
+    /// The number of partitions of an automatically created topic.
     pub default_partitions: u32,
-    /// Storage settings; the directory in it is replaced by `data_dir`.
+    /// The storage settings. `data_dir` overrides the directory in them.
     pub journal: JournalConfig,
-    /// Liveness settings.
+    /// The settings of failure detection.
     pub raft: RaftTimings,
-    /// What classic consumer groups may ask for.
+    /// The limits on classic consumer groups.
     pub classic_groups: floe_group::classic::Limits,
-    /// What consumer groups of KIP-848 ask of their members.
+    /// The timeouts and limits of KIP-848 consumer groups.
     pub consumer_groups: floe_group::consumer::Limits,
-    /// How often retention looks at the partitions that are due and at offsets of groups.
+    /// How often the node checks for expired records and expired committed offsets.
     pub retention_check: Duration,
-    /// How long offsets of a group without members are kept.
+    /// How long the committed offsets of a group without members are kept.
     pub offsets_retention: Duration,
-    /// Produce requests in progress on this node, bytes. Further requests wait.
+    /// The memory limit for produce requests in progress. Further requests wait.
     pub produce_bytes_max: usize,
-    /// Records read for clients that have not taken them yet, bytes; other readers wait.
+    /// The memory limit for fetch responses that have not been sent yet. Further fetches wait.
     pub answer_bytes_max: usize,
-    /// Open native client connections of this node; more are closed at once.
+    /// The limit on native client connections. Further connections are closed at once.
     pub client_connections_max: usize,
-    /// Open connections of Kafka clients of one address; absent where there may be any number.
+    /// The limit on Kafka connections from one IP address. `None` means no limit.
     pub connections_per_address: Option<usize>,
-    /// When the controller acts on nodes that come and go.
+    /// How long the controller waits before it reacts to nodes that fail or return.
     pub controller: ControllerTimings,
-    /// The newest level that the node takes part in; lower than what the build reads in tests only.
+    /// The highest feature level that the node supports. Only tests set it below the level of the build.
     pub level_newest: Level,
-    /// Whether the cluster's level rises only when somebody orders it.
+    /// Whether the cluster's feature level is raised only at an operator's request.
     pub is_upgrade_manual: bool,
-    /// What keeps others than nodes from `peer_listen`. A closed cluster takes no node without.
+    /// How the peer listener is protected from other clients. A cluster that requires authentication refuses
+    /// nodes without such protection.
     pub peer_guard: PeerGuard,
-    /// Whether a cluster that this node founds is closed from its first moment.
+    /// Whether a cluster formed by this node requires authentication and enforces ACLs from the start.
     pub starts_closed: bool,
-    /// Whether other machines reach a console on this node that takes changes.
+    /// Whether this node's console accepts changes and is reachable from other machines.
     pub is_console_exposed: bool,
-    /// What makes the first superuser, if the cluster never had a user.
+    /// The edits that create the first superuser. They apply only if the cluster has never had a user.
     pub first_user: Vec<AccessEdit>,
-    /// How long the login of a client counts; for ever when absent.
+    /// How long a client stays authenticated. `None` means for the life of its connection.
     pub session_lifetime: Option<Duration>,
-    /// What breaks this node on request of any client; absent where that is not allowed.
+    /// The fault injector that clients may control. `None` if fault injection is disabled.
     pub faults: Option<Faults>,
 }
 
-/// A founding node.
+/// One of the nodes that form a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Seed {
-    /// Its place.
+    /// Its node id.
     pub node_id: NodeId,
     /// `host:port` of its peer listener.
     pub peer_addr: String,
 }
 
-/// When the controller acts on nodes that come and go.
+/// How long the controller waits before it reacts to nodes that fail or return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ControllerTimings {
-    /// Silence after which another node takes over what is small: a vote on metadata, a coordinator.
+    /// How long a node must be unreachable before its metadata vote and its replicas of offsets partitions
+    /// move to another node.
     pub succeeded_after: Duration,
-    /// Time that a node must have run to get back the groups that it should lead. It is longer for a node that
-    /// keeps restarting.
+    /// How long a node must have been running before it gets its preferred leaderships back. The wait grows
+    /// for a node that keeps restarting.
     pub leaders_return_after: Duration,
-    /// Silence after which a node's copies are made again elsewhere.
+    /// How long a node must be unreachable before its partition replicas are rebuilt on other nodes.
     pub gone_after: Duration,
-    /// Time that all nodes run with a newer build before the cluster's level rises by itself.
+    /// How long all nodes must run a newer build before the feature level is raised automatically.
     pub upgrade_after: Duration,
 }
 
@@ -117,16 +120,16 @@ impl Default for ControllerTimings {
     }
 }
 
-/// When a silent node counts as gone.
+/// The timings of failure detection, and the window of replica recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftTimings {
-    /// Between two signs of life.
+    /// The interval between heartbeats.
     pub beat_interval: Duration,
-    /// Silence that makes a node suspected.
+    /// How long a node may miss heartbeats before it is suspected to have failed.
     pub suspect_after: Duration,
-    /// Time without a majority after which a leader serves no more.
+    /// How long a leader may be without contact to a majority before it stops serving.
     pub fence_after: Duration,
-    /// Unacknowledged bytes of replica recovery to one peer.
+    /// The limit on unacknowledged bytes of replica recovery to one peer.
     pub recovery_window_bytes: usize,
 }
 
@@ -142,18 +145,18 @@ impl Default for RaftTimings {
 }
 
 impl NodeConfig {
-    /// Records on their way to clients, bytes, unless a node is told otherwise.
+    /// The default of `answer_bytes_max`.
     pub const ANSWER_BYTES_MAX: usize = 128 << 20;
-    /// Open native client connections of a node, unless it is told otherwise.
+    /// The default of `client_connections_max`.
     pub const CLIENT_CONNECTIONS_MAX: usize = 4096;
 
-    /// Whether a Kafka client that asks for an unknown topic makes it.
+    /// Whether a Kafka client's request for an unknown topic creates the topic.
     #[must_use]
     pub fn creates_topics_for_kafka(&self) -> bool {
         self.auto_create_topics.unwrap_or(true)
     }
 
-    /// A single node on loopback with free ports and the defaults of everything else.
+    /// The configuration of a single node on free loopback ports, with defaults for all other settings.
     #[must_use]
     pub fn single(node_id: NodeId, data_dir: PathBuf) -> Self {
         let any_port = SocketAddr::from(([127, 0, 0, 1], 0)).to_string();

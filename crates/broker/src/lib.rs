@@ -1,9 +1,13 @@
-//! One node of a Floe cluster, composed: start and stop, partitions, produce, fetch, topics,
-//! consumer groups, retention.
+//! One node of a Floe cluster. This crate combines the journal, Raft and the state machines into a broker.
 //!
-//! Invariant: every task is owned by the node's task set and ends with it, every queue is bounded
-//! in bytes or entries, and nothing is acknowledged that Raft has not committed (or, where the
-//! caller asked for less, what the caller asked for). Several nodes run in one process.
+//! [`start_node`] starts a node, and [`Broker`] is the handle through which the native protocol, the Kafka
+//! gateway and the console use it. Each folder is one subject and adds its own methods to [`Broker`].
+//!
+//! Invariants:
+//! - Every task belongs to the node's task tracker and ends when the node stops.
+//! - Every queue has a limit, in bytes or in entries.
+//! - A write is acknowledged only after Raft has committed it, unless the producer asked for weaker `acks`.
+//! - There is no global state, so several nodes can run in one process.
 
 pub mod api;
 mod broker;

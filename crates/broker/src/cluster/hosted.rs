@@ -35,7 +35,7 @@ impl Broker {
         replicas
     }
 
-    /// The producers whose batches the partition remembers, as far as the replica here knows.
+    /// The idempotent producers of a partition, according to the replica on this node.
     ///
     /// # Errors
     /// This node has no replica of the partition.

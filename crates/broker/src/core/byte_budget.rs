@@ -1,13 +1,14 @@
-//! A bound on the bytes that a node holds for one purpose, shared by everybody who holds some.
+//! A limit on the memory that a node uses for one purpose, such as produce requests or fetch responses.
 
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// One permit is this many bytes, so that a large bound fits a semaphore.
+/// The bytes that one semaphore permit stands for. Counting in larger units lets a large limit fit a
+/// semaphore.
 const BYTES_PER_PERMIT: usize = 64;
 
-/// A budget of bytes. A request larger than the whole budget takes all of it.
+/// A memory budget. A request that exceeds the whole budget reserves all of it.
 pub(crate) struct ByteBudget {
     permits: Arc<Semaphore>,
     permits_max: usize,
@@ -22,14 +23,14 @@ impl ByteBudget {
         }
     }
 
-    /// Takes `bytes`, or `None` when they are not free now.
+    /// Reserves `bytes`, or returns `None` if they are not free now.
     pub(crate) fn take(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.permits)
             .try_acquire_many_owned(self.wanted(bytes))
             .ok()
     }
 
-    /// Takes `bytes` when they are free; first come, first served.
+    /// Waits until `bytes` are free and reserves them. Waiters are served in order of arrival.
     pub(crate) async fn wait(&self, bytes: usize) -> OwnedSemaphorePermit {
         let permits = Arc::clone(&self.permits);
         let taken = permits.acquire_many_owned(self.wanted(bytes)).await;
@@ -55,7 +56,7 @@ impl ByteBudget {
     }
 }
 
-/// Gives back what is not needed for `bytes`.
+/// Releases the part of a reservation that exceeds `bytes`.
 pub(crate) fn shrink(taken: &mut OwnedSemaphorePermit, bytes: usize) {
     let needed = bytes.div_ceil(BYTES_PER_PERMIT);
     drop(taken.split(taken.num_permits().saturating_sub(needed)));

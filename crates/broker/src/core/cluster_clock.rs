@@ -1,8 +1,14 @@
-//! The wall clock that this node stamps and judges data by: its own, unless most nodes say otherwise.
+//! The wall clock that a node uses for timestamps and retention.
 //!
-//! Invariant: where three or more clocks are known and most of them are right, so is this one, to
-//! [`TOLERANCE_MS`]. Other nodes are told the own clock, `env.clock`, and never this one, or all would
-//! drift away together.
+//! A node with a wrong clock would write wrong timestamps and could delete data too early. This clock
+//! therefore follows the node's own clock only while that is close to the median of all nodes' clocks, and
+//! otherwise follows the median.
+//!
+//! Invariants:
+//! - If at least three clocks are known and most of them are right, this clock is right within
+//!   [`TOLERANCE_MS`].
+//! - Nodes report their own clock, `env.clock`, to each other and never this one. Otherwise all nodes could
+//!   drift away together.
 
 pub(super) mod age;
 
@@ -14,59 +20,60 @@ use parking_lot::Mutex;
 
 use super::PeerFacts;
 
-/// Clocks closer than this count as equal: a few seconds do no harm, and messages take time to arrive.
+/// Clocks that differ by less than this count as equal. A few seconds do no harm, and messages take time to
+/// arrive.
 const TOLERANCE_MS: u64 = 10_000;
-/// So many clocks can outvote one.
+/// The number of clocks that is needed to outvote a wrong one.
 const MAJORITY_MIN: usize = 3;
-/// Between two comparisons.
+/// The interval between comparisons of the clocks.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Within this time every reachable node reports its clock again.
 const REPORTED_AGAIN_WITHIN: Duration = Duration::from_secs(10);
 
-/// The clock. Its monotonic time is the machine's.
+/// The cluster's wall clock, together with the machine's monotonic clock.
 pub(crate) struct ClusterClock {
     own: Arc<dyn Clock>,
-    /// Held to copy or to replace it; `None` while no other clock is known.
+    /// The median of all known clocks; `None` while only this node's clock is known.
     median: Mutex<Option<MedianTime>>,
 }
 
 /// The median of all known clocks. An even number of clocks has two in the middle, and either may be right.
 #[derive(Clone, Copy)]
 struct MedianTime {
-    /// What the earlier one showed when monotonic time was zero. So a jump of the own clock does not
-    /// move it.
+    /// The time of the earlier median clock when monotonic time was zero. In this form it is unaffected by a
+    /// jump of this node's wall clock.
     earlier_ms: i64,
-    /// The same of the later one.
+    /// The time of the later median clock, in the same form.
     later_ms: i64,
     /// How many clocks are known.
     clocks: usize,
 }
 
-/// The time that deletions go by.
+/// A reading of the clock that retention uses to decide what has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DeletionTime {
     /// Monotonic time of the reading.
     pub(crate) read_at: Duration,
     pub(crate) wall_ms: i64,
-    /// Enough clocks are known to outvote a wrong one.
+    /// Whether enough clocks are known to outvote a wrong one.
     pub(crate) is_of_majority: bool,
 }
 
-/// A clock that is not as the others are.
+/// How this node's clock differs from those of the other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ClockDifference {
-    /// How far it is ahead of the one that counts.
+    /// How far this node's clock is ahead of the cluster's time.
     pub(crate) ahead_ms: i64,
-    /// Nobody can tell which of the two is wrong.
+    /// Whether no majority exists to decide which clock is wrong.
     pub(crate) is_disputed: bool,
 }
 
-/// What the other nodes' clocks say of this node's.
+/// The result of comparing this node's clock with the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Right,
     Wrong,
-    /// Another clock is earlier, and nobody can tell which one is right.
+    /// Another clock is earlier, and no majority exists to decide which one is right.
     Disputed,
 }
 
@@ -78,7 +85,7 @@ impl ClusterClock {
         }
     }
 
-    /// Milliseconds since the Unix epoch, as most nodes believe.
+    /// The cluster's time, in milliseconds since the Unix epoch.
     pub(crate) fn wall_ms(&self) -> i64 {
         let own_ms = self.own.wall_ms();
         let Some(median) = *self.median.lock() else {
@@ -90,7 +97,7 @@ impl ClusterClock {
         unless_close(own_ms, own_ms.max(earlier_ms).min(later_ms))
     }
 
-    /// Takes in how far the clocks of other nodes are ahead of this node's own.
+    /// Updates the median. `offsets_ms` says how far each other node's clock is ahead of this node's.
     fn compare(&self, offsets_ms: &[i64]) {
         let median = median_of(offsets_ms).map(|(earlier_ms, later_ms)| {
             let origin_ms = self.own_origin_ms();
@@ -103,8 +110,8 @@ impl ClusterClock {
         *self.median.lock() = median;
     }
 
-    /// Compares the clock with those of `peers` again and again, and tells of a wrong one once. Runs until it is
-    /// dropped.
+    /// Periodically compares this node's clock with those of its peers, and logs each change of the result.
+    /// Runs until it is dropped.
     pub(crate) async fn follow(&self, peers: &PeerFacts) {
         let mut comparison = Comparison::begun_by(self);
         loop {
@@ -116,12 +123,13 @@ impl ClusterClock {
         }
     }
 
-    /// Whether another clock is known.
+    /// Whether the clock of any other node is known.
     pub(crate) fn knows_others(&self) -> bool {
         self.median.lock().is_some()
     }
 
-    /// The time that deletions go by: where two clocks are in the middle, the earlier one.
+    /// Reads the time for retention. Of two median clocks it uses the earlier one, so that nothing is deleted
+    /// too early.
     pub(crate) fn deletion_time(&self) -> DeletionTime {
         let (read_at, own_ms) = (self.own.now(), self.own.wall_ms());
         let median = *self.median.lock();
@@ -133,7 +141,7 @@ impl ClusterClock {
         }
     }
 
-    /// How the own clock differs from the others; `None` while it is right.
+    /// How this node's clock differs from the others; `None` if it agrees with them.
     pub(crate) fn difference(&self) -> Option<ClockDifference> {
         let (other_ms, is_disputed) = match self.verdict() {
             Verdict::Right => return None,
@@ -158,7 +166,8 @@ impl ClusterClock {
         }
     }
 
-    /// What the own clock would have shown when monotonic time was zero. Changes when it jumps.
+    /// The time of this node's wall clock when monotonic time was zero. It changes only when the wall clock
+    /// jumps.
     fn own_origin_ms(&self) -> i64 {
         self.own.wall_ms().saturating_sub(millis(self.own.now()))
     }
@@ -174,10 +183,10 @@ impl Clock for ClusterClock {
     }
 }
 
-/// What one comparison leaves to the next.
+/// The state that is kept between comparisons.
 struct Comparison {
     own_origin_ms: i64,
-    /// What was heard before is not to be relied on.
+    /// Until this time, the offsets of the other clocks may predate a jump of this node's clock.
     reliable_at: Duration,
     reported: Verdict,
 }
@@ -196,14 +205,14 @@ impl Comparison {
         let (now, former_ms) = (clock.now(), self.own_origin_ms);
         self.own_origin_ms = clock.own_origin_ms();
         if former_ms.abs_diff(self.own_origin_ms) >= TOLERANCE_MS {
-            // The others were compared with what the own clock showed before it jumped.
+            // This node's clock jumped, so the stored offsets of the other clocks are outdated.
             self.reliable_at = now + REPORTED_AGAIN_WITHIN;
         }
         if now >= self.reliable_at {
             clock.compare(offsets_ms);
         }
         let verdict = clock.verdict();
-        // Alone this node finds out nothing.
+        // Without another clock there is nothing to report.
         let is_new = !offsets_ms.is_empty() && verdict != self.reported;
         is_new.then(|| {
             self.reported = verdict;
@@ -214,21 +223,21 @@ impl Comparison {
 
 fn log_verdict(verdict: Verdict, offsets_ms: &[i64]) {
     match verdict {
-        Verdict::Right => tracing::info!("the clock of this node is right again"),
+        Verdict::Right => tracing::info!("this node's clock agrees with the other nodes again"),
         Verdict::Wrong => tracing::warn!(
             ?offsets_ms,
-            "the clock of this node is wrong: the time of most nodes counts here. Set the clock"
+            "this node's clock is wrong, so it uses the time of the majority of nodes; correct the clock"
         ),
         Verdict::Disputed => tracing::warn!(
             ?offsets_ms,
-            "the clocks of the nodes differ, and it is open which one is wrong: deletions go by the \
-             earlier time. Set the clocks"
+            "the nodes' clocks differ and no majority decides which is right, so retention uses \
+             the earlier time; correct the clocks"
         ),
     }
 }
 
-/// The earlier and the later one of the clocks in the middle, relative to the own one, which is
-/// counted; `None` when there is no other.
+/// The two median clocks, as offsets from this node's clock, which takes part with offset 0. `None` if no
+/// other clock is known.
 fn median_of(offsets_ms: &[i64]) -> Option<(i64, i64)> {
     let mut all = offsets_ms.to_vec();
     all.push(0);

@@ -1,4 +1,4 @@
-//! What others want of a coordinator.
+//! The messages in the mailbox of a group coordinator, and the results that are not specific to one protocol.
 
 use floe_group::{Answer, Description, GroupState, Question};
 use floe_model::{Generation, GroupName, MembershipKind};
@@ -6,64 +6,64 @@ use tokio::sync::oneshot;
 
 use crate::error::Error;
 
-/// Where an answer goes. It is dropped if the caller has stopped waiting.
+/// The channel for a response. The response is dropped if the caller has stopped waiting.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Error>>;
 
-/// Where the answer to a member goes.
+/// The channel for the response to a group member.
 pub(crate) type MemberReply = Reply<Answer>;
 
-/// A question to a coordinator.
+/// A request to the task of a group coordinator.
 pub(crate) enum CoordinatorRequest {
-    /// A request of a member, for its group to answer.
+    /// A request from a group member.
     Member {
         group: GroupName,
         request: Box<Question>,
         reply: MemberReply,
     },
-    /// Wait until the group is empty for certain, so that outsiders may commit.
+    /// Responds once the group is certainly empty, so that a client that is not a member may commit offsets.
     Standalone { group: GroupName, reply: Reply<()> },
-    /// The group in full.
+    /// Describes the group and its members.
     Describe {
         group: GroupName,
         reply: Reply<Description>,
     },
-    /// Which of these topics members of the group read.
+    /// Finds out which of these topics the group's members subscribe to.
     Readership {
         group: GroupName,
         topics: Vec<String>,
         reply: Reply<Readership>,
     },
-    /// Every group of this coordinator.
+    /// Lists all groups of this coordinator.
     List { reply: Reply<Vec<ListedGroup>> },
-    /// Drop the membership of a group that was deleted.
+    /// Drops the in-memory state of a group that was deleted.
     Forget { group: GroupName },
 }
 
-/// Which topics the members of a group read.
+/// Which topics the members of a group subscribe to.
 pub struct Readership {
-    /// In which generation; none while the group has no members.
+    /// The generation that the result applies to; `None` if the group has no members.
     pub(crate) generation: Option<Generation>,
-    /// For each topic asked about, in that order, whether a member reads it.
+    /// Whether a member subscribes to the topic, for each requested topic in the order of the request.
     pub is_read: Vec<bool>,
 }
 
-/// One line of a list of groups.
+/// One entry in a list of consumer groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedGroup {
     /// The group.
     pub group: GroupName,
-    /// How it coordinates. An empty group shows the kind that it had last.
+    /// The group's protocol. An empty group shows the protocol that it used last.
     pub kind: MembershipKind,
-    /// What it is for; empty where nobody said so.
+    /// The protocol type, such as `consumer`. Empty if no member has declared one.
     pub protocol_type: String,
-    /// Where it stands.
+    /// The group's state.
     pub state: GroupState,
     /// Number of members.
     pub members: usize,
 }
 
 impl CoordinatorRequest {
-    /// Answers with `error`, because this node cannot coordinate at the moment.
+    /// Fails the request with `error`, because this node cannot coordinate at the moment.
     pub(crate) fn refuse(self, error: Error) {
         match self {
             Self::Member { reply, .. } => drop(reply.send(Err(error))),

@@ -73,7 +73,7 @@ impl Coordinators {
 }
 
 impl Coordinator {
-    /// Puts a question to the coordinator and waits for its answer.
+    /// Sends a request to the coordinator's task and waits for the response.
     pub(crate) async fn ask<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<Result<T, Error>>) -> CoordinatorRequest,
@@ -88,7 +88,7 @@ impl Coordinator {
             .unwrap_or_else(|_| Err(Error::NotCoordinator(None)))
     }
 
-    /// Waits until the group is empty for certain, so that outsiders may commit to it.
+    /// Waits until the group is certainly empty, so that a client that is not a member may commit offsets.
     pub(crate) async fn standalone(&self, group: GroupName) -> Result<(), Error> {
         let asked = self.ask(|reply| CoordinatorRequest::Standalone { group, reply });
         let timed_out = |_| Err(Error::CoordinatorLoading);
@@ -97,7 +97,7 @@ impl Coordinator {
             .unwrap_or_else(timed_out)
     }
 
-    /// The group in full, with all that was decided before.
+    /// Describes a group. The result includes everything that was committed before this call.
     pub(crate) async fn describe(&self, group: GroupName) -> Result<Description, Error> {
         self.replica.read_index().await?;
         self.ask(|reply| CoordinatorRequest::Describe { group, reply })
@@ -109,7 +109,7 @@ impl Coordinator {
         self.ask(|reply| CoordinatorRequest::List { reply }).await
     }
 
-    /// Which of `topics` members of a group read.
+    /// Which of `topics` the members of a group subscribe to.
     pub(crate) async fn readership(
         &self,
         group: GroupName,
@@ -133,7 +133,7 @@ impl Coordinator {
 
     /// Tells the coordinator that a group was deleted.
     pub(crate) async fn forget(&self, group: GroupName) {
-        // Without a coordinator there is no membership either.
+        // If the coordinator's task has ended, its in-memory state is gone already.
         drop(
             self.mailbox
                 .send(CoordinatorRequest::Forget { group })
@@ -141,7 +141,8 @@ impl Coordinator {
         );
     }
 
-    /// Proposes a command as the coordinator of `epoch`, for a client.
+    /// Proposes a command as the coordinator of `epoch`, and converts any failure into an error for the
+    /// client.
     pub(crate) async fn command(
         &self,
         epoch: LeaderEpoch,

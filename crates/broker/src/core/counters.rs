@@ -1,5 +1,5 @@
-//! What a node counts as things happen. The rest of its [metrics](crate::health::metrics) is read when somebody
-//! asks.
+//! The metrics that a node updates as events happen. The other metrics are computed when they are scraped: see
+//! `health/metrics.rs`.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use prometheus_client::registry::{Registry, Unit};
 use super::gateway_metrics::GatewayMetrics;
 use crate::error::Error;
 
-/// Upper ends of the latency buckets, seconds.
+/// The upper bounds of the latency buckets, in seconds.
 const LATENCY_BUCKETS: [f64; 14] = [
     0.0005, 0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.0, 2.0, 5.0,
 ];
@@ -32,7 +32,7 @@ struct ErrorLabels {
     code: u16,
 }
 
-/// Why work was not taken in, for lack of room.
+/// Why a request was refused under back pressure.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct ReasonLabel {
     reason: &'static str,
@@ -43,7 +43,7 @@ struct OperationLabel {
     operation: &'static str,
 }
 
-/// The counters. Clones of one share its count.
+/// The counters and histograms of a node.
 pub(crate) struct Counters {
     pub(crate) produce_records: Counter,
     pub(crate) produce_bytes: Counter,
@@ -56,7 +56,7 @@ pub(crate) struct Counters {
     pub(crate) throttled: Counter<f64, AtomicU64>,
     pub(crate) leader_changes: Counter,
     pub(crate) group_rebalances: Counter,
-    /// From the proposal of an entry of records to its commit.
+    /// The latency from proposing an entry of records to its commit.
     pub(crate) append_seconds: Histogram,
     pub(crate) gateway: GatewayMetrics,
     denied: Family<OperationLabel, Counter>,
@@ -168,7 +168,7 @@ impl Counters {
         );
     }
 
-    /// Counts something that the rules do not allow; `is_refused` says whether that counted.
+    /// Counts an operation that the ACLs do not allow. `is_refused` is false while ACLs are not enforced yet.
     pub(crate) fn not_allowed(&self, operation: Operation, is_refused: bool) {
         let family = match is_refused {
             true => &self.denied,

@@ -1,9 +1,12 @@
-//! Room in memory for answers to readers.
+//! Limits the memory of fetch responses that have not been sent yet.
 //!
-//! What is read for a client stays in memory until the client's socket took it, and a client may
-//! take its time. All answers of a node share one budget. The last half of it is given out batch
-//! by batch, so that readers who take nothing leave something for the others, and whoever finds no
-//! room waits for it.
+//! Fetched records stay in memory until they are written to the client's socket, and a slow client can delay
+//! that indefinitely. All fetch responses of a node therefore share one budget.
+//!
+//! Invariants:
+//! - Once half of the budget is in use, each response gets only one batch. Clients that stop reading then use
+//!   up the rest slowly.
+//! - A fetch that finds no free memory waits for it.
 
 use std::time::Duration;
 
@@ -12,13 +15,14 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::byte_budget::{ByteBudget, shrink};
 
-/// How long readers wait for room before clients that do not read their answers lose theirs.
+/// After fetches have waited this long for memory, the node disconnects clients that do not read their
+/// responses.
 const EXHAUSTED_AFTER: Duration = Duration::from_millis(100);
 
-/// The room of one node.
+/// The fetch budget of one node.
 pub(crate) struct FetchBudget {
     budget: ByteBudget,
-    /// How many readers wait for room.
+    /// The number of fetches that are waiting for memory.
     waiting: watch::Sender<usize>,
 }
 
@@ -30,12 +34,12 @@ impl FetchBudget {
         }
     }
 
-    /// The most bytes that an answer may have now; 0 means a single batch.
+    /// The size limit for a response that is built now. 0 means a single batch.
     pub(crate) fn share_bytes(&self) -> usize {
         (self.budget.bytes_max() / 2).saturating_sub(self.budget.bytes_in_use())
     }
 
-    /// Room for `bytes`: what was waited for, if that is enough, or else what is free.
+    /// Reserves `bytes`. Reuses the reservation `waited_for` if it is large enough.
     pub(crate) fn take(
         &self,
         waited_for: Option<OwnedSemaphorePermit>,
@@ -46,13 +50,13 @@ impl FetchBudget {
             .or_else(|| self.budget.take(bytes))
     }
 
-    /// Waits for room for `bytes`; first come, first served.
+    /// Waits until `bytes` are free and reserves them. Waiters are served in order of arrival.
     pub(crate) async fn wait(&self, bytes: usize) -> OwnedSemaphorePermit {
         let _waiting = WaitingReader::new(&self.waiting);
         self.budget.wait(bytes).await
     }
 
-    /// Resolves when readers have waited for [`EXHAUSTED_AFTER`] on end. After a shorter wait they get room anyway.
+    /// Resolves when fetches have been waiting for memory for [`EXHAUSTED_AFTER`] without a break.
     pub(crate) async fn exhausted(&self) {
         let mut waiting = self.waiting.subscribe();
         loop {
@@ -70,7 +74,7 @@ impl FetchBudget {
     }
 }
 
-/// One reader that waits.
+/// Counts one waiting fetch until it is dropped.
 struct WaitingReader<'a>(&'a watch::Sender<usize>);
 
 impl<'a> WaitingReader<'a> {
@@ -86,10 +90,10 @@ impl Drop for WaitingReader<'_> {
     }
 }
 
-/// Ties `room` to `batches`, which are sent and dropped together: it is free again when their bytes
-/// are gone. What they do not need is free at once.
+/// Attaches a reservation to `batches`, so that it is released when they have been sent and dropped. The part
+/// that exceeds their size is released at once.
 pub(crate) fn hold(mut permit: OwnedSemaphorePermit, batches: &mut Vec<StampedBatch>) {
-    // A batch may be larger than its room, if its topic allowed more when it was written.
+    // A batch can exceed its reservation if the topic allowed larger batches when it was written.
     shrink(
         &mut permit,
         batches.iter().map(StampedBatch::size_bytes).sum(),

@@ -1,5 +1,4 @@
-//! What the Kafka gateway of a node counts. The counts stand in the node's one registry; the
-//! gateway only adds to them.
+//! The metrics of the Kafka gateway. They are defined here so that they appear in the node's single registry.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -12,7 +11,7 @@ struct KafkaApiLabel {
     api: &'static str,
 }
 
-/// Counts of one gateway.
+/// The counters that the Kafka gateway updates.
 #[derive(Debug, Default)]
 pub struct GatewayMetrics {
     connections: Gauge,
@@ -67,23 +66,23 @@ impl GatewayMetrics {
         self.connections.dec();
     }
 
-    /// A request of this many bytes begins.
+    /// Counts a request and its size.
     pub fn request(&self, api: &'static str, bytes: usize) {
         self.requests.get_or_create(&KafkaApiLabel { api }).inc();
         self.received_bytes.inc_by(bytes as u64);
     }
 
-    /// A request has no answer but the end of its connection.
+    /// Counts a request to which the gateway responded by closing the connection.
     pub fn refused(&self) {
         self.refused.inc();
     }
 
-    /// A login was refused.
+    /// Counts a failed authentication.
     pub fn login_failed(&self) {
         self.login_failures.inc();
     }
 
-    /// An answer of this many bytes left.
+    /// Counts the size of a response that was sent.
     pub fn sent(&self, bytes: usize) {
         self.sent_bytes.inc_by(bytes as u64);
     }

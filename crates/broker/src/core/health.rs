@@ -29,7 +29,7 @@ pub(crate) struct Health {
     pub(crate) recovering_replicas: Mutex<Option<usize>>,
     /// Consumer groups coordinated here that have a committed offset beyond the end of a log.
     pub(crate) groups_beyond_end: Mutex<Vec<GroupName>>,
-    /// Whether produce requests have been waiting for room for many seconds.
+    /// Whether produce requests have been waiting for memory for many seconds.
     pub(crate) has_back_pressure: AtomicBool,
     /// Seeds that did not answer the last probe.
     pub(crate) missing_seeds: Mutex<BTreeMap<NodeId, MissingSeed>>,

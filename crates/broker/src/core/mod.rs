@@ -1,7 +1,9 @@
-//! What all parts of a running node share. Immutable itself; each part owns its own state.
+//! The state that all tasks and request handlers of a running node share.
 //!
-//! Invariant: what stands here (the folder `core`, `partition`, `metadata`) knows nothing of the node. The
-//! parts that do the work know all of it, and of each other little.
+//! [`Core`] itself never changes. Each field has its own lock or channel, and no lock is held across an await.
+//!
+//! Invariant: the folders `core`, `partition`, `offsets_partition` and `metadata` hold state and do not use
+//! the folders that work on that state. `tests/shape` checks this.
 
 mod byte_budget;
 mod cluster;
@@ -67,7 +69,7 @@ use crate::offsets_partition::OffsetsPartitions;
 use crate::partition::DueQueue;
 use crate::{NodeConfig, NodeFailure};
 
-/// The time in which a cluster counts as just founded.
+/// How long a cluster counts as newly formed.
 const FOUNDING_LASTS: Duration = Duration::from_secs(60);
 
 /// The state that all tasks and request handlers of a node share.
@@ -106,10 +108,10 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// Puts a node together. Nothing runs yet.
+    /// Assembles the shared state. No task is started.
     #[expect(
         clippy::too_many_arguments,
-        reason = "each is made by itself, and only here they meet"
+        reason = "the parts are created separately and are combined only here"
     )]
     pub(crate) fn new(
         config: NodeConfig,
@@ -151,22 +153,22 @@ impl Core {
         }
     }
 
-    /// Starts a task that the node joins when it stops. It must end soon after `stop`.
+    /// Spawns a task that the node joins when it stops. The task must end soon after `stop` is cancelled.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        // The tracker joins it.
+        // The task tracker joins the task, so the handle is not needed.
         drop(self.env.spawn.task(self.tasks.track_future(task)));
     }
 
-    /// Starts a task that ends, wherever it is, when the node stops.
+    /// Spawns a task that is dropped at its current await point when the node stops.
     pub(crate) fn spawn_until_stop(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         self.spawn(async move {
-            // Stopping in the middle is what the caller agreed to.
+            // The caller accepts that the task may not finish.
             let _finished = stop.run_until_cancelled(task).await;
         });
     }
 
-    /// The node can serve no more. The first reason stands.
+    /// Marks the node as failed, which stops it. Only the first reason is kept.
     pub(crate) fn fail(&self, failure: NodeFailure) {
         self.failure.send_if_modified(|reason| {
             let first = reason.is_none();
@@ -188,7 +190,7 @@ impl Core {
         self.replicas.examined.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Whether this process founded the cluster a moment ago.
+    /// Whether this process formed the cluster within the last minute.
     pub(crate) fn has_just_founded(&self) -> bool {
         let since = self.lifecycle.founded_at.get().copied();
         since.is_some_and(|since| self.env.clock.now().saturating_sub(since) < FOUNDING_LASTS)
@@ -209,7 +211,7 @@ impl Core {
             .is_some_and(|(node_id, _)| *node_id == self.config.node_id)
     }
 
-    /// The other seeds as peers, before metadata knows who is one.
+    /// The addresses of the other seeds, for use until the metadata lists the peers.
     pub(crate) fn seed_peers(&self) -> BTreeMap<NodeId, PeerAddr> {
         let callers = self.lifecycle.callers.lock().clone();
         let others = self
@@ -223,7 +225,7 @@ impl Core {
             let peer = PeerAddr {
                 addr,
                 other_addr: None,
-                // Any disk, as in `layout::peers_of`.
+                // The peer may have any disk, as in the reconciler's list of peers.
                 node_uuid: None,
             };
             (node_id, peer)
@@ -231,7 +233,7 @@ impl Core {
         others.map(peer).collect()
     }
 
-    /// Who this process is now.
+    /// The identity of this process, including the cluster id if one has been assigned since the start.
     pub(crate) fn identity_now(&self) -> PeerIdentity {
         let cluster_id = self.journal.identity().cluster_id;
         PeerIdentity {

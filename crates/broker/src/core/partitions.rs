@@ -1,4 +1,4 @@
-//! The partition replicas on this node, by identity.
+//! The open partition replicas of this node, indexed by partition and by Raft group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,10 +8,9 @@ use parking_lot::RwLock;
 
 use crate::partition::Partition;
 
-/// The open partitions. Written by the reconciler only.
+/// The open partition replicas. Only the reconciler adds and removes them.
 #[derive(Default)]
 pub(crate) struct Partitions {
-    /// Locked only for one read or change.
     open: RwLock<OpenPartitions>,
 }
 
@@ -48,7 +47,7 @@ impl Partitions {
         }
     }
 
-    /// Lets go of all partitions, when the node stops.
+    /// Drops all replicas when the node stops.
     pub(crate) fn clear(&self) {
         *self.open.write() = OpenPartitions::default();
     }

@@ -1,17 +1,16 @@
-//! How often a node warns of what clients do: one that fails in a loop must not fill the log.
+//! Rate-limits warnings that clients cause, so that a client that fails in a loop cannot flood the log.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// Warnings in a period; more are only counted.
+/// At most `WARNINGS_MAX` warnings are logged in each period. Further ones are only counted.
 const PERIOD: Duration = Duration::from_secs(10);
 const WARNINGS_MAX: u32 = 5;
 
-/// Allows some warnings in each period.
+/// A rate limiter for one kind of warning.
 #[derive(Debug, Default)]
 pub struct WarningLimit {
-    /// Held to count.
     period: Mutex<Period>,
 }
 
@@ -23,7 +22,8 @@ struct Period {
 }
 
 impl WarningLimit {
-    /// Whether there may be a warning at `now`, and if so how many were left out before it.
+    /// Returns `None` if the warning must be suppressed. Otherwise returns how many were suppressed since the
+    /// last one.
     pub fn allow(&self, now: Duration) -> Option<u64> {
         let mut period = self.period.lock();
         if now >= period.end {

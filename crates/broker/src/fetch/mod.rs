@@ -1,9 +1,10 @@
-//! Fetch: record batches out, up to the high watermark.
+//! Serves Fetch: returns record batches up to the high watermark, and waits for new ones in a long poll.
 //!
-//! Only a leader that may serve answers. A long poll waits for a high watermark or a role to
-//! change, never on a timer but its own end. A group member's fetch is served only when metadata
-//! confirmed after the fetch arrived still has it as the owner. Nothing is read without room for it
-//! among the answers that have not left the node.
+//! Invariants:
+//! - Only a leader that is ready to serve returns records.
+//! - A long poll wakes up when a high watermark or a replica's role changes. It does not poll on a timer.
+//! - A member of a native group receives records only if metadata that was confirmed after the fetch arrived
+//!   still shows it as the partition's owner.
 
 mod read_pass;
 
@@ -23,9 +24,9 @@ use crate::error::Error;
 use crate::partition::Partition;
 use read_pass::ReadPass;
 
-/// Longest wait that a request may ask for.
+/// The upper limit on a request's `wait_ms_max`.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// How long to wait for the controller to confirm an owner.
+/// How long to wait for the controller to confirm that a member owns a partition.
 const CONFIRM: Duration = Duration::from_secs(1);
 
 /// A request to read record batches from partitions.
@@ -63,7 +64,7 @@ pub struct Ownership {
     pub token: FencingToken,
 }
 
-/// What one partition of a [`Fetch`] gave.
+/// The result of a [`Fetch`] for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionRead {
     /// The partition.
@@ -74,7 +75,7 @@ pub struct PartitionRead {
     pub high_watermark: Offset,
     /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Whole batches in order; the first may begin below the wanted offset.
+    /// Complete batches in offset order. The first one may begin below the requested offset.
     pub outcome: Result<Vec<StampedBatch>, Error>,
 }
 
@@ -82,7 +83,7 @@ impl Broker {
     /// Reads record batches, waiting for `min_bytes` up to `wait_ms_max`.
     ///
     /// # Errors
-    /// The whole request was refused.
+    /// The node is stopping or has failed.
     pub async fn fetch(&self, request: Fetch) -> Result<Vec<PartitionRead>, Error> {
         self.check_serving()?;
         let mut found = Vec::with_capacity(request.parts.len());
@@ -104,7 +105,7 @@ impl Broker {
                 break pass;
             }
             let lacking_bytes = pass.lacking_bytes;
-            // These records are read again after the wait, so other fetches can use their room meanwhile.
+            // The records are read again after the wait, so release their memory for other fetches.
             drop(pass);
             let memory = async {
                 match lacking_bytes {
@@ -115,7 +116,8 @@ impl Broker {
             tokio::select! {
                 biased;
                 reserved = memory => permit = Some(reserved),
-                // A fetch that waits for room keeps its place in the queue.
+                // A fetch that waits for memory ignores new records, so that it keeps its position in the
+                // queue.
                 () = changes, if lacking_bytes.is_none() => {}
                 () = &mut end => expired = true,
                 () = self.core.draining.cancelled() => expired = true,
@@ -132,8 +134,8 @@ impl Broker {
         Ok(replies)
     }
 
-    /// Refuses a member that is known here to own the partition no more. Tokens only grow, so
-    /// metadata that is behind never refuses an owner.
+    /// Refuses a member whose fencing token is older than the one in the local metadata. Tokens only grow, so
+    /// stale metadata never refuses the real owner.
     fn check_owner(&self, part: &FetchPart) -> Result<(), Error> {
         let Some(owner) = &part.owner else {
             return Ok(());
@@ -148,7 +150,7 @@ impl Broker {
         }
     }
 
-    /// Takes records back out of the answer where the member is not the owner for certain.
+    /// Replaces the records with an error unless the controller confirms that the member owns the partition.
     async fn confirm_owners(&self, request: &Fetch, pass: ReadPass) -> Vec<PartitionRead> {
         let mut replies = pass.replies;
         let owned = |reply: &PartitionRead| reply.outcome.as_ref().is_ok_and(|b| !b.is_empty());
@@ -182,7 +184,7 @@ impl Broker {
     }
 }
 
-/// Resolves when one of the partitions may answer differently than now.
+/// Resolves when the high watermark or the role of one of the partitions changes.
 fn watch_changes(
     found: &[Result<Arc<Partition>, Error>],
 ) -> impl Future<Output = ()> + Send + use<> {
@@ -209,16 +211,16 @@ fn watch_changes(
     }
 }
 
-/// A failed read in the words of the client protocol.
+/// Converts a failed read of the log into an error for the client. A damaged replica gives up its leadership.
 pub(crate) fn read_failure(partition: &Partition, error: &ReadError) -> Error {
     match error {
         ReadError::OffsetOutOfRange { .. } | ReadError::Purged { .. } => Error::OffsetRemoved,
         ReadError::Gap { .. } => Error::OffsetNotAvailable,
         ReadError::Damaged(_) | ReadError::Io { .. } => {
             let (topic, index) = (&partition.topic, partition.key.partition);
-            tracing::error!(%topic, partition = %index, %error, "read failed");
+            tracing::error!(%topic, partition = %index, %error, "failed to read records from the log");
             let raft = partition.raft();
-            // Other replicas have what this disk lost, and one of them will take over as leader.
+            // The other replicas still have these records, and one of them will take over as leader.
             if raft.withdraw_damaged() && raft.voters().len() > 1 {
                 return Error::NotLeader(None);
             }

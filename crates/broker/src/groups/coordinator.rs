@@ -1,8 +1,13 @@
-//! One coordinator's tenure: from gaining the leadership of an offsets partition to losing it.
+//! The task of a group coordinator, which runs the membership protocols of the groups in one offsets
+//! partition.
 //!
-//! The coordinator first commits its epoch to metadata, so that no earlier coordinator can change anything.
-//! Only then does it read the groups, and it fences each before it answers a member. The membership in memory
-//! is lost with the leadership; the next coordinator restores it from metadata.
+//! The coordinator is active while its replica leads the offsets partition. It keeps membership in memory and
+//! stores each generation in the metadata, from which the next coordinator restores the groups.
+//!
+//! Invariants:
+//! - A coordinator commits its epoch to the metadata before it loads any group. From then on the metadata
+//!   refuses changes from earlier coordinators.
+//! - A group's fence is in the offsets log before its members receive a response.
 
 mod loaded_groups;
 mod members;
@@ -78,11 +83,12 @@ async fn refuse_until<T>(
     }
 }
 
-/// Why a tenure ended while the replica still leads.
+/// Why the coordinator stopped being active although its replica still leads.
 enum End {
-    /// Metadata knows a newer coordinator.
+    /// The metadata has the epoch of a newer coordinator.
     Fenced,
-    /// A proposal was superseded. Committing the epoch again shows whether the whole tenure was.
+    /// A proposal was refused as outdated. Committing the epoch again shows whether this coordinator was
+    /// replaced.
     Again,
     /// The mailbox is closed.
     Closed,
@@ -142,7 +148,7 @@ async fn commit_epoch(
             Ok(_) => return true,
             Err(ProposalError::Refused(Refusal::CoordinatorFenced { .. })) => return false,
             Err(error) => {
-                tracing::warn!(offsets_partition, %error, "the coordinator's epoch is not committed yet");
+                tracing::warn!(offsets_partition, %error, "failed to commit the coordinator's epoch; retrying");
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
@@ -169,19 +175,19 @@ struct ActiveCoordinator {
     epoch: LeaderEpoch,
     groups: LoadedGroups,
     layout: LayoutCursor,
-    /// What was asked of metadata and the offsets log, by group.
+    /// The pending proposals to the metadata and the offsets log. Each ends with an event for its group.
     proposals: FuturesUnordered<BoxFuture<'static, (GroupName, Event)>>,
     /// Commits from non-members, which wait until their group is certainly empty.
     standalone: BTreeMap<GroupName, Vec<Reply<()>>>,
-    /// Questions of members that are not answered yet.
+    /// The requests of members that are waiting for a response.
     waiting: BTreeMap<Ticket, MemberReply>,
     next_ticket: u64,
     is_over: bool,
 }
 
 impl ActiveCoordinator {
-    /// Reads what the former coordinator left. Groups with members are loaded at once, so that members that
-    /// died with it time out; the other groups are loaded on first use.
+    /// Takes over the groups of the previous coordinator. Groups with members are loaded at once, so that the
+    /// sessions of failed members time out. Other groups are loaded on first use.
     fn begin(core: &Arc<Core>, coordinator: &Arc<Coordinator>, epoch: LeaderEpoch) -> Self {
         let state = core.metadata.state();
         let mut active = Self {
@@ -207,8 +213,8 @@ impl ActiveCoordinator {
         active
     }
 
-    /// Drops the offsets of deleted topics. A client that committed for a topic saw it created, so metadata
-    /// had it before this tenure began: a topic that is missing here will not appear later.
+    /// Deletes the committed offsets of deleted topics. A topic is created before anyone commits offsets for
+    /// it, so a topic with offsets that is missing from the metadata has really been deleted.
     fn forget_topics(&self, topic_ids: BTreeSet<TopicId>) {
         if topic_ids.is_empty() {
             return;
@@ -217,8 +223,8 @@ impl ActiveCoordinator {
         self.core.spawn_until_stop(async move {
             let command = offsets::Command::ForgetTopics { topic_ids };
             if let Err(failure) = coordinator.command(epoch, &command).await {
-                // The next coordinator does it.
-                tracing::debug!(%failure, "offsets of deleted topics are kept for now");
+                // The next coordinator tries again.
+                tracing::debug!(%failure, "failed to delete the offsets of deleted topics");
             }
         });
     }
@@ -230,7 +236,8 @@ impl ActiveCoordinator {
         }
     }
 
-    /// Passes an event to a group and carries out its actions. The group may have been forgotten meanwhile.
+    /// Passes an event to a group and executes the resulting actions. Does nothing if the group has been
+    /// unloaded.
     fn dispatch(&mut self, name: &GroupName, event: Event) {
         let Some(actions) = self.groups.on_event(name, now_ms(&self.core), event) else {
             return;
@@ -280,7 +287,7 @@ impl ActiveCoordinator {
         }
     }
 
-    /// Applies the topics that were created, grown or deleted since the last call.
+    /// Informs the groups of topics that were created, deleted or given more partitions since the last call.
     fn follow_topics(&mut self, state: &State) {
         let mut topics = Topics::clone(self.groups.topics());
         let mut names: Vec<TopicName> = match self.layout.advance(state) {
@@ -332,7 +339,8 @@ impl ActiveCoordinator {
             } => drop(reply.send(self.readership(&group, &topics))),
             CoordinatorRequest::List { reply } => drop(reply.send(Ok(self.list()))),
             CoordinatorRequest::Forget { group } => {
-                // A member that joined meanwhile learns the new generation when it is refused.
+                // Keep the group if a member has joined since. Its next proposal is refused, and it then reads
+                // the new generation.
                 if self.is_vacant(&group) {
                     self.groups.remove(&group);
                 }
@@ -345,15 +353,14 @@ impl ActiveCoordinator {
         group.is_some_and(|group| group.is_vacant())
     }
 
-    /// Forgets an empty group that only this tenure knows, so that a refused join
-    /// leaves nothing behind.
+    /// Unloads an empty group that is stored nowhere, so that a refused join leaves nothing behind.
     fn unload_if_unused(&mut self, name: &GroupName) {
         if self.is_vacant(name) && !self.standalone.contains_key(name) && !self.is_recorded(name) {
             self.groups.remove(name);
         }
     }
 
-    /// Whether metadata, the offsets log or this tenure knows the group.
+    /// Whether the group is loaded, or is stored in the metadata or the offsets log.
     fn is_known(&self, name: &GroupName) -> bool {
         self.groups.contains(name) || self.is_recorded(name)
     }
@@ -363,7 +370,7 @@ impl ActiveCoordinator {
             || self.coordinator.state.lock().fenced(name).is_some()
     }
 
-    /// Loads the group with the kind that it had last, unless it is loaded already.
+    /// Loads the group with the kind that it had last, unless it is already loaded.
     fn load_as_recorded(&mut self, name: &GroupName) -> Result<(), Error> {
         if self.groups.contains(name) {
             return Ok(());
@@ -380,7 +387,7 @@ impl ActiveCoordinator {
     }
 
     fn standalone(&mut self, name: &GroupName, reply: Reply<()>) {
-        // A deletion whose caller stopped waiting leaves a membership whose fence is gone, so drop it first.
+        // An interrupted deletion can leave a loaded group whose fence is gone, so unload such a group first.
         self.unload_if_unused(name);
         if let Err(failure) = self.load_as_recorded(name) {
             return drop(reply.send(Err(failure)));

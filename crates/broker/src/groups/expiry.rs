@@ -1,7 +1,7 @@
-//! Lets go of what groups leave behind: old offsets that nobody uses, then the groups themselves.
+//! Expires the committed offsets of inactive groups, and then deletes the empty groups.
 //!
-//! The coordinator decides by the time that retention goes by; the offsets log judges once more when it applies, so
-//! that nothing goes that was used meanwhile.
+//! Invariant: the state machine checks each deletion again when it applies the command, so a group that became
+//! active in the meantime loses nothing.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Drops old offsets of groups without members, as their coordinator.
+/// Deletes the offsets that groups without members have not updated within the retention time.
 async fn expire_offsets(core: &Core, coordinator: &Coordinator, moment: Moment) {
     let Ok(epoch) = coordinator.replica.serving_epoch() else {
         return;
@@ -33,9 +33,9 @@ async fn expire_offsets(core: &Core, coordinator: &Coordinator, moment: Moment) 
     let aged: Vec<GroupName> = coordinator.state.lock().aged(before_ms).cloned().collect();
     for group in aged {
         let command = offsets::Command::Expire { group, before_ms };
-        // A group that has members again refuses, and keeps them.
+        // The state machine refuses the command if the group has members again.
         if let Err(failure) = coordinator.command(epoch, &command).await {
-            tracing::debug!(index = coordinator.replica.index, %failure, "old offsets are kept for now");
+            tracing::debug!(index = coordinator.replica.index, %failure, "failed to expire committed offsets");
         }
         if coordinator.replica.serving_epoch() != Ok(epoch) {
             return;
@@ -43,8 +43,8 @@ async fn expire_offsets(core: &Core, coordinator: &Coordinator, moment: Moment) 
     }
 }
 
-/// Deletes groups that have neither members nor offsets, as their coordinator. Programs that make up
-/// a group name at every start would fill the metadata with them.
+/// Deletes groups that have neither members nor offsets. Otherwise applications that generate a group name at
+/// every start would fill the metadata.
 async fn delete_unused(core: &Core, coordinator: &Coordinator) {
     let Ok(epoch) = coordinator.replica.serving_epoch() else {
         return;
@@ -52,9 +52,9 @@ async fn delete_unused(core: &Core, coordinator: &Coordinator) {
     let unused: Vec<GroupName> = coordinator.state.lock().unused().cloned().collect();
     for group in unused {
         let command = |group, generation| offsets::Command::DeleteUnused { group, generation };
-        // One that has members or offsets again refuses, and stays.
+        // The deletion is refused if the group has members or offsets again.
         if let Err(failure) = groups::delete(core, coordinator, epoch, group, command).await {
-            tracing::debug!(index = coordinator.replica.index, %failure, "an unused group is kept for now");
+            tracing::debug!(index = coordinator.replica.index, %failure, "failed to delete an unused consumer group");
         }
         if coordinator.replica.serving_epoch() != Ok(epoch) {
             return;

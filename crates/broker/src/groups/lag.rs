@@ -1,7 +1,8 @@
-//! How far groups are behind, for tools that look at many at once.
+//! Provides the data from which tools compute consumer lag: committed offsets of many groups, and record
+//! timestamps.
 //!
-//! Positions are what this coordinator has applied, without asking a majority: a look every few seconds
-//! must cost little.
+//! Tools poll every few seconds, so these reads use the local state without confirming leadership. They can be
+//! slightly stale.
 
 use floe_model::GroupName;
 use floe_rpc::{Failure, GroupPositions, PositionsPage, PositionsRequest, RecordTime, RecordTimes};
@@ -12,15 +13,15 @@ use crate::groups::offsets::committed;
 use crate::groups::wire_phase;
 use crate::list_offsets::search::time_of;
 
-/// Positions in one page, but for those of its last group: they must fit a frame.
+/// A page ends after the group that reaches this many offsets, so that the response fits into one frame.
 const POSITIONS_MAX: usize = 50_000;
 
 impl Broker {
-    /// Positions of the groups that this node coordinates and that `is_shown` allows. Hidden groups are
-    /// filtered out before paging, so they cause no empty page.
+    /// One page of the committed offsets of the groups that this node coordinates and `is_shown` allows.
+    /// Hidden groups are filtered out before paging, so they cause no empty page.
     ///
     /// # Errors
-    /// The node is stopping or takes a coordinator over.
+    /// The node is stopping, or one of its coordinators is not ready yet.
     pub async fn group_positions(
         &self,
         request: PositionsRequest,
@@ -59,10 +60,10 @@ impl Broker {
         Ok(page)
     }
 
-    /// When records of partitions that this node leads were made.
+    /// The timestamps of the records at the given offsets, in partitions that this node leads.
     ///
     /// # Errors
-    /// The whole request was refused.
+    /// The node is stopping or has failed.
     pub async fn record_times(&self, request: RecordTimes) -> Result<Vec<RecordTime>, Error> {
         self.check_serving()?;
         let mut times = Vec::with_capacity(request.places.len());

@@ -1,7 +1,8 @@
-//! Keeps consumers that outlived a disaster recovery from committing positions in lost records.
+//! Stops consumers that survived a disaster recovery from committing offsets of records that were lost.
 //!
-//! The recovery removes all group members, which fences most such commits. This file covers the two cases that the
-//! fence cannot see: a consumer that is not a member, and a member of a group that the surviving disk never knew.
+//! The recovery removes all group members, so the group's fence refuses most such commits. This file covers
+//! the two cases that the fence misses: a consumer that is not a member, and a member of a group that is
+//! missing from the surviving disk.
 
 use floe_group::offsets::{CommittedOffset, OffsetsState, Refusal};
 use floe_model::{GroupName, LeaderEpoch, MemberId, Offset, TopicIdPartition};
@@ -11,8 +12,9 @@ use floe_rpc::CommitOffsets;
 use crate::core::Core;
 use crate::error::Error;
 
-/// Moves a position back to the end of its leader epoch, if a recovery has truncated that epoch before the position.
-/// That requires the commit to name the epoch, and this node to have a replica of the partition.
+/// Moves a committed offset back to the end of its leader epoch, if a disaster recovery truncated that epoch
+/// below the offset. This works only if the commit names the epoch and this node has a replica of the
+/// partition.
 pub(crate) fn limit_to_log(
     core: &Core,
     group: &GroupName,
@@ -28,10 +30,11 @@ pub(crate) fn limit_to_log(
     }
 }
 
-/// The offset at which `epoch` ends, if the partition went through a recovery since.
+/// The offset at which `epoch` ends, if the partition has been through a disaster recovery since that epoch.
 fn end_at_recovery(core: &Core, key: &TopicIdPartition, epoch: LeaderEpoch) -> Option<Offset> {
     let partition = core.partitions.get(key)?;
-    // Only a recovery advances the term this far. The lost replicas may have used a part of its jump.
+    // Only a disaster recovery advances the term this far. Half of its jump is used, because the lost replicas
+    // may have reached later terms than the surviving one.
     let recovered = u64::try_from(epoch.0).ok()? + TERMS_AHEAD / 2;
     let log = partition.log().progress();
     if log.last?.term.0 < recovered {
@@ -49,8 +52,8 @@ fn end_at_recovery(core: &Core, key: &TopicIdPartition, epoch: LeaderEpoch) -> O
     Some(end.max(state.log_start_offset))
 }
 
-/// Refuses a native commit that shows the current owner's token but comes from outside the group. A group that was
-/// lost completely issues its tokens from 1 again.
+/// Refuses a native commit from a non-member whose fencing token equals the current owner's. That can happen
+/// because a group that was lost issues its tokens from 1 again.
 pub(crate) fn check_token_holder(
     stored: &OffsetsState,
     request: &CommitOffsets,

@@ -1,4 +1,6 @@
-//! Members of consumer groups: what they ask in each protocol, carried to their group's coordinator.
+//! Serves the requests of group members: join, sync, heartbeat and leave, for all three kinds of groups.
+//!
+//! Each method sends the request to the task of the group's coordinator and waits for the response.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +19,7 @@ use crate::Broker;
 use crate::core::{Coordinator, CoordinatorRequest};
 use crate::error::Error;
 
-/// What became of a join.
+/// The result of a request to join a classic group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JoinOutcome {
     /// The member is part of the generation.
@@ -26,7 +28,7 @@ pub enum JoinOutcome {
     MemberIdRequired(MemberId),
 }
 
-/// Puts a member's question to its group and waits for the answer.
+/// Sends a member's request to its group and waits for the response.
 pub(crate) async fn ask(
     coordinator: &Coordinator,
     group: GroupName,
@@ -42,10 +44,10 @@ pub(crate) async fn ask(
 }
 
 impl Broker {
-    /// Joins a classic group; waits for the generation.
+    /// Joins a classic group, and waits until the rebalance has produced the next generation.
     ///
     /// # Errors
-    /// The group refuses the member, or another node coordinates.
+    /// The group refuses the member, or this node is not its coordinator.
     pub async fn join_classic_group(
         &self,
         group: GroupName,
@@ -58,10 +60,10 @@ impl Broker {
         }
     }
 
-    /// Brings or asks for assignments; waits until the leader brought them.
+    /// Serves SyncGroup: waits until the group leader has sent the assignments, and returns the member's.
     ///
     /// # Errors
-    /// The group refuses the member, or another node coordinates.
+    /// The group refuses the member, or this node is not its coordinator.
     pub async fn sync_classic_group(
         &self,
         group: GroupName,
@@ -73,19 +75,19 @@ impl Broker {
         }
     }
 
-    /// Keeps a membership in a classic group alive.
+    /// Keeps the session of a classic group's member alive.
     ///
     /// # Errors
-    /// The generation does not stand, or another node coordinates.
+    /// The generation is outdated or the group is rebalancing, or this node is not its coordinator.
     pub async fn classic_heartbeat(&self, group: GroupName, claim: Claim) -> Result<(), Error> {
         self.ask_group(group, Question::Heartbeat(claim)).await?;
         Ok(())
     }
 
-    /// Takes members out of a group of either of Kafka's kinds, each with its own outcome.
+    /// Removes members from a classic or KIP-848 group, and returns a result for each member.
     ///
     /// # Errors
-    /// There is no such group, or another node coordinates.
+    /// The group does not exist, or this node is not its coordinator.
     pub async fn leave_kafka_group(
         &self,
         group: GroupName,
@@ -97,11 +99,11 @@ impl Broker {
         }
     }
 
-    /// Joins a consumer group of KIP-848, stays in it or leaves it; waits until what is answered is true
-    /// for every coordinator to come.
+    /// Serves a KIP-848 heartbeat, with which a member joins, stays or leaves. It responds only when the
+    /// result is stored, so that any later coordinator agrees with it.
     ///
     /// # Errors
-    /// The group refuses the member, or another node coordinates.
+    /// The group refuses the member, or this node is not its coordinator.
     pub async fn consumer_heartbeat(
         &self,
         group: GroupName,
@@ -114,10 +116,10 @@ impl Broker {
         }
     }
 
-    /// Joins or rejoins a native group; answers at once, assignments come with heartbeats.
+    /// Joins or rejoins a native group. It responds at once, and assignments follow in heartbeat responses.
     ///
     /// # Errors
-    /// Another node coordinates, or the request makes no sense.
+    /// This node is not the group's coordinator, or the request is invalid.
     pub async fn join_group(&self, request: JoinGroup) -> Result<JoinGroupReply, Error> {
         let join = NativeJoin {
             member_id: member_id(request.member_id)?,
@@ -147,10 +149,10 @@ impl Broker {
         }
     }
 
-    /// Keeps a membership in a native group alive and learns what to own or give up.
+    /// Keeps the session of a native group's member alive, and returns its current assignment.
     ///
     /// # Errors
-    /// Another node coordinates, or the group has no such member.
+    /// This node is not the group's coordinator, or the group has no such member.
     pub async fn group_heartbeat(
         &self,
         request: GroupHeartbeat,
@@ -177,7 +179,7 @@ impl Broker {
     /// Leaves a native group.
     ///
     /// # Errors
-    /// Another node coordinates, or the group has no such member.
+    /// This node is not the group's coordinator, or the group has no such member.
     pub async fn leave_group(&self, request: LeaveGroup) -> Result<(), Error> {
         let native = Question::NativeLeave(member_id(request.member_id)?);
         self.ask_group(request.group, native).await?;
@@ -196,7 +198,8 @@ impl Broker {
     ) -> Vec<AssignedPartition> {
         let state = self.core.metadata.state();
         let named = partitions.into_iter().filter_map(|(id, token)| {
-            // A topic that was deleted meanwhile is taken out of the group by its coordinator.
+            // Skip a topic that has just been deleted. The coordinator is about to remove it from the
+            // assignment.
             let topic = state.topic(&id.topic_id)?.name.clone();
             Some(AssignedPartition {
                 key: id,

@@ -1,5 +1,8 @@
-//! Consumer groups of every kind as clients and tools see them from outside: where they are, what
-//! they are, and their end.
+//! Consumer groups: finding the coordinator, and listing, describing and deleting groups.
+//!
+//! Floe has three kinds of groups: classic, KIP-848 and native. All share the coordinator in `coordinator.rs`
+//! and the committed offsets in `offsets.rs`. A group's generation and members are stored in the metadata, and
+//! its committed offsets in the offsets partition that its name hashes to.
 
 pub(crate) mod coordinator;
 pub(crate) mod expiry;
@@ -24,8 +27,8 @@ use crate::core::{Coordinator, Core, ListedGroup, METADATA_TIMEOUT};
 use crate::error::Error;
 use crate::groups::offsets::committed;
 
-/// Deletes a group without members: from metadata, then by `command` from the offsets log. The
-/// command is given the generation that the deletion has.
+/// Deletes a group without members, first from the metadata and then from the offsets log. `command` builds
+/// the offsets command for the generation that the deletion received.
 pub(crate) async fn delete(
     core: &Core,
     coordinator: &Coordinator,
@@ -42,13 +45,14 @@ pub(crate) async fn delete(
     let generation = core.metadata.state().generation_of(&group);
     let command = command(group.clone(), generation);
     let applied = coordinator.command(epoch, &command).await;
-    // The membership's generation is over, whether or not the offsets were deleted.
+    // The group's generation has ended even if the offsets were not deleted, so its in-memory state is
+    // outdated.
     coordinator.forget(group).await;
     let OffsetsEffect::Done = applied?;
     Ok(())
 }
 
-/// Refuses a group that neither metadata nor the offsets log has.
+/// Fails if neither the metadata nor the offsets log knows the group.
 pub(crate) fn check_known(
     core: &Core,
     coordinator: &Coordinator,
@@ -62,7 +66,7 @@ pub(crate) fn check_known(
 }
 
 impl Broker {
-    /// Which node coordinates a group.
+    /// The node that coordinates a group, with its address for native clients.
     ///
     /// # Errors
     /// No coordinator is known at the moment.
@@ -83,7 +87,7 @@ impl Broker {
         })
     }
 
-    /// The node that coordinates a group, whatever the state of its address.
+    /// The id of the node that coordinates a group.
     ///
     /// # Errors
     /// No coordinator is known at the moment.
@@ -94,7 +98,7 @@ impl Broker {
     /// The groups of every kind that this node coordinates.
     ///
     /// # Errors
-    /// The node is stopping, or a coordinator here is not ready.
+    /// The node is stopping, or one of its coordinators is not ready yet.
     pub async fn listed_groups(&self) -> Result<Vec<ListedGroup>, Error> {
         self.check_serving()?;
         let mut groups = Vec::new();
@@ -110,10 +114,10 @@ impl Broker {
         Ok(groups)
     }
 
-    /// The same in the words of the native protocol.
+    /// Like [`Broker::listed_groups`], in the format of the native protocol.
     ///
     /// # Errors
-    /// The node is stopping, or a coordinator here is not ready.
+    /// The node is stopping, or one of its coordinators is not ready yet.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
         let listing = |one: ListedGroup| GroupListing {
             group: one.group,
@@ -124,20 +128,20 @@ impl Broker {
         Ok(groups.into_iter().map(listing).collect())
     }
 
-    /// One group in full, of whatever kind.
+    /// Describes a group of any kind, with its members and their assignments.
     ///
     /// # Errors
-    /// There is no such group, or another node coordinates.
+    /// The group does not exist, or this node is not its coordinator.
     pub async fn group_description(&self, group: GroupName) -> Result<Description, Error> {
         self.check_serving()?;
         let (coordinator, _) = self.core.coordinators.of(&group)?;
         coordinator.describe(group).await
     }
 
-    /// The same in the words of the native protocol, with its offsets.
+    /// Describes a group and its committed offsets in the format of the native protocol.
     ///
     /// # Errors
-    /// There is no such group, or another node coordinates.
+    /// The group does not exist, or this node is not its coordinator.
     pub async fn describe_group(&self, group: GroupName) -> Result<GroupDescription, Error> {
         let description = self.group_description(group.clone()).await?;
         let (coordinator, _) = self.core.coordinators.of(&group)?;
@@ -159,7 +163,7 @@ impl Broker {
 
     fn group_member(&self, member: MemberDescription) -> GroupMember {
         let state = self.core.metadata.state();
-        // Members of classic groups call topics by their names, if they are consumers at all.
+        // A classic assignment is opaque bytes. If it has the consumer format, it refers to topics by name.
         let named = assigned_partitions(&member.assignment).unwrap_or_default();
         let named = named.into_iter().filter_map(|(topic, partitions)| {
             let topic_id = state.topic_named(&TopicName::new(topic).ok()?)?.topic_id;
@@ -181,7 +185,7 @@ impl Broker {
     /// Deletes an empty group and its offsets.
     ///
     /// # Errors
-    /// There is no such group, it has members, or another node coordinates.
+    /// The group does not exist or has members, or this node is not its coordinator.
     pub async fn delete_group(&self, group: GroupName) -> Result<(), Error> {
         self.check_serving()?;
         let (coordinator, epoch) = self.core.coordinators.of(&group)?;

@@ -1,5 +1,11 @@
-//! Offsets that groups committed. All kinds of groups share them: whoever passes the fence of the group
-//! stores them, and anybody reads them.
+//! Commits, reads and deletes the offsets of consumer groups.
+//!
+//! All kinds of groups store their offsets in the same way, as commands in the log of an offsets partition.
+//!
+//! Invariants:
+//! - The state machine checks each commit against the group's fence, which lists who may commit. A member that
+//!   lost a partition cannot overwrite the offset of the new owner.
+//! - Reads of committed offsets are linearizable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,12 +21,12 @@ use crate::groups::check_known;
 use crate::groups::lost_offsets::{check_token_holder, limit_to_log};
 use crate::groups::members::{ask, unexpected};
 
-/// Epoch on the wire that stands for none.
+/// The leader epoch that the native protocol uses for "unknown".
 const NO_EPOCH: LeaderEpoch = LeaderEpoch(-1);
-/// How often a commit is tried while its group rebalances.
+/// How many times a commit is tried while its group is rebalancing.
 const COMMIT_TRIES: u32 = 3;
 
-/// Who commits to a group of Kafka's.
+/// The sender of an offset commit to a classic or KIP-848 group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Claimant {
     /// A committer that is not a member; allowed only while the group is empty.
@@ -30,11 +36,10 @@ pub enum Claimant {
 }
 
 impl Broker {
-    /// Stores offsets of a native group, all or none: one token that is not the owner's refuses the whole
-    /// commit.
+    /// Commits offsets for a native group, atomically. A single outdated fencing token fails the whole commit.
     ///
     /// # Errors
-    /// The committer is not who may commit, another node coordinates, or time is up.
+    /// The sender may not commit, this node is not the group's coordinator, or the request timed out.
     pub async fn commit_offsets(&self, request: CommitOffsets) -> Result<(), Error> {
         self.check_serving()?;
         let (coordinator, epoch) = self.core.coordinators.of(&request.group)?;
@@ -65,10 +70,10 @@ impl Broker {
         Ok(())
     }
 
-    /// Stores offsets of a group of Kafka's kinds, all or none.
+    /// Commits offsets for a classic or KIP-848 group, atomically.
     ///
     /// # Errors
-    /// The committer may not, another node coordinates, or time is up.
+    /// The sender may not commit, this node is not the group's coordinator, or the request timed out.
     pub async fn store_offsets(
         &self,
         group: GroupName,
@@ -110,16 +115,16 @@ impl Broker {
             if !is_stale(&failure) || tries_left == 0 {
                 return Err(consumer_refusal(failure));
             }
-            // The fence moved on between the coordinator's look and the log's: only the coordinator
-            // knows whether the member has its partitions still.
+            // The group rebalanced after the coordinator had checked the commit. Ask again, because only the
+            // coordinator knows whether the member still owns these partitions.
             *right = committer(&coordinator, group, &claimant, offsets).await?;
         }
     }
 
-    /// Reads stored offsets for a native client, linearizably.
+    /// Reads committed offsets for a native client. The read is linearizable.
     ///
     /// # Errors
-    /// Another node coordinates.
+    /// This node is not the group's coordinator.
     pub async fn fetch_offsets(
         &self,
         request: FetchOffsets,
@@ -134,10 +139,10 @@ impl Broker {
         Ok(committed)
     }
 
-    /// Reads all stored offsets of a group, linearizably.
+    /// Reads all committed offsets of a group. The read is linearizable.
     ///
     /// # Errors
-    /// Another node coordinates.
+    /// This node is not the group's coordinator.
     pub async fn stored_offsets(
         &self,
         group: &GroupName,
@@ -150,11 +155,11 @@ impl Broker {
         Ok(stored.map(|(id, stored)| (*id, stored.clone())).collect())
     }
 
-    /// Whether a member may read the offsets of its group: of a consumer group only in its
-    /// epoch, of others always.
+    /// Checks that a member may read its group's offsets. Only KIP-848 groups restrict this: the member epoch
+    /// must be current.
     ///
     /// # Errors
-    /// It is no member, not in that epoch, or another node coordinates.
+    /// The member is unknown or its epoch is outdated, or this node is not the group's coordinator.
     pub async fn check_offsets_reader(&self, group: GroupName, claim: Claim) -> Result<(), Error> {
         self.check_serving()?;
         let (coordinator, _) = self.core.coordinators.of(&group)?;
@@ -162,10 +167,10 @@ impl Broker {
         Ok(())
     }
 
-    /// Which of `topics` members of a group read.
+    /// Which of `topics` the members of a group subscribe to.
     ///
     /// # Errors
-    /// There is no such group, its members are no consumers, or another node coordinates.
+    /// The group does not exist, its members are not consumers, or this node is not its coordinator.
     pub async fn readership(
         &self,
         group: GroupName,
@@ -176,10 +181,12 @@ impl Broker {
         coordinator.readership(group, topics).await
     }
 
-    /// Forgets offsets of a group, of partitions that by its readership no member reads.
+    /// Deletes committed offsets. The caller must have checked in `readership` that no member subscribes to
+    /// these partitions.
     ///
     /// # Errors
-    /// The members' subscriptions changed meanwhile, or another node coordinates.
+    /// The subscriptions have changed since `readership` was read, or this node is not the group's
+    /// coordinator.
     pub async fn delete_offsets(
         &self,
         group: GroupName,
@@ -201,14 +208,15 @@ impl Broker {
         };
         match coordinator.command(epoch, &command).await {
             Ok(offsets::OffsetsEffect::Done) => Ok(()),
-            // The group rebalances.
+            // The group is rebalancing, so the client must retry.
             Err(failure) if is_stale(&failure) => Err(Error::CoordinatorLoading),
             Err(failure) => Err(failure),
         }
     }
 }
 
-/// By what right somebody commits these offsets, as the coordinator sees it.
+/// Asks the coordinator whether the sender may commit these offsets, and returns the identity that the offsets
+/// log checks again.
 async fn committer(
     coordinator: &Coordinator,
     group: &GroupName,
@@ -256,7 +264,7 @@ fn consumer_refusal(error: Error) -> Error {
     }
 }
 
-/// What a group committed, in the words of the native protocol.
+/// The committed offsets of a group, in the format of the native protocol.
 pub(crate) fn committed(
     coordinator: &Coordinator,
     group: &GroupName,

@@ -7,11 +7,11 @@ use crate::Broker;
 use crate::error::Error;
 
 impl Broker {
-    /// Moves leadership of a partition to its preferred replica and answers where it is then.
-    /// `None` when it was there already.
+    /// Transfers the leadership of a partition to its preferred replica, and returns the leader afterwards.
+    /// Returns `None` if the preferred replica was the leader already.
     ///
     /// # Errors
-    /// There is no such partition or nobody leads it.
+    /// The partition does not exist or has no leader.
     pub async fn prefer_leader(
         &self,
         topic: &TopicName,
@@ -47,7 +47,7 @@ impl Broker {
         }
     }
 
-    /// Where a partition's leader should be when all is well, and whether that node is alive.
+    /// The preferred leader of a partition, and whether that node is alive.
     #[must_use]
     pub fn preferred_leader(
         &self,

@@ -1,5 +1,8 @@
-//! What the leader of a partition knows beyond its records: where epochs ended, who writes; and
-//! what a node keeps of each partition.
+//! Finds the end offset of a leader epoch, for OffsetForLeaderEpoch and for truncation detection in Fetch
+//! (KIP-320).
+//!
+//! A consumer sends the epoch of the last record that it read, and learns whether the leader's log still
+//! contains its position.
 
 use floe_model::{LeaderEpoch, Offset};
 use floe_rpc::PartitionKey;
@@ -10,20 +13,19 @@ use crate::error::{Error, out_of_range};
 /// Where a leader epoch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The largest epoch with records up to the one asked for.
+    /// The largest epoch that has records and does not exceed the requested one.
     pub epoch: LeaderEpoch,
-    /// The first offset that is not of it or an older one.
+    /// The first offset after the records of that epoch.
     pub end_offset: Offset,
 }
 
 impl Broker {
-    /// Where `asked` ended, by the epochs that the leader's replicated state has; `None` for an
-    /// epoch newer than any. The answer is never below what a reader can have received: the
-    /// leader has applied all that was committed before it led, and asks a majority whether it
-    /// still leads.
+    /// Where the epoch `asked` ended; `None` if it is newer than the leader's epoch. The result is never below
+    /// an offset that a consumer has received, because the leader has applied all earlier commits and confirms
+    /// its leadership first.
     ///
     /// # Errors
-    /// This node does not lead the partition for certain, or `current` is not its epoch.
+    /// This node is not the confirmed leader of the partition, or `current` is not its epoch.
     pub async fn epoch_end(
         &self,
         key: PartitionKey,
@@ -36,13 +38,12 @@ impl Broker {
         Ok(end_of_epoch(&partition.epochs(), epoch, end, asked))
     }
 
-    /// Where a reader's log diverges from this one, given that its last record below `offset` has epoch
-    /// `last`. `None` while they agree, which this node can say alone because its epochs with records are
-    /// committed. A divergence is reported only after a majority confirms the leadership.
+    /// Where a consumer's log diverges from the leader's, given that its last record before `offset` has the
+    /// epoch `last`. Returns `None` if they agree, which needs no confirmation because the leader's epochs are
+    /// committed. A divergence is reported only after a majority has confirmed the leadership.
     ///
     /// # Errors
-    /// This node does not lead the partition for certain; out of range for an epoch newer than its
-    /// own.
+    /// This node is not the confirmed leader of the partition, or `last` is newer than its epoch.
     pub async fn diverging_epoch(
         &self,
         key: PartitionKey,
@@ -73,8 +74,8 @@ impl Broker {
     }
 }
 
-/// `starts` are the epochs with records, ascending, and where each began; `current` is the
-/// leader's and reaches to `end`.
+/// Computes where the epoch `asked` ended. `starts` lists the epochs that have records, with their first
+/// offsets, in ascending order. The leader's epoch is `current`, and its records reach up to `end`.
 fn end_of_epoch(
     starts: &[(LeaderEpoch, Offset)],
     current: LeaderEpoch,

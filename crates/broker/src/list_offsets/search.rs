@@ -11,9 +11,9 @@ use crate::error::Error;
 use crate::fetch::read_failure;
 use crate::partition::Partition;
 
-/// Read at once where records are looked through.
+/// How many bytes are read at a time when records are scanned.
 const READ_BYTES: usize = 1 << 20;
-/// Of a stored batch that is opened.
+/// The size limits for decoding a stored batch.
 const LIMITS: Limits = Limits {
     batch_bytes_max: BATCH_BYTES_MAX,
     decompressed_bytes_max: 4 * BATCH_BYTES_MAX,
@@ -63,7 +63,7 @@ pub(super) async fn record_at(
     }))
 }
 
-/// When the first record from `from` on was made; none if nothing is committed there yet.
+/// The timestamp of the first record at or after `from`; `None` if no such record is committed.
 pub(crate) async fn time_of(partition: &Partition, from: Offset) -> Result<Option<i64>, Error> {
     let log = partition.log();
     let (from, end) = (from.max(partition.log_start_offset()), log.high_watermark());
@@ -81,8 +81,8 @@ pub(crate) async fn time_of(partition: &Partition, from: Offset) -> Result<Optio
     Ok(time)
 }
 
-/// The first record from `start` on whose timestamp is `at_ms` or later. Reads what it passes, but
-/// no segment in which no record is that late.
+/// The first record at or after `start` whose timestamp is `at_ms` or later. It scans the records, but skips
+/// segments whose largest timestamp is earlier.
 async fn first_kept_at(
     partition: &Partition,
     start: Offset,
@@ -118,7 +118,8 @@ async fn first_kept_at(
     }
 }
 
-/// Climbs from the largest timestamp of the written segments to that of the newest records.
+/// Finds the first record with the largest timestamp. It starts from the largest timestamp in the written
+/// segments and searches for later ones until there is none.
 pub(super) async fn largest(partition: &Partition) -> Result<Option<FoundOffset>, Error> {
     let mut sought_ms = latest_written(partition).await?;
     let mut largest = None;
@@ -129,7 +130,7 @@ pub(super) async fn largest(partition: &Partition) -> Result<Option<FoundOffset>
         let start = partition.log_start_offset();
         let at_ms = batches.first().map(|batch| latest_in(batch, start));
         if let Some(at_ms) = at_ms.filter(|at_ms| *at_ms > sought_ms) {
-            // The batch holds a later record than the one that was found in it.
+            // The batch contains a later timestamp than the record that was found, so search for that one.
             sought_ms = at_ms;
             continue;
         }
@@ -142,8 +143,8 @@ pub(super) async fn largest(partition: &Partition) -> Result<Option<FoundOffset>
     Ok(largest)
 }
 
-/// The largest timestamp of the records that are left in the written segments. Where records were
-/// deleted out of the first segment, the rest of it is read.
+/// The largest timestamp in the written segments, ignoring deleted records. If the log starts inside a
+/// segment, the rest of that segment is scanned.
 async fn latest_written(partition: &Partition) -> Result<i64, Error> {
     let (log, start) = (partition.log(), partition.log_start_offset());
     let segments = log.segments();
@@ -171,7 +172,7 @@ async fn latest_written(partition: &Partition) -> Result<i64, Error> {
     Ok(latest_ms)
 }
 
-/// The largest timestamp in a batch of the records from `start` on.
+/// The largest timestamp among the records of a batch whose offset is `start` or later.
 fn latest_in(batch: &StampedBatch, start: Offset) -> i64 {
     if batch.base_offset() >= start {
         return batch.header().max_timestamp_ms;

@@ -16,9 +16,9 @@ use crate::Broker;
 use crate::native::authorization::ClientService;
 use crate::security::authentication::found;
 
-/// How long an anonymous client waits until this node knows whether the cluster is closed.
+/// How long an anonymous client waits for this node to learn whether the cluster requires authentication.
 const PHASE_LIMIT: Duration = Duration::from_secs(1);
-/// Nodes send their facts every few seconds. A console record that is older belongs to a node that is gone.
+/// Nodes send their status every few seconds, so an older console credential belongs to a node that is gone.
 const CONSOLE_RECORD_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The authentication state of one connection.
@@ -76,7 +76,7 @@ impl ConnectionGate {
         broker.audit_failed_authentication(Protocol::Native, self.address, user, reason);
     }
 
-    /// The record of the console secret of a current member of the cluster.
+    /// The SCRAM record of a node's console secret, if that node is a current member of the cluster.
     fn console_record(&self, node: NodeId) -> Option<ScramRecord> {
         let core = &self.broker.core;
         if node == core.config.node_id {
@@ -122,7 +122,7 @@ impl ClientGate for ConnectionGate {
                 let is_known = true;
                 (Mechanism::ScramSha256, FoundRecord { record, is_known })
             }
-            // No user has this name, so this is a decoy.
+            // No user can have this name, so the lookup returns a decoy record.
             None => of_user(UserName::ANONYMOUS),
         };
         let (mechanism, found) = match claim {

@@ -1,8 +1,10 @@
-//! What native clients may do: the same as Kafka clients with the same rights.
+//! Checks the ACLs for native clients, with the same results as for Kafka clients.
 //!
-//! Invariant: a request reaches the broker only through [`ClientService`], which gives it away for a need that
-//! is named. So a new request does not compile before somebody decides what it takes. Rules are asked before
-//! anything is looked up or checked, and topics that a client may not see do not exist for it.
+//! Invariants:
+//! - A request handler gets the [`Broker`] only from a method of [`ClientService`] that names the required
+//!   permission, so every new request needs a decision about its authorization.
+//! - ACLs are checked before anything is looked up or validated.
+//! - A client cannot learn whether a topic exists unless it may describe that topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -26,19 +28,19 @@ use crate::core::METADATA_TIMEOUT;
 use crate::error::Error;
 use crate::{AuditedChange, Authorization, Broker, OpenSession, ProducerAccount, SESSION_ENDED};
 
-/// A node as one client may use it.
+/// The service of one native connection, with the principal that it authenticated as.
 #[derive(Clone)]
 pub(crate) struct ClientService {
     broker: Broker,
     principal: Principal,
     /// Whether the user must still exist in the metadata. A user identified by a certificate need not.
     must_exist: bool,
-    /// When the client must log in anew, if ever.
+    /// When the client must authenticate again, if sessions have a limited lifetime.
     ends_at: Option<Duration>,
     pub(crate) producer: Arc<ProducerAccount>,
     pub(crate) read_gate: ReadGate,
     session: Option<Arc<OpenSession>>,
-    /// The TLS of the port, if a user authenticated without it.
+    /// The port's TLS settings, if the user authenticated without TLS.
     unused_tls: Option<Arc<dyn Tls>>,
 }
 
@@ -107,7 +109,8 @@ impl ClientService {
         }
     }
 
-    /// Runs a long poll of these partitions, and withholds what the client lost the right to read meanwhile.
+    /// Runs a long poll, and withholds the records of topics that the client lost the permission to read
+    /// during the wait.
     pub(crate) async fn while_readable(
         &self,
         keys: Vec<PartitionKey>,
@@ -137,17 +140,17 @@ impl ClientService {
         Ok(replies)
     }
 
-    /// Whose quotas count.
+    /// The user name that quotas are charged to.
     pub(crate) fn user_name(&self) -> &str {
         self.principal.name()
     }
 
-    /// For what everybody may do who is let in.
+    /// Returns the broker for a request that every admitted client may make.
     pub(crate) fn for_all(&self) -> &Broker {
         &self.broker
     }
 
-    /// For what needs this right.
+    /// Returns the broker if the client may perform `operation` on `resource`.
     pub(crate) async fn with(
         &self,
         operation: Operation,
@@ -157,7 +160,7 @@ impl ClientService {
             .await
     }
 
-    /// For what needs one of these rights.
+    /// Returns the broker if the client has at least one of these permissions.
     pub(crate) async fn with_one(
         &self,
         needs: &[RequiredPermission<'_>],
@@ -168,7 +171,7 @@ impl ClientService {
         Ok(&self.broker)
     }
 
-    /// For what needs all of these rights.
+    /// Returns the broker if the client has all of these permissions.
     pub(crate) async fn with_all(
         &self,
         needs: &[RequiredPermission<'_>],
@@ -182,11 +185,11 @@ impl ClientService {
         Ok(&self.broker)
     }
 
-    /// For what breaks nodes: only superusers, once the cluster is closed.
+    /// Returns the broker for fault injection. Once ACLs are enforced, only superusers may inject faults.
     pub(crate) fn as_superuser(&self) -> Result<&Broker, Error> {
         let is_closed = !self.is_free() && self.broker.access_phase() != Some(Phase::Prepared);
         if is_closed && !self.broker.access().is_superuser(&self.principal) {
-            let reason = format!("{} is no superuser", self.principal);
+            let reason = format!("{} is not a superuser", self.principal);
             let broker = &self.broker;
             broker.audit_denial(&self.principal, "inject_fault", "the cluster", &reason);
             return Err(Error::Denied(reason));
@@ -194,13 +197,14 @@ impl ClientService {
         Ok(&self.broker)
     }
 
-    /// For changes of users and rules, which are judged one by one.
+    /// Returns the broker and the principal for changes of users and ACLs, which the broker authorizes edit by
+    /// edit.
     pub(crate) fn for_edits(&self) -> (&Broker, &Principal) {
         (&self.broker, &self.principal)
     }
 
-    /// Whether the client may stay connected: since it connected, the cluster may have been closed, its user
-    /// deleted, or its session may have expired.
+    /// Whether the client may stay connected. Since it connected, the cluster may have begun to require
+    /// authentication or TLS, its user may have been deleted, or its session may have expired.
     pub(crate) fn is_admitted(&self) -> bool {
         let core = &self.broker.core;
         if self.ends_at.is_some_and(|end| core.env.clock.now() >= end)
@@ -220,12 +224,12 @@ impl ClientService {
         }
     }
 
-    /// Whether nothing is asked of anybody.
+    /// Whether the cluster has no access control at all, so that every request is allowed.
     fn is_free(&self) -> bool {
         self.broker.access_phase() == Some(Phase::Open)
     }
 
-    /// For what needs a right on the topics of these ids, on all of them.
+    /// Returns the broker if the client may perform `operation` on all of these topics.
     pub(crate) async fn with_topics(
         &self,
         operation: Operation,
@@ -241,7 +245,7 @@ impl ClientService {
         Ok(&self.broker)
     }
 
-    /// For deleting a topic.
+    /// Returns the broker if the client may delete this topic.
     pub(crate) async fn for_topic_deletion(&self, id: TopicId) -> Result<&Broker, Error> {
         if self.is_free() {
             return Ok(&self.broker);
@@ -266,7 +270,8 @@ impl ClientService {
             .collect()
     }
 
-    /// For a look at topics, and for making those that are missing where nodes do that.
+    /// Returns the broker if the client may describe the named topics, and may create those that the request
+    /// would create automatically.
     pub(crate) async fn with_named_topics(
         &self,
         request: &TopicsRequest,
@@ -294,8 +299,8 @@ impl ClientService {
         Ok(&self.broker)
     }
 
-    /// Carries out the parts of a request whose topics the client has the right for, and answers the others
-    /// with `refuse`. Replies are in the order of the parts.
+    /// Serves the parts of a request for whose topics the client is authorized, and builds the replies to the
+    /// others with `refuse`. The replies are in the order of the parts.
     pub(crate) async fn by_part<P, R, F>(
         &self,
         operation: Operation,
@@ -330,7 +335,7 @@ impl ClientService {
         Ok(replies)
     }
 
-    /// Why the client may not do this with some of these topics.
+    /// The topics on which the client may not perform `operation`, each with its error.
     async fn refused_topics(
         &self,
         operation: Operation,
@@ -392,12 +397,12 @@ impl ClientService {
         self.sees(Operation::Describe, Resource::Cluster) || self.sees_into_group(name)
     }
 
-    /// Whether the client sees more of a group than a list tells.
+    /// Whether the client may see a group's members and offsets, and not only its name in a list.
     pub(crate) fn sees_into_group(&self, name: &GroupName) -> bool {
         self.sees(Operation::Describe, Resource::Group(name.as_str()))
     }
 
-    /// The topic without settings that the client may not see.
+    /// Removes the topic's settings unless the client may describe them.
     pub(crate) fn shown(&self, mut topic: TopicInfo) -> TopicInfo {
         let name = Resource::Topic(topic.name.as_str());
         if !self.sees(Operation::DescribeConfigs, name) {
@@ -406,7 +411,7 @@ impl ClientService {
         topic
     }
 
-    /// Offsets without those of topics that the client may not see.
+    /// Removes the offsets of topics that the client may not describe.
     pub(crate) fn shown_offsets(&self, mut offsets: Vec<CommittedOffset>) -> Vec<CommittedOffset> {
         if !self.is_free() {
             let state = self.broker.core.metadata.state();
@@ -420,7 +425,7 @@ impl ClientService {
         GroupPositions { offsets, ..group }
     }
 
-    /// The group without what it says of topics that the client may not see.
+    /// Removes the members and offsets that would reveal topics that the client may not describe.
     pub(crate) fn shown_group(&self, mut group: GroupDescription) -> GroupDescription {
         if self.is_free() {
             return group;
@@ -443,7 +448,7 @@ impl ClientService {
     }
 }
 
-/// What making a topic takes.
+/// The permissions that allow creating a topic. One of them is enough.
 pub(crate) fn to_create(name: &TopicName) -> [RequiredPermission<'_>; 2] {
     [
         RequiredPermission::On(Operation::Create, Resource::Topic(name.as_str())),
@@ -451,7 +456,7 @@ pub(crate) fn to_create(name: &TopicName) -> [RequiredPermission<'_>; 2] {
     ]
 }
 
-/// What an identity for a producer takes. The first is what a refusal names.
+/// The permissions that allow requesting a producer id. One is enough, and a denial names the first.
 pub(crate) const TO_PRODUCE: [RequiredPermission<'static>; 2] = [
     RequiredPermission::OnAny(Operation::Write, ResourceKind::Topic),
     RequiredPermission::On(Operation::IdempotentWrite, Resource::Cluster),

@@ -1,5 +1,8 @@
-//! Accepts native clients. Each connection is a task that ends when the client goes or the node
-//! stops; a bad connection ends itself only.
+//! Accepts native client connections and serves each in its own task.
+//!
+//! Invariants:
+//! - An error on one connection ends only that connection.
+//! - The numbers of connections and of unfinished handshakes are limited.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -21,10 +24,10 @@ use crate::native::authorization::ClientService;
 use crate::native::throttle;
 use crate::{Broker, SESSION_END_GRACE};
 
-/// Connections whose handshake is not over.
+/// The limit on connections that have not finished their handshake.
 const STRANGERS_MAX: usize = 1024;
 
-/// Accepts until the node drains.
+/// Accepts connections until the node begins to stop.
 pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
     let draining = core.draining.clone();
     let places = Arc::new(Semaphore::new(core.config.client_connections_max));
@@ -33,9 +36,10 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
         let connection = match accepted {
             Ok(connection) => connection,
             Err(error) => {
-                tracing::warn!(%error, "connection not accepted");
+                tracing::warn!(%error, "failed to accept a client connection");
                 core.metrics.connections_refused.inc();
-                // Out of descriptors: accepting at full speed would only burn the processor.
+                // The process is probably out of file descriptors, and retrying at once would only waste CPU
+                // time.
                 tokio::time::sleep(std::time::Duration::from_millis(10)).await;
                 continue;
             }
@@ -55,8 +59,8 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
             let session_ended = CancellationToken::new();
             served.metrics.connections.inc();
             let limits = ServerLimits::default();
-            let room = &served.fetch_budget;
-            let wanted = || room.exhausted();
+            let budget = &served.fetch_budget;
+            let wanted = || budget.exhausted();
             let (me, tls) = (served.identity_now(), served.env.net.tls(Port::Client));
             let read_gate = ReadGate::default();
             let port = ClientPort {
@@ -88,7 +92,8 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
     }
 }
 
-/// Stops the connection when its session has ended. It never returns, so that the connection joins its handlers.
+/// Stops the connection after its session has ended. This future never returns, so that the connection can
+/// join its handlers first.
 async fn stop_after(session_ended: &CancellationToken, stop: &CancellationToken) -> Infallible {
     session_ended.cancelled().await;
     tokio::time::sleep(SESSION_END_GRACE).await;
@@ -96,8 +101,8 @@ async fn stop_after(session_ended: &CancellationToken, stop: &CancellationToken)
     std::future::pending().await
 }
 
-/// Serves one request and measures how long it takes. `hang_up` disconnects a client that is no longer
-/// admitted; it learns why when it connects again.
+/// Serves one request and records its latency. `hang_up` disconnects a client that is no longer admitted; the
+/// client learns the reason when it reconnects.
 fn answer(
     core: &Arc<Core>,
     service: &ClientService,
@@ -116,7 +121,7 @@ fn answer(
         request,
         ClientApiRequest::Produce { .. } | ClientApiRequest::Fetch { .. }
     );
-    // Polled at once, and so queues records in the order in which requests arrive.
+    // The future is polled at once, so records are queued in the order in which the requests arrive.
     let answered = match core.metadata.has_quotas() {
         true => throttle::answer(service.clone(), context, request).left_future(),
         false => service
@@ -139,7 +144,7 @@ fn answer(
     .boxed()
 }
 
-/// Why a whole request failed.
+/// The error of a response, if the request failed as a whole.
 pub(crate) fn failure_of(response: &ClientApiResponse) -> Option<&Failure> {
     use ClientApiResponse as R;
     match response {

@@ -1,6 +1,7 @@
-//! The native client protocol: one method of the service, one call of a [`Broker`], and what it needs.
+//! Implements the native client protocol. Each method authorizes the request, calls the [`Broker`], and writes
+//! the audit record of a change.
 //!
-//! The broker's own methods carry the work, so that callers in this process need no rpc context.
+//! The work itself is done in the broker's methods, which the Kafka gateway and the console call too.
 
 use std::pin::pin;
 
@@ -384,7 +385,7 @@ impl ClientApi for ClientService {
         _: Context,
         request: RecordTimes,
     ) -> Result<Vec<RecordTime>, Failure> {
-        let look = |broker: &Broker, places| {
+        let serve = |broker: &Broker, places| {
             let broker = broker.clone();
             async move { Ok(broker.record_times(RecordTimes { places }).await?) }
         };
@@ -393,7 +394,7 @@ impl ClientApi for ClientService {
             outcome: Err(failure),
         };
         let places = request.places;
-        self.by_part(Operation::Describe, places, |(key, _)| *key, look, refuse)
+        self.by_part(Operation::Describe, places, |(key, _)| *key, serve, refuse)
             .await
     }
 
@@ -437,7 +438,7 @@ impl ClientApi for ClientService {
     }
 }
 
-/// What a question about the cluster takes, or the change itself.
+/// The operation to authorize: `Describe` for a dry run, and `Alter` for the change itself.
 fn to_change_unless(is_question: bool) -> Operation {
     match is_question {
         true => Operation::Describe,

@@ -1,8 +1,11 @@
-//! Native clients that take more than their quota wait for their answers.
+//! Enforces quotas on native clients by delaying their responses.
 //!
-//! Their protocol has no word for a pause, and they take a node that does not read for a dead one. So a request is
-//! held for no longer than its client waits, and whoever would have to wait longer hears that the node is busy and
-//! asks again. Invariant: nothing waits before records are queued, which keeps their order.
+//! The native protocol has no throttle time, and its clients treat a node that stops reading as failed. A
+//! response is therefore delayed for less than the client's timeout. If a longer delay is needed, the request
+//! fails with `Busy` and the client retries.
+//!
+//! Invariant: an accepted produce request is delayed only after its batches have been queued, which preserves
+//! their order.
 
 use std::time::Duration;
 
@@ -16,12 +19,12 @@ use crate::error::Error;
 use crate::native::authorization::ClientService;
 use crate::native::requests::produced_bytes;
 
-/// Native clients do not name themselves.
+/// The client id for quota lookups. Native clients do not send one.
 const CLIENT_ID: &str = "";
-/// Half of what a client gives an ordinary request.
+/// The longest delay, which is half of a client's timeout for an ordinary request.
 const HOLD_MAX: Duration = Duration::from_secs(1);
 
-/// Answers a request and counts what it takes.
+/// Serves a request, charges it to the client's quotas, and delays the response if they are exceeded.
 pub(crate) async fn answer(
     service: ClientService,
     context: Context,
@@ -44,7 +47,7 @@ pub(crate) async fn answer(
             );
         }
         ClientApiRequest::Fetch { request } => {
-            // Before the records are read: they would hold memory that other readers wait for.
+            // Wait before reading, because delayed records would hold memory that other fetches need.
             let wait = charge(QuotaKey::ConsumerByteRate, 0.0);
             hold(wait).await;
             if wait > HOLD_MAX {

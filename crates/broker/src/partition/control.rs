@@ -1,6 +1,7 @@
-//! Commands in the log of a partition: entries that carry no records.
+//! The control entries of a partition's log, which carry a command instead of records.
 //!
-//! Layout, little-endian: version u8 = 1, kind u8, then by kind. Kind 1, trim: offset i64.
+//! Layout, little-endian: version u8 = 1, kind u8, then the fields of that kind. Kind 1 (trim) has an offset
+//! i64.
 
 use bytes::Bytes;
 use floe_model::Offset;
@@ -11,7 +12,7 @@ const TRIM_BEFORE: u8 = 1;
 /// A command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Control {
-    /// Moves the log start forward to this offset, or to the high watermark if that is lower.
+    /// Moves the log start offset forward to this offset, or to the high watermark if that is lower.
     TrimBefore(Offset),
 }
 
@@ -26,7 +27,7 @@ impl Control {
         }
     }
 
-    /// `None` for what this version does not know.
+    /// Returns `None` if this build does not know the command.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         match bytes {
             [VERSION, TRIM_BEFORE, offset @ ..] => {

@@ -1,7 +1,7 @@
-//! When retention looks at which partition.
+//! Schedules the retention checks of partitions, so that retention does not have to read every partition.
 //!
-//! A partition whose records are too young stands here with the time at which that ends; one without
-//! records stands here not at all. So what is idle costs no more than its place.
+//! A partition with records is queued for the time at which its oldest records expire. An empty partition is
+//! not queued at all.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,15 +9,15 @@ use std::sync::Arc;
 use floe_model::RaftGroupId;
 use parking_lot::Mutex;
 
-/// Partitions that have something to remove now or later. Clones share them.
+/// The partitions that need a retention check now or later. Clones share the same queue.
 #[derive(Clone, Default)]
 pub(crate) struct DueQueue {
-    /// The wall time at which each is due. Held to add or take.
+    /// The wall time at which each partition is due.
     due_ms: Arc<Mutex<BTreeMap<RaftGroupId, i64>>>,
 }
 
 impl DueQueue {
-    /// Makes a partition due, because something happened there that retention could not foresee.
+    /// Makes a partition due at once, after a change that its schedule did not account for.
     pub(crate) fn add(&self, group: RaftGroupId) {
         self.due_ms.lock().insert(group, i64::MIN);
     }
@@ -27,7 +27,7 @@ impl DueQueue {
         self.due_ms.lock().entry(group).or_insert(at_ms);
     }
 
-    /// Takes what is due at `now_ms`.
+    /// Removes and returns the partitions that are due at `now_ms`.
     pub(crate) fn take(&self, now_ms: i64) -> Vec<RaftGroupId> {
         let mut taken = Vec::new();
         self.due_ms.lock().retain(|&group, at_ms| {

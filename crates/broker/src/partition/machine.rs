@@ -1,8 +1,8 @@
-//! A partition's state behind Raft: entries in, snapshots out.
+//! The Raft state machine of a partition, which applies entries to [`PartitionState`] and takes snapshots of
+//! it.
 //!
-//! The state is shared with the leader side, which only reads it. Retention is told of what it
-//! cannot foresee: the first records of an empty partition, a trim, a state from another replica, and a
-//! segment that rolls, for which a snapshot is asked for.
+//! It also requests a retention check after each event that can change when records expire: the first records
+//! of an empty partition, a trim, a restored snapshot, and a segment roll (for which Raft takes a snapshot).
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use super::snapshot;
 use super::state::PartitionState;
 use crate::metadata::{MetadataWatch, skip_or_stop};
 
-/// The state machine of one data group.
+/// The state machine of one partition replica.
 pub(crate) struct PartitionMachine {
     group: RaftGroupId,
-    /// Held for one entry or one snapshot.
+    /// Shared with the partition's leader logic, which only reads it.
     state: Arc<Mutex<PartitionState>>,
     due: DueQueue,
     metadata: MetadataWatch,

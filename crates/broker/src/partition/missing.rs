@@ -1,10 +1,13 @@
-//! Producers whose next batch the leader waits for.
+//! Tracks idempotent producers that have an earlier batch outstanding, so that later batches do not overtake
+//! it.
 //!
-//! A batch may overtake its predecessor, if that was refused for now or went to a leader that is gone. A
-//! leader that does not know the producer could accept any batch as the next one. A leader that knows it
-//! would report a gap, which producers treat as lost records. Instead the producer is told to retry until the
-//! missing batch arrives or time is up. After that, a leader that does not know the producer accepts the
-//! first batch it has seen, as it does for an expired producer.
+//! A batch can arrive before its predecessor if the predecessor was refused with a retriable error or was sent
+//! to a failed leader. A leader that knows the producer would report a sequence gap, which producers treat as
+//! data loss. A leader that does not know the producer could accept the batches out of order.
+//!
+//! The leader therefore tells the producer to retry until the missing batch arrives or a time limit passes.
+//! After that, a leader that does not know the producer accepts the earliest batch it has seen, as it does for
+//! an expired producer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,39 +16,38 @@ use floe_model::{LeaderEpoch, ProducerId};
 
 use super::producer::BatchIdentity;
 
-/// Producers waited for at a time. The next ones are told to try again, and are remembered when
-/// there is room: so each has its turn.
+/// The limit on tracked producers. Further producers are told to retry, and are tracked once an entry is free.
 const PRODUCERS_MAX: usize = 8192;
-/// Longest that a client waits for the answer to a request before it sends it again: a minute for
-/// those that wait long.
+/// How long to wait for a missing batch. It covers the longest request timeout of common clients, one minute,
+/// after which they resend.
 const RETRY_WAIT: Duration = Duration::from_secs(65);
-/// The same for what comes before a producer's first batch in a partition's first epoch: no former
-/// leader can owe an answer, and what was overtaken comes within a client's retry interval.
+/// How long to wait for the earlier batches of an unknown producer in a partition's first leader epoch. No
+/// earlier leader can have received them, so they arrive within the client's retry interval.
 const FIRST_EPOCH_RETRY_WAIT: Duration = Duration::from_secs(3);
 /// The epoch of a partition's first leader, if the first election had a winner.
 const FIRST_EPOCH: LeaderEpoch = LeaderEpoch(1);
-/// After this a producer that is waited for is taken for gone, if there is no room for another.
+/// When the table is full, a producer that has not been seen for this long is evicted.
 const EVICT_AFTER: Duration = RETRY_WAIT.saturating_mul(3);
 
 struct MissingBatch {
-    /// The producer's first batch that was refused for now: later ones wait.
+    /// The producer's earliest batch that was refused with a retriable error. Later batches wait for it.
     batch: BatchIdentity,
-    /// When the producer first was told to try again.
+    /// When the producer was first told to retry.
     first_seen: Duration,
-    /// When this batch last came.
+    /// When this batch last arrived.
     last_seen: Duration,
 }
 
-/// The first missing batch of each such producer.
+/// The earliest missing batch of each tracked producer.
 #[derive(Default)]
 pub(crate) struct MissingBatches {
     by_producer: BTreeMap<ProducerId, MissingBatch>,
-    /// The same producers by the time when they were last seen.
+    /// The same producers, ordered by the time when they were last seen.
     by_time: BTreeSet<(Duration, ProducerId)>,
 }
 
 impl MissingBatches {
-    /// A batch was refused for now.
+    /// Records that a batch was refused with a retriable error.
     pub(crate) fn refused(&mut self, batch: BatchIdentity, now: Duration) {
         let known = self.of_same_epoch(&batch);
         if known.is_some_and(|one| is_before(&one.batch, &batch)) {
@@ -78,7 +80,7 @@ impl MissingBatches {
         true
     }
 
-    /// A batch of the producer was accepted: nothing before it is missing.
+    /// Stops tracking the producer of `batch`, because none of its earlier batches is missing any more.
     pub(crate) fn forget(&mut self, batch: &BatchIdentity) {
         let id = batch.producer_id;
         if let Some(forgotten) = self.by_producer.remove(&id) {
@@ -86,7 +88,7 @@ impl MissingBatches {
         }
     }
 
-    /// A batch has its place in the log: neither it nor one before it is missing.
+    /// Records that `batch` is in the log or on its way there, so neither it nor an earlier batch is missing.
     pub(crate) fn appended(&mut self, batch: &BatchIdentity) {
         let known = self.of_same_epoch(batch);
         if known.is_some_and(|one| {
@@ -96,7 +98,7 @@ impl MissingBatches {
         }
     }
 
-    /// Whether one before `batch` was refused and will come again.
+    /// Whether an earlier batch of the same producer was refused and is expected to be retried.
     pub(crate) fn is_missing_before(&self, batch: &BatchIdentity, now: Duration) -> bool {
         let known = self.of_same_epoch(batch);
         known.is_some_and(|one| {
@@ -129,7 +131,8 @@ impl MissingBatches {
     }
 }
 
-/// Whether `one` is less than half a turn of the sequence before `other`.
+/// Whether `one` precedes `other`. Sequence numbers wrap around, so this means less than half of their range
+/// earlier.
 fn is_before(one: &BatchIdentity, other: &BatchIdentity) -> bool {
     let distance = other.base_sequence.0.wrapping_sub(one.base_sequence.0) & i32::MAX;
     distance > 0 && distance < i32::MAX / 2
@@ -217,7 +220,7 @@ mod tests {
         );
     }
 
-    /// A producer lives on when its topic is deleted and made again.
+    /// A producer keeps its sequence numbers when its topic is deleted and recreated.
     #[test]
     fn the_first_leader_of_a_partition_has_nobody_to_wait_long_for() {
         let mut missing = MissingBatches::default();
@@ -249,10 +252,10 @@ mod tests {
         for id in 0..1000 {
             assert!(ask(&mut missing, id, later), "{id} has waited");
         }
-        // There is room for those who came last.
+        // The producers that arrived last can now be tracked.
         assert!(!ask(&mut missing, crowd - 1, later));
         assert!(ask(&mut missing, crowd - 1, later + RETRY_WAIT * 2));
-        // A producer that never came back makes way in the end.
+        // A producer that never retried is eventually evicted.
         for id in crowd..crowd + 1000 {
             ask(&mut missing, id, START + EVICT_AFTER + RETRY_WAIT);
         }

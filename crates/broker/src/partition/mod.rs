@@ -1,9 +1,12 @@
-//! One partition replica on this node.
+//! A replica of a topic partition on this node.
 //!
-//! A partition has no task of its own while nothing happens. Its replicated state changes in
-//! Raft's apply; the leader side (the [`Sequencer`]) is a small locked owner, entered by whoever
-//! produces and by the partition's proposer. Lock order: sequencer, then state; apply
-//! takes only the state, so Raft never waits for a producer.
+//! A partition has two parts. Its replicated state ([`PartitionState`]) changes only when Raft applies an
+//! entry. On the leader, the [`Sequencer`] also orders the batches that are on their way into the log.
+//!
+//! Invariants:
+//! - An idle partition has no task and no timer.
+//! - The sequencer is locked before the state. Applying an entry locks only the state, so Raft never waits for
+//!   a producer.
 
 mod append;
 mod control;
@@ -48,19 +51,19 @@ pub(crate) use sequencer::NewBatch;
 use sequencer::Sequencer;
 pub(crate) use state::PartitionState;
 
-/// How long a control entry is waited for.
+/// How long to wait until a control entry is applied.
 const CONTROL_LIMIT: Duration = Duration::from_secs(10);
 
-/// A producer of a partition.
+/// An idempotent producer that has written to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
-    /// Who.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// In which epoch.
+    /// The producer's latest epoch.
     pub producer_epoch: ProducerEpoch,
-    /// Of its last record.
+    /// The sequence number of the producer's last record.
     pub last_sequence: Sequence,
-    /// Log time of its last batch.
+    /// When the producer's last batch was appended.
     pub last_seen_ms: i64,
 }
 
@@ -69,13 +72,14 @@ pub(crate) struct Partition {
     pub(crate) key: TopicIdPartition,
     pub(crate) topic: TopicName,
     raft: RaftGroup,
-    /// Changed by apply only. Held for a look, never across another call.
+    /// Only the state machine changes this. The lock is never held across a call to other code.
     state: Arc<Mutex<PartitionState>>,
-    /// Held while batches are judged, queued and proposed, so that log order is queue order.
+    /// Locked while batches are checked, queued and proposed, so that the log has them in the order of the
+    /// queue.
     sequencer: Mutex<Sequencer>,
-    /// Wakes the proposer for an entry that may go.
+    /// Wakes the proposer when another entry can be proposed.
     queued: Notify,
-    /// With the version of the layout that they are from. Held to look or to replace them.
+    /// The cached produce policy, with the layout version of the metadata that it was built from.
     policy: Mutex<Option<(u64, Arc<ProducePolicy>)>>,
     env: Env,
     tasks: TaskTracker,
@@ -107,7 +111,8 @@ impl Partition {
         })
     }
 
-    /// What the topic asks of batches: a change of its settings is a change of the layout.
+    /// The topic's requirements for produced batches. They are cached until the metadata's layout version
+    /// changes, which includes every change of topic settings.
     pub(crate) fn produce_policy(&self, state: &State) -> Arc<ProducePolicy> {
         let version = state.layout_version();
         let mut known = self.policy.lock();
@@ -146,12 +151,12 @@ impl Partition {
         self.state.lock().log_start_offset
     }
 
-    /// Each leader epoch with records and where it began, ascending.
+    /// The leader epochs that have records, each with its first offset, in ascending order.
     pub(crate) fn epochs(&self) -> Vec<(LeaderEpoch, Offset)> {
         self.state.lock().epochs.clone()
     }
 
-    /// The idempotent producers that have a batch here.
+    /// The idempotent producers that have written to this partition and have not expired.
     pub(crate) fn active_producers(&self) -> Vec<ActiveProducer> {
         let state = self.state.lock();
         let producers = state.producers.iter().map(|(&producer_id, producer)| {
@@ -166,14 +171,14 @@ impl Partition {
         producers.collect()
     }
 
-    /// The epoch in which this replica may serve, or who may.
+    /// The leader epoch, if this replica leads and is ready to serve. Otherwise the error names the leader.
     pub(crate) fn serving_epoch(&self) -> Result<LeaderEpoch, Error> {
         let role = self.role();
         role.serving_epoch()
             .ok_or_else(|| not_leader(role.leader, role.epoch))
     }
 
-    /// Whether batches may be offered: this replica leads, or was elected and is about to.
+    /// Fails unless this replica has been elected leader. It need not be ready to serve yet.
     pub(crate) fn check_elected(&self) -> Result<(), Error> {
         let role = self.role();
         match role.state {
@@ -182,35 +187,35 @@ impl Partition {
         }
     }
 
-    /// Asks a majority whether this replica still leads in `epoch`, and so has led all the time
-    /// since it read it.
+    /// Confirms with a majority that this replica is still the leader of `epoch`. If so, it has led without a
+    /// break since that epoch began.
     pub(crate) async fn leads_for_certain(&self, epoch: LeaderEpoch) -> bool {
         let confirmed = self.raft.read_index().await.is_ok();
         confirmed && self.serving_epoch().is_ok_and(|now| now == epoch)
     }
 
-    /// These batches were refused for now, before they could be offered: what their producers
-    /// sent behind them waits for them.
+    /// Records that these batches were refused with a retriable error before they reached the sequencer. Later
+    /// batches of their producers must then wait for the retry.
     pub(crate) fn remember_refused(&self, identities: impl Iterator<Item = BatchIdentity>) {
         let now = self.env.clock.now();
         let mut sequencer = self.sequencer.lock();
         identities.for_each(|identity| sequencer.remember_refused(identity, now));
     }
 
-    /// Answers everybody who waits here: this replica may serve no more, and what is in flight
-    /// may or may not become committed.
+    /// Fails all pending batches because this replica has stopped leading. Batches that were already proposed
+    /// may still be committed.
     pub(crate) fn fail_pending(&self) {
         let now = self.env.clock.now();
         self.sequencer.lock().fail_pending(now);
     }
 
-    /// Batches accepted here whose outcome is open.
+    /// The number of accepted batches that have no outcome yet.
     pub(crate) fn batches_waiting(&self) -> usize {
         self.sequencer.lock().batches_waiting()
     }
 
-    /// Appends a control entry and waits until it is applied. After a timeout the
-    /// entry may still be applied: that of a partition without a majority ends only when one is there again.
+    /// Appends a control entry and waits until it is applied. After a timeout the entry may still be applied,
+    /// for example when the partition regains its majority.
     pub(crate) async fn control(&self, control: Control) -> Result<(), Error> {
         let epoch = self.serving_epoch()?;
         let proposal = Proposal::Control(control.encode());

@@ -42,7 +42,7 @@ impl Drop for Charge {
 }
 
 impl ProducerAccount {
-    /// Waits until this connection holds no more than is free for the others.
+    /// Waits until this connection holds no more memory than is still free for other connections.
     pub(crate) async fn wait_for_own_requests(&self, free_bytes: impl Fn() -> usize) {
         while self.held_bytes.load(Ordering::Acquire) > free_bytes() {
             self.released.notified().await;

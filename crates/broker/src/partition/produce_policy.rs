@@ -1,28 +1,29 @@
-//! What a topic's settings ask of the batches that it takes, in the form that the produce path
-//! reads. Made once for each change of the metadata's layout, not for each request.
+//! The topic settings that produced batches must satisfy, in a form that is cheap to check.
+//!
+//! The policy is built once per change of the settings, not once per request.
 
 use floe_metadata::{StoredCompression, TopicConfig};
 use floe_record::{Compression, Limits};
 
-/// Most bytes that the records of one batch may have when decompressed.
+/// The limit on the decompressed size of one batch.
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
-/// The rules of one topic, whatever the time is.
+/// What one topic requires of produced batches.
 pub(crate) struct ProducePolicy {
     pub(crate) limits: Limits,
-    /// Largest record of a compressed batch, if the topic has a bound.
+    /// The size limit for a record in a compressed batch, if the topic has one.
     pub(crate) decompressed_record_bytes_max: Option<usize>,
     pub(crate) requires_keys: bool,
-    /// How far timestamps may be behind and ahead of the node's clock, if there is a bound.
+    /// How far a timestamp may be behind and ahead of the broker's clock, if the topic limits either.
     pub(crate) timestamp_bounds_ms: Option<(Option<i64>, Option<i64>)>,
-    /// The one compression to store, if there is one.
+    /// The compression that batches are stored with. `None` keeps the producer's.
     pub(crate) compression: Option<Compression>,
-    /// Whether batches get the node's time instead of their own.
+    /// Whether the broker replaces the timestamps with its own (`LogAppendTime`).
     pub(crate) stamps_append_time: bool,
 }
 
 impl ProducePolicy {
-    /// The rules of a topic with these settings.
+    /// The policy of a topic with these settings.
     pub(crate) fn of(config: &TopicConfig) -> Self {
         let bounds = (
             config.timestamp_before_max_ms(),

@@ -1,9 +1,11 @@
-//! What a partition remembers of its idempotent producers.
+//! The producer state of a partition, which idempotent produce uses to detect duplicates and sequence gaps.
 //!
-//! The table is applied state: it changes only with committed entries, is equal on all replicas
-//! at one log index, and goes into snapshots. It keeps the last five batches of each producer,
-//! which is what a producer may have in flight, and forgets a producer when log time (never a
-//! node's clock) has passed its last batch by [`PRODUCER_EXPIRATION_MS`].
+//! It keeps the last five batches of each producer, because a producer may have five requests in flight.
+//!
+//! Invariants:
+//! - The state changes only with committed entries, so it is equal on all replicas at the same log index.
+//! - A producer expires [`PRODUCER_EXPIRATION_MS`] after its last batch. That time is measured by the
+//!   timestamps of log entries, never by a replica's own clock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,26 +13,26 @@ use floe_model::limits::PRODUCER_BATCHES_KEPT;
 use floe_model::{Offset, ProducerEpoch, ProducerId, Sequence};
 use floe_record::BatchHeader;
 
-/// Silence in log time after which a producer is forgotten (Kafka's default). A constant: nodes
-/// that disagreed on it would disagree on what is a duplicate.
+/// A producer expires after this long without a batch, as by default in Kafka. It is not configurable, because
+/// replicas with different values would disagree about duplicates.
 pub(crate) const PRODUCER_EXPIRATION_MS: i64 = 24 * 3_600_000;
 
-/// The most that the log time between two entries counts as silence. Otherwise one entry from a leader whose
-/// clock is days ahead would expire all producers, and their retries would be duplicated.
+/// The time between two entries adds at most this much to a producer's idle time. Otherwise one entry from a
+/// leader whose clock is days ahead would expire all producers, and their retries would be duplicated.
 pub(crate) const IDLE_STEP_MAX_MS: i64 = 3_600_000;
 
-/// Who wrote a batch and as which of its batches.
+/// The producer and the sequence numbers of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchIdentity {
     pub(crate) producer_id: ProducerId,
     pub(crate) producer_epoch: ProducerEpoch,
-    /// Sequences of the first and the last record.
+    /// The sequence number of the first record; `last_sequence` is that of the last.
     pub(crate) base_sequence: Sequence,
     pub(crate) last_sequence: Sequence,
 }
 
 impl BatchIdentity {
-    /// The identity of a batch; `None` for one without idempotence.
+    /// The identity of a batch; `None` if its producer is not idempotent.
     pub(crate) fn of(header: &BatchHeader) -> Option<Self> {
         (header.producer_id.0 >= 0).then(|| Self {
             producer_id: header.producer_id,
@@ -64,7 +66,7 @@ pub(crate) struct KeptBatch {
 pub(crate) struct Producer {
     pub(crate) epoch: ProducerEpoch,
     pub(crate) last_seen_ms: i64,
-    /// Oldest first, at most [`PRODUCER_BATCHES_KEPT`], all of `epoch`.
+    /// The producer's latest batches in `epoch`, oldest first. There are at most [`PRODUCER_BATCHES_KEPT`].
     pub(crate) batches: VecDeque<KeptBatch>,
 }
 
@@ -72,7 +74,7 @@ pub(crate) struct Producer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Producers {
     by_id: BTreeMap<ProducerId, Producer>,
-    /// The same producers by time of their last batch.
+    /// The same producers, ordered by the time of their last batch.
     by_time: BTreeSet<(i64, ProducerId)>,
 }
 
@@ -85,7 +87,7 @@ impl Producers {
         self.by_id.iter()
     }
 
-    /// Puts a producer back that a snapshot had.
+    /// Restores a producer from a snapshot.
     pub(crate) fn restore(&mut self, id: ProducerId, producer: Producer) {
         self.by_time.insert((producer.last_seen_ms, id));
         if let Some(replaced) = self.by_id.insert(id, producer) {
@@ -135,7 +137,7 @@ impl Producers {
         self.by_time = times.map(|(id, seen)| (seen.last_seen_ms, *id)).collect();
     }
 
-    /// Forgets the producers that were silent too long when log time reaches `log_time_ms`.
+    /// Removes the producers that have been idle for too long at the log time `log_time_ms`.
     pub(crate) fn expire(&mut self, log_time_ms: i64) {
         let limit_ms = log_time_ms.saturating_sub(PRODUCER_EXPIRATION_MS);
         while let Some(&(last_seen_ms, id)) = self.by_time.first() {
@@ -148,7 +150,7 @@ impl Producers {
     }
 }
 
-/// A batch of a producer that was accepted and is not applied yet.
+/// A batch that the sequencer has accepted but Raft has not applied yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UnappliedBatch<Id> {
     pub(crate) id: Id,
@@ -158,22 +160,22 @@ pub(crate) struct UnappliedBatch<Id> {
 /// What to do with a batch of an idempotent producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict<Id> {
-    /// It is the next one.
+    /// The batch has the expected sequence number.
     Append,
-    /// It is in the log at this offset.
+    /// The batch is a duplicate of the one that is in the log at this offset.
     Applied(Offset),
-    /// It is the same as one that is on its way.
+    /// The batch is a duplicate of one that is accepted but not applied yet.
     InFlight(Id),
     /// A newer epoch of the producer exists.
     Fenced,
-    /// It leaves a gap, or repeats what is older than all that is kept.
+    /// The batch leaves a sequence gap, or repeats a batch that is too old to be remembered.
     OutOfOrder,
-    /// Nothing is known of the producer and it does not begin at 0.
+    /// The producer is unknown, and the batch does not start at sequence 0.
     UnknownProducer,
 }
 
-/// Decides about `batch`, given what is applied and what is on its way (in order) of its
-/// producer. The latter continues the former.
+/// Checks the sequence number of `batch` against its producer's applied batches and the `unapplied` ones that
+/// follow them.
 pub(crate) fn check_sequence<Id: Copy>(
     batch: &BatchIdentity,
     applied: Option<&Producer>,

@@ -1,11 +1,10 @@
-//! The one task of a partition: it proposes what is queued and tells what became of it. A partition that
-//! nobody writes to has none.
+//! The task that proposes a partition's queued batches to Raft and reports the outcomes to the sequencer.
 //!
-//! When the node has no room for an entry, its batches stay in the queue until there is room. Only a full disk
-//! refuses them.
+//! The task exists only while batches are queued or in flight. If the journal has no space for an entry, its
+//! batches stay queued until it has. Only a full disk refuses them.
 //!
-//! Invariant: entries are proposed in the order of the queue, under the sequencer's lock. Raft decides about
-//! refusals when a proposal is made, so nothing that was judged behind a refused batch is appended.
+//! Invariant: entries are proposed in queue order while the sequencer is locked. Raft refuses a proposal
+//! immediately or not at all, so no batch is appended after an earlier one was refused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,29 +20,29 @@ use super::Partition;
 use super::sequencer::{BatchId, NextEntry, Sequencer};
 use crate::error::Error;
 
-/// An entry between proposal and outcome.
+/// An entry that has been proposed and has no outcome yet.
 struct EntryInFlight {
     ids: Vec<BatchId>,
     epoch: LeaderEpoch,
     proposed_at: Duration,
-    /// Signalled when the entry is on this node's disk, if a producer waits only for that.
+    /// Signalled when the entry is on this node's disk. It is set only if a producer uses acks=1.
     local: Option<oneshot::Receiver<LocallyDurableEntry>>,
     committed: BoxFuture<'static, Result<AppliedEntry, ProposeError>>,
 }
 
-/// What came of proposing an entry.
+/// The immediate result of proposing an entry.
 enum Attempt {
     InFlight(EntryInFlight),
-    /// The outcome was known at once, and the producers have it.
+    /// The outcome was known at once and has been sent to the producers.
     Settled,
-    /// The entry's batches are back in the queue.
+    /// The journal has no space, so the entry's batches were put back into the queue.
     JournalFull {
         size_bytes: usize,
     },
 }
 
 impl Partition {
-    /// Has the queue proposed, if an entry may go.
+    /// Starts or wakes the proposer task if the sequencer has an entry to propose.
     pub(super) fn propose_soon(self: &Arc<Self>, sequencer: &mut Sequencer) {
         if !sequencer.has_next_entry() {
             return;
@@ -54,7 +53,7 @@ impl Partition {
         }
         sequencer.has_proposer = true;
         let propose_all = Arc::clone(self).propose_all();
-        // Ends with the last outcome, which Raft always tells; the tracker joins it.
+        // The task ends with its last outcome, which Raft always delivers. The task tracker joins it.
         drop(self.env.spawn.task(self.tasks.track_future(propose_all)));
     }
 
@@ -81,7 +80,7 @@ impl Partition {
             }
             match lacks_bytes {
                 Some(size_bytes) if in_flight.is_empty() => self.raft.room_for(size_bytes).await,
-                // The partition's own entries may be what takes the room.
+                // This partition's entries in flight may be using the space, so wait for one of them.
                 Some(_) => drop(in_flight.next().await),
                 None => tokio::select! {
                     biased;
@@ -97,8 +96,7 @@ impl Partition {
         let proposal = Proposal::Data(entry.batches.clone());
         let size_bytes = proposal.size_bytes();
         let proposed_at = self.env.clock.now();
-        // Of one replica it is committed at the same moment, and whoever then asks for the end
-        // of the log finds it there.
+        // With one replica, durable means committed. Wait for the commit so that ListOffsets sees the record.
         let wants_local = wants_local && self.raft.voters().len() > 1;
         let proposed = if wants_local {
             let proposed = self.raft.propose_observed(epoch, proposal);
@@ -139,7 +137,7 @@ impl Partition {
         } = entry;
         let outcome = match local {
             None => committed.await,
-            // Two followers may be faster than this node's disk.
+            // The followers can commit the entry before this node's disk has written it.
             Some(local) => match select(local, committed).await {
                 Either::Left((durable, committed)) => {
                     if let Ok(durable) = durable {

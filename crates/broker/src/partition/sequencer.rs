@@ -1,11 +1,17 @@
-//! The order of a partition's batches on their way into the log: leader side, in memory.
+//! Orders the batches of one partition on the leader, and enforces idempotent produce.
 //!
-//! Batches are judged against the applied state and all accepted before them, wait in one queue
-//! and leave it in that order, several to an entry, while at most [`ENTRIES_IN_FLIGHT_MAX`]
-//! entries are in flight. Invariants: everything in the overlay was accepted in `epoch` and
-//! continues the applied state; when a batch fails, no later one of the epoch is appended that
-//! was judged behind it (a definite refusal fails the whole queue and pauses the intake; an unknown
-//! outcome closes the epoch). Batches of an earlier epoch stay only until their outcome is told to who waits.
+//! A producer retries a batch when it gets no response, so the leader can receive the same batch twice. The
+//! sequencer compares each batch with the producer's applied and pending batches, and answers a retry with the
+//! original offset. Accepted batches wait in one queue, from which several go into each Raft entry.
+//!
+//! Invariants:
+//! - Batches are proposed in the order in which they were accepted, with at most [`ENTRIES_IN_FLIGHT_MAX`]
+//!   entries in flight.
+//! - The unapplied batches of a producer were accepted in the current leader epoch and continue its applied
+//!   batches.
+//! - If a batch fails, no batch that was accepted after it in the same epoch is appended. A definite refusal
+//!   fails the whole queue and pauses the sequencer. An unknown outcome closes the epoch.
+//! - Batches of an earlier epoch are kept only until their producers have received the outcome.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -22,52 +28,53 @@ use super::produce_memory::ProduceMemory;
 use super::producer::{BatchIdentity, Producers, UnappliedBatch, Verdict, check_sequence};
 use crate::error::Error;
 
-/// Entries of one partition between proposal and outcome. More than one, so that the disk never
-/// waits for the network where there is much to write.
+/// The limit on proposed entries without an outcome. Several are allowed, so that under load the disk does not
+/// wait for the network.
 pub(crate) const ENTRIES_IN_FLIGHT_MAX: usize = 3;
-/// While an entry is in flight the next one waits for so many bytes or for that one's outcome: what
-/// an entry costs is the same for one batch and for a hundred.
+/// While an entry is in flight, the next one is proposed only when this many bytes are queued. An entry has
+/// the same overhead for one batch as for a hundred.
 pub(crate) const GATHERED_BYTES_MIN: usize = 128 << 10;
-/// Largest sum of batches in one entry that more than one batch may have, bytes.
+/// The size limit for an entry that holds more than one batch.
 const SHARED_ENTRY_BYTES_MAX: usize = 1 << 20;
 const _: () = assert!(SHARED_ENTRY_BYTES_MAX < ENTRY_BYTES_MAX);
 
-/// Names one accepted batch on this node.
+/// Identifies an accepted batch within this sequencer.
 pub(crate) type BatchId = u64;
 
-/// Where a batch went.
+/// The position of a batch in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchPosition {
     pub(crate) base_offset: Offset,
     pub(crate) epoch: LeaderEpoch,
 }
 
-/// Told once, when the batch is where the asker wanted it.
+/// Receives the batch's position once the batch is as durable as its `acks` setting requires.
 pub(crate) type Answer = oneshot::Receiver<Result<BatchPosition, Error>>;
 
-/// What came of offering a batch.
+/// A batch that has passed the sequence check.
 #[derive(Debug)]
 pub(crate) enum SequencedBatch {
-    /// It is in the log already.
+    /// The batch is a retry of one that is already in the log.
     Duplicate(BatchPosition),
-    /// The answer comes.
+    /// The batch is on its way into the log.
     Pending(Answer),
 }
 
-/// A batch to be judged and queued.
+/// A validated batch that has not been through the sequence check yet.
 pub(crate) struct NewBatch {
     pub(crate) batch: StampedBatch,
     pub(crate) identity: Option<BatchIdentity>,
     pub(crate) acks: Acks,
-    /// The request's share of the node's memory, given back when the last batch has an outcome.
+    /// The request's share of the node's memory budget. It is released when the request's last batch has an
+    /// outcome.
     pub(crate) admitted: Arc<ProduceMemory>,
 }
 
-/// Batches that left the queue together.
+/// The batches that are proposed as one Raft entry.
 #[derive(Debug)]
 pub(crate) struct NextEntry {
     pub(crate) epoch: LeaderEpoch,
-    /// Whether somebody waits for this node's disk only.
+    /// Whether a producer with acks=1 waits only for this node's disk.
     pub(crate) wants_local: bool,
     pub(crate) ids: Vec<BatchId>,
     pub(crate) batches: Vec<StampedBatch>,
@@ -85,15 +92,15 @@ struct AcceptedBatch {
     admitted: Arc<ProduceMemory>,
 }
 
-/// The leader side of one partition. Empty and without heap use while nothing is produced.
+/// The leader's queue of batches for one partition. It uses no heap memory while nothing is produced.
 #[derive(Default)]
 pub(crate) struct Sequencer {
-    /// Came before this leader may serve, and are not judged yet.
+    /// Requests that arrived before the leader was ready to serve. They have not been checked yet.
     pub(super) early: VecDeque<EarlyRequest>,
     epoch: LeaderEpoch,
-    /// An outcome of this epoch is unknown: nothing more is accepted in it.
+    /// Set when the outcome of an entry is unknown. No more batches are accepted in this epoch.
     closed: bool,
-    /// An entry was refused: nothing more is accepted until the others in flight are settled.
+    /// Set when an entry was refused. No batches are accepted until all entries in flight have an outcome.
     paused: bool,
     next_id: BatchId,
     accepted: BTreeMap<BatchId, AcceptedBatch>,
@@ -107,11 +114,11 @@ pub(crate) struct Sequencer {
 }
 
 impl Sequencer {
-    /// Takes `epoch` as the one to work in. What was queued in an earlier one is refused: it was
-    /// judged against a state that may have changed.
+    /// Switches to `epoch`, and fails if no batches can be accepted now. Batches queued in an earlier epoch
+    /// are refused, because another leader may have changed the producer state since.
     pub(crate) fn enter(&mut self, epoch: LeaderEpoch, now: Duration) -> Result<(), Error> {
         if epoch < self.epoch {
-            // Read before the leadership moved on.
+            // The caller read this epoch before the leadership changed.
             return Err(Error::NotLeader(None));
         }
         if epoch > self.epoch {
@@ -129,7 +136,7 @@ impl Sequencer {
         }
     }
 
-    /// Judges a batch and queues it. Call [`Sequencer::enter`] first.
+    /// Checks the sequence number of a batch and queues it. Call [`Sequencer::enter`] first.
     pub(crate) fn append(
         &mut self,
         new: NewBatch,
@@ -166,13 +173,13 @@ impl Sequencer {
         Ok(SequencedBatch::Pending(self.accept(new)))
     }
 
-    /// A batch was refused for now and will come again.
+    /// Records that a batch was refused with a retriable error, so that later batches wait for its retry.
     pub(crate) fn remember_refused(&mut self, identity: BatchIdentity, now: Duration) {
         self.missing.refused(identity, now);
     }
 
-    /// Handles a batch that is not the first of an unknown producer: refuses it until the earlier batches
-    /// were waited for long enough.
+    /// Handles a batch of an unknown producer that does not start at sequence 0. It is refused until the
+    /// leader has waited long enough for the earlier batches.
     fn wait_for_predecessor(
         &mut self,
         identity: &BatchIdentity,
@@ -196,7 +203,7 @@ impl Sequencer {
         }
     }
 
-    /// The next entry to propose, if one may be.
+    /// Takes the batches of the next entry from the queue, if an entry may be proposed now.
     pub(crate) fn next_entry(&mut self) -> Option<NextEntry> {
         if !self.has_next_entry() {
             return None;
@@ -227,7 +234,7 @@ impl Sequencer {
         })
     }
 
-    /// The node had no room for the entry that was just taken: its batches are the next ones again.
+    /// Puts the batches of an entry back at the front of the queue, because the journal had no space for it.
     pub(crate) fn put_back(&mut self, entry: NextEntry) {
         self.leave_flight(entry.epoch);
         for (id, batch) in entry.ids.into_iter().zip(entry.batches).rev() {
@@ -236,7 +243,7 @@ impl Sequencer {
         }
     }
 
-    /// The entry is on this node's disk: answers those who wanted no more than that.
+    /// Responds to the producers with acks=1, now that the entry is on this node's disk.
     pub(crate) fn local(&mut self, ids: &[BatchId], base_offset: Offset, epoch: LeaderEpoch) {
         let mut base_offset = base_offset;
         for id in ids {
@@ -253,8 +260,8 @@ impl Sequencer {
         }
     }
 
-    /// The entry is committed and applied. The tasks that tell this may come in another order
-    /// than the entries: what was accepted before is applied as well.
+    /// Responds to the producers of an entry that is committed and applied. Outcomes can be reported out of
+    /// order, but all earlier batches are applied too.
     pub(crate) fn committed(&mut self, ids: &[BatchId], base_offset: Offset, epoch: LeaderEpoch) {
         let mut base_offset = base_offset;
         self.leave_flight(epoch);
@@ -269,7 +276,8 @@ impl Sequencer {
         }
     }
 
-    /// The entry was certainly not appended, so no batch that was judged after it may be appended either.
+    /// Fails an entry that was certainly not appended. All queued batches fail too, because they were checked
+    /// on the assumption that it would be.
     pub(crate) fn refused(
         &mut self,
         ids: &[BatchId],
@@ -290,7 +298,7 @@ impl Sequencer {
         }
     }
 
-    /// Nobody knows what becomes of the entry: leadership was lost over it.
+    /// Fails an entry whose outcome is unknown because the leadership was lost, and closes the epoch.
     pub(crate) fn unknown(
         &mut self,
         ids: &[BatchId],
@@ -312,8 +320,9 @@ impl Sequencer {
         }
     }
 
-    /// The leader may no longer serve: queued batches are refused, and those in flight have an unknown
-    /// outcome. In the same epoch nothing is accepted until all of them are settled.
+    /// Fails all pending batches because the replica has stopped leading. Queued batches are refused, and
+    /// those in flight have an unknown outcome. The same epoch accepts no batches until Raft has reported on
+    /// all entries in flight.
     pub(crate) fn fail_pending(&mut self, now: Duration) {
         self.refuse_queue(&Error::NotLeader(None), now);
         for accepted in std::mem::take(&mut self.accepted).into_values() {
@@ -323,7 +332,7 @@ impl Sequencer {
         self.paused = true;
     }
 
-    /// Batches accepted whose outcome is open.
+    /// The number of accepted batches that have no outcome yet.
     pub(crate) fn batches_waiting(&self) -> usize {
         self.accepted.len()
     }
@@ -353,7 +362,8 @@ impl Sequencer {
 
     /// Makes a retry wait for the outcome of the same batch that is already on its way.
     fn join(&mut self, id: BatchId, acks: Acks) -> Result<SequencedBatch, Error> {
-        // A batch whose outcome is unknown has closed the epoch; its producer asks again.
+        // The original is gone if its outcome is unknown. The epoch is then closed, and the producer must
+        // retry.
         let accepted = self.accepted.get_mut(&id).ok_or(Error::NotLeader(None))?;
         let (answer, waiting) = oneshot::channel();
         // The local write may already have been signalled, so wait for the commit instead.
@@ -372,7 +382,7 @@ impl Sequencer {
         Some(accepted)
     }
 
-    /// Takes batches of a producer out of the overlay.
+    /// Removes the selected batches from the producer's list of unapplied batches.
     fn remove_unapplied(&mut self, producer: Option<ProducerId>, which: impl Fn(BatchId) -> bool) {
         if let Some(producer) = producer
             && let Some(unapplied) = self.unapplied.get_mut(&producer)
@@ -417,7 +427,7 @@ impl AcceptedBatch {
     }
 
     fn answer(self, outcome: &Result<BatchPosition, Error>) {
-        // The room is freed first, because a producer sends its next batch as soon as it is answered.
+        // Release the memory first, because a producer sends its next batch as soon as it has the response.
         drop(self.admitted);
         for waiter in self.waiters {
             // The caller may have stopped waiting.

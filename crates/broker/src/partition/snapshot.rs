@@ -1,9 +1,10 @@
-//! The bytes of a partition's state, in state files and snapshots.
+//! The binary encoding of a partition's state, which state files and Raft snapshots use.
 //!
-//! Layout, little-endian: version u8 = 1; log_start_offset i64; next_offset i64; log_time_ms i64;
-//! epoch_count u32, each {epoch i32, first_offset i64}; producer_count u32, each {id i64,
-//! epoch i16, last_seen_ms i64, batch_count u8, each {base_sequence i32, last_sequence i32,
-//! base_offset i64}}. Integrity is the store's business: state files carry a checksum.
+//! Layout, little-endian: version u8 = 1; `log_start_offset` i64; `next_offset` i64; `log_time_ms` i64; epoch
+//! count u32, each {epoch i32, first offset i64}; producer count u32, each {id i64, epoch i16, `last_seen_ms`
+//! i64, batch count u8, each {`base_sequence` i32, `last_sequence` i32, `base_offset` i64}}.
+//!
+//! The encoding has no checksum, because the journal adds one to every state file.
 
 use std::collections::VecDeque;
 
@@ -16,16 +17,16 @@ use super::state::PartitionState;
 
 const VERSION: u8 = 1;
 
-/// Why state bytes cannot be read.
+/// Why an encoded partition state cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SnapshotError {
-    #[error("state of version {0}, this version reads {VERSION}")]
+    #[error("the state has version {0}, but this build reads version {VERSION}")]
     Version(u8),
-    #[error("state ends early")]
+    #[error("the state is truncated")]
     Short,
-    #[error("{0} bytes follow the state")]
+    #[error("the state has {0} trailing bytes")]
     Trailing(usize),
-    #[error("a producer has {0} batches")]
+    #[error("a producer has too many batches: {0}")]
     Batches(u8),
 }
 

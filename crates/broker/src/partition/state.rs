@@ -1,7 +1,10 @@
-//! The replicated state of a partition: a pure function of its committed entries.
+//! The replicated state of a partition: its producers, its leader epochs and its log start offset.
 //!
-//! Invariant: equal on all replicas at one log index. `log_start_offset` never goes back and
-//! never passes the high watermark; log time never goes back. Nothing here reads a clock.
+//! Invariants:
+//! - The state is a pure function of the committed entries and reads no clock, so it is equal on all replicas
+//!   at the same log index.
+//! - The log start offset never decreases and never passes the high watermark.
+//! - Log time, the latest timestamp of an applied entry, never decreases.
 
 use floe_model::{LeaderEpoch, Offset};
 use floe_record::{Entry, EntryBody};
@@ -9,7 +12,7 @@ use floe_record::{Entry, EntryBody};
 use super::control::Control;
 use super::producer::{BatchIdentity, IDLE_STEP_MAX_MS, Producers};
 
-/// Everything about a partition that is not in its records.
+/// The replicated state of a partition, apart from its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PartitionState {
     /// Its idempotent producers.
@@ -20,12 +23,12 @@ pub(crate) struct PartitionState {
     pub(crate) log_start_offset: Offset,
     /// One past the last applied record.
     pub(crate) next_offset: Offset,
-    /// `appended_at_ms` of the last applied entry.
+    /// The largest `appended_at_ms` of all applied entries.
     pub(crate) log_time_ms: i64,
 }
 
 impl PartitionState {
-    /// Takes a committed entry in.
+    /// Applies a committed entry.
     pub(crate) fn apply(&mut self, entry: &Entry) {
         let passed_ms = entry.appended_at_ms.saturating_sub(self.log_time_ms);
         if passed_ms > 0 {
@@ -62,7 +65,7 @@ impl PartitionState {
             return;
         };
         if self.epochs.last().is_none_or(|&(last, _)| last < epoch) {
-            // An epoch without records says nothing that its successor does not say.
+            // Drop the previous epoch if it has no records, because the new one starts at the same offset.
             if self
                 .epochs
                 .last()
@@ -76,7 +79,7 @@ impl PartitionState {
 
     fn trim_before(&mut self, offset: Offset) {
         self.log_start_offset = self.log_start_offset.max(offset.min(self.next_offset));
-        // The epoch that the log start lies in stays.
+        // Drop the epochs before the one that contains the log start offset.
         let start = self.log_start_offset;
         let below = self.epochs.partition_point(|&(_, first)| first <= start);
         self.epochs.drain(..below.saturating_sub(1));

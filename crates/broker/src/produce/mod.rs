@@ -1,7 +1,10 @@
-//! Produce: batches in, offsets out.
+//! Serves Produce: validates record batches, appends them to their partitions and returns their offsets.
 //!
-//! A request first waits for the node's memory. From there to the queue of each partition everything happens
-//! without an await, so that requests of one connection that are begun in order are appended in order.
+//! A request first waits until it fits into the node's memory budget ([`Broker::admit_produce`]). Then
+//! [`Broker::produce`] queues its batches and returns a future for the result.
+//!
+//! Invariant: there is no await between admission and the queue of each partition, so the requests of one
+//! connection are appended in the order in which they were sent.
 
 pub(crate) mod producer_ids;
 pub(crate) mod validation;
@@ -23,9 +26,9 @@ use crate::partition::{
 };
 use crate::produce::validation::BatchValidator;
 
-/// Longest wait that a request may ask for.
+/// The upper limit on a request's timeout.
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
-/// Offset that stands for one that is not known.
+/// The offset that is reported when the real one is not known, as with acks=0.
 const NO_OFFSET: Offset = Offset(-1);
 
 /// A request to append record batches to partitions.
@@ -91,9 +94,9 @@ pub struct ProduceAdmission {
 }
 
 impl Broker {
-    /// Waits until a produce request of `size_bytes` fits the node's memory, at most for its timeout. The caller
-    /// must not begin another request of the connection meanwhile. `free_elsewhere_bytes` is what is left of the
-    /// caller's own memory for the requests of all connections.
+    /// Waits until a produce request of `size_bytes` fits into the node's memory budget, or until the request
+    /// times out. The caller must not start another request of the same connection meanwhile.
+    /// `free_elsewhere_bytes` returns how much of the caller's own request budget is free.
     pub async fn admit_produce(
         &self,
         account: &Arc<ProducerAccount>,
@@ -119,7 +122,7 @@ impl Broker {
                 waited: Duration::ZERO,
             };
         }
-        // A producer that wants no response often sends no timeout, and is to be slowed down all the same.
+        // Producers with acks=0 often send no timeout, but back pressure must slow them down too.
         let limit = match timeout_ms {
             0 => TIMEOUT_MAX,
             _ => timeout_of(timeout_ms),
@@ -137,11 +140,11 @@ impl Broker {
         }
     }
 
-    /// Appends record batches. The parts fail or succeed one by one, in request order. The
-    /// batches are queued when this returns, before the future is polled.
+    /// Appends record batches. Each part succeeds or fails on its own, and the replies are in request order.
+    /// The batches are already queued when this function returns, before the future is polled.
     ///
     /// # Errors
-    /// The whole request was refused; nothing was written.
+    /// The node is stopping, or the request timed out while it waited for memory. Nothing was written.
     pub fn produce(
         &self,
         request: Produce,
@@ -307,7 +310,7 @@ fn size_bytes(parts: &[ProducePart]) -> usize {
     batches.map(|batch| batch.len()).sum()
 }
 
-/// Who sent these batches, as far as they say and before they are checked.
+/// The producer ids and sequence numbers in the headers of batches that have not been validated.
 fn identities(batches: &[Bytes]) -> impl Iterator<Item = BatchIdentity> {
     batches
         .iter()

@@ -1,8 +1,8 @@
-//! Identities for idempotent producers, taken from metadata in blocks.
+//! Serves InitProducerId: issues ids to idempotent producers from blocks that are reserved in the metadata.
 //!
-//! The counter in the metadata makes the low 32 bits of an id unique. A restore from backup sets that counter back
-//! without the cluster noticing, and a reused id would make new records look like duplicates. So each process
-//! mixes a random prefix into the high bits.
+//! The counter in the metadata makes the low 32 bits of an id unique. A restore from backup sets that counter
+//! back unnoticed, and a reused id would make new records look like duplicates. Each process therefore mixes a
+//! random prefix into the high bits.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use floe_rpc::ProducerIdentity;
 use crate::Broker;
 use crate::error::Error;
 
-/// Ids taken at once. What a node does not hand out before it stops is never used.
+/// How many ids are reserved at a time. Ids that are left when the node stops are never used.
 const BLOCK: u32 = 1000;
 
-/// How long a client is kept waiting for the controller: less than the 2 s that it gives one node, so
-/// that it hears why there is no id.
+/// How long to wait for the controller. It is less than the native client's timeout of 2 s per node, so that
+/// the client receives the reason for a failure.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Broker {
-    /// A fresh identity for an idempotent producer.
+    /// Issues a new producer id, with epoch 0.
     ///
     /// # Errors
     /// The controller did not answer, or no ids are left.
@@ -38,7 +38,8 @@ impl Broker {
                 let MetadataEffect::ProducerIds { first, count } = block else {
                     return Err(Error::Internal);
                 };
-                // Two may fetch a block at once; the one that is replaced is never used.
+                // Two requests may reserve a block at the same time. The rest of the replaced block is never
+                // used.
                 *ids.lock() = first.0 + 1..first.0 + i64::from(count);
                 first.0
             }

@@ -1,9 +1,9 @@
-//! What a partition takes from a producer: batches checked to their last record and brought into
-//! the form that the topic's settings ask for.
+//! Validates every record of a produced batch, and converts the batch to the form that the topic stores.
 //!
-//! Ordinarily the bytes are stored as they came. A topic that stores another compression or the
-//! broker's time gets a batch of its own, made before it is proposed, so that all replicas store
-//! the same bytes.
+//! Normally a batch is stored exactly as it arrived. It is rewritten only if the topic requires another
+//! compression or `LogAppendTime`, or if its header misstates the largest timestamp.
+//!
+//! Invariant: the leader rewrites a batch before proposing it, so all replicas store the same bytes.
 
 use std::sync::Arc;
 
@@ -17,17 +17,17 @@ use crate::error::{BatchFault, Error, RecordFault};
 use crate::partition::BatchIdentity;
 use crate::partition::produce_policy::ProducePolicy;
 
-/// What producers send for records without a time.
+/// The timestamp that producers send for a record that has none.
 const NO_TIMESTAMP: i64 = -1;
 /// An error names at most this many records of a batch, which bounds the size of the response.
 const RECORDS_REPORTED_MAX: usize = 16_384;
 
-/// The rules of one topic for one request.
+/// Validates the batches of one request against the settings of one topic.
 pub(crate) struct BatchValidator {
     policy: Arc<ProducePolicy>,
-    /// The node's time.
+    /// The cluster's time when the request arrived.
     now_ms: i64,
-    /// Memory that the request's batches are slices of.
+    /// The size of the buffer that the request's batches are slices of.
     buffer_bytes: usize,
 }
 
@@ -40,12 +40,12 @@ impl BatchValidator {
         }
     }
 
-    /// The time that batches get, if it is not their own.
+    /// The timestamp that the broker gives the batches, if the topic uses `LogAppendTime`.
     pub(crate) fn append_time_ms(&self) -> Option<i64> {
         self.policy.stamps_append_time.then_some(self.now_ms)
     }
 
-    /// Earliest and latest timestamps, if there are bounds.
+    /// The earliest and the latest timestamp that the topic accepts, if it limits them.
     fn timestamps_ms(&self) -> Option<(i64, i64)> {
         let (before, after) = self.policy.timestamp_bounds_ms?;
         let earliest = before.map_or(i64::MIN, |bound| self.now_ms.saturating_sub(bound));
@@ -53,7 +53,8 @@ impl BatchValidator {
         Some((earliest, latest))
     }
 
-    /// Checks the batch at `index` of a request and gives it its stored form.
+    /// Validates a batch and returns it in its stored form. `index` is its position in the request, for
+    /// errors.
     pub(crate) fn validate(
         &self,
         index: usize,
@@ -74,7 +75,7 @@ impl BatchValidator {
             .filter(|&wanted| header.compression().ok() != Some(wanted));
         let mut batch = batch.held_in(self.buffer_bytes);
         if batch.header().max_timestamp_ms != header.max_timestamp_ms {
-            // Retention and lookups by time go by it.
+            // Retention and searches by timestamp rely on this header field, so correct it.
             batch = batch.with_max_timestamp(header.max_timestamp_ms);
         }
         if policy.requires_keys

@@ -1,4 +1,4 @@
-//! What a replica holds of a partition, and when which part of it is to go. Decides, changes nothing.
+//! Decides which segments of a partition have expired, and when the next ones will. It changes nothing itself.
 
 use floe_journal::SegmentInfo;
 use floe_model::Offset;
@@ -6,19 +6,19 @@ use floe_model::Offset;
 use crate::core::Moment;
 use crate::partition::Partition;
 
-/// Due at once.
+/// The check time that makes a partition due at once.
 const NOW: i64 = i64::MIN;
 
-/// What a topic's settings keep.
+/// The retention limits of a topic, with the current time.
 pub(super) struct RetentionBounds {
     pub(super) moment: Moment,
-    /// Records that are younger.
+    /// Records are kept until they reach this age (`retention.ms`).
     pub(super) age_ms: Option<i64>,
-    /// At least the newest so many bytes.
+    /// At least this many bytes of the newest records are kept (`retention.bytes`).
     pub(super) bytes: Option<u64>,
 }
 
-/// A replica's part of a partition.
+/// The segments and offsets of one replica.
 pub(super) struct Contents {
     pub(super) segments: Vec<SegmentInfo>,
     /// The first offset that is still in a file or in memory.
@@ -38,8 +38,8 @@ impl Contents {
         }
     }
 
-    /// Where the log is to start, if that is further on. Whole segments go from the front; the last
-    /// one, which still grows, only when even its newest record is too old.
+    /// The new log start offset, if it should advance. Whole segments are removed, oldest first. The active
+    /// segment is removed only when even its newest record has expired.
     pub(super) fn next_start(&self, keep: &RetentionBounds) -> Option<Offset> {
         let (growing, closed) = self.segments.split_last()?;
         let mut bytes: u64 = self.segments.iter().map(|one| one.size_bytes).sum();
@@ -59,16 +59,17 @@ impl Contents {
         (start > self.log_start).then_some(start)
     }
 
-    /// When there may be something to do here next; `None` before something is applied.
+    /// When to check this partition again. `None` if no check is needed until the partition changes.
     pub(super) fn next_check_ms(&self, keep: &RetentionBounds) -> Option<i64> {
-        // Another replica leads and trims, or this one could not; or files are still to be dropped.
+        // Check again at once if a trim is still outstanding, or if a segment below the log start has not been
+        // deleted yet.
         let is_gone = |one: &SegmentInfo| {
             one.base_offset < one.next_offset && one.next_offset <= self.log_start
         };
         if self.next_start(keep).is_some() || self.segments.first().is_some_and(is_gone) {
             return Some(NOW);
         }
-        // How much there is shows only when all of it is written.
+        // The size of the partition is known only when all applied records have been written to segments.
         if keep.bytes.is_some() && !self.is_written() {
             return Some(NOW);
         }
@@ -79,7 +80,7 @@ impl Contents {
         }
     }
 
-    /// Whether the segments have all records that are applied.
+    /// Whether all applied records have been written to segments.
     fn is_written(&self) -> bool {
         let last = self.segments.last();
         last.map_or(self.first_offset, |last| last.next_offset) >= self.high_watermark
@@ -92,7 +93,7 @@ impl RetentionBounds {
         expiry_ms.is_some_and(|expiry_ms| expiry_ms < self.moment.now_ms)
     }
 
-    /// When the newest record of a segment will be too old; `None` where age does not count.
+    /// When the newest record of a segment expires; `None` if the topic has no time limit.
     fn expiry_ms(&self, segment: &SegmentInfo) -> Option<i64> {
         let newest_ms = newest_ms(segment, self.moment.now_ms);
         let expiry_ms = |age_ms| self.moment.expiry_ms(newest_ms, age_ms);
@@ -100,8 +101,8 @@ impl RetentionBounds {
     }
 }
 
-/// When the newest record of a segment was made; where none has a time, or one is said to be of the
-/// future, when it was appended. A segment without records is older than all.
+/// The largest timestamp in a segment. If the records have no timestamps or one lies in the future, the time
+/// of the last append is used instead. An empty segment counts as infinitely old.
 fn newest_ms(segment: &SegmentInfo, now_ms: i64) -> i64 {
     match segment.max_timestamp_ms {
         i64::MIN => i64::MIN,

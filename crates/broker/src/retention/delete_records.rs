@@ -8,11 +8,11 @@ use crate::error::{Error, out_of_range};
 use crate::partition::Control;
 
 impl Broker {
-    /// Moves the log start of a partition to `before`, or to the high watermark; answers where
-    /// it is then.
+    /// Moves the log start offset of a partition to `before`, or to the high watermark if that is `None`.
+    /// Returns the new log start offset.
     ///
     /// # Errors
-    /// This node does not lead the partition, or `before` is not committed yet.
+    /// This node does not lead the partition, or `before` is negative or above the high watermark.
     pub async fn delete_records(
         &self,
         key: PartitionKey,
@@ -32,10 +32,10 @@ impl Broker {
         Ok(partition.log_start_offset())
     }
 
-    /// Moves the log start of partitions forward.
+    /// Moves the log start offsets of several partitions forward, for a native client.
     ///
     /// # Errors
-    /// The first partition that failed; the ones before it are trimmed.
+    /// The error of the first partition that failed. The partitions before it have been trimmed.
     pub async fn trim(&self, request: Trim) -> Result<(), Error> {
         self.check_serving()?;
         for (key, offset) in request.parts {

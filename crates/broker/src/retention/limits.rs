@@ -1,10 +1,10 @@
-//! Notices when a topic keeps more or less than before: its partitions are due at another time then.
+//! Schedules a new retention check for the partitions of a topic whose settings may have changed.
 
 use floe_metadata::{LayoutChanges, LayoutCursor, Topic};
 
 use crate::core::Core;
 
-/// Makes the partitions here due whose topic changed since the last call.
+/// Makes the local replicas of every topic that changed since the last call due for a check.
 pub(super) fn follow(core: &Core, cursor: &mut LayoutCursor) {
     let state = core.metadata.state();
     let topics: Vec<&Topic> = match cursor.advance(&state) {

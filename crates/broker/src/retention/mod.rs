@@ -1,8 +1,9 @@
-//! Removes old records: by age, by size, by order of a client.
+//! Enforces `retention.ms` and `retention.bytes`, and serves DeleteRecords.
 //!
-//! What is removed is decided by the leader and replicated as a trim; each replica deletes segments
-//! behind the committed log start on its own. Only partitions that are due are looked at: a queue
-//! knows when their oldest records will be too old, and hears of what nobody can foresee.
+//! The leader decides the new log start offset and replicates it as a trim entry. Each replica then deletes
+//! its own segments below that offset. Only partitions that are due are checked: see `partition/due_queue.rs`.
+//!
+//! Invariant: a replica deletes a segment only when it lies entirely below the committed log start offset.
 
 mod contents;
 mod delete_records;
@@ -17,7 +18,7 @@ use crate::core::{Core, Moment};
 use crate::error::Error;
 use crate::partition::{Control, Partition};
 
-/// Looks at what is due, once in a while. Runs until it is dropped.
+/// Periodically checks the partitions that are due. Runs until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
     let (mut timer, mut layout) = (core.expiry_timer(), LayoutCursor::default());
     loop {
@@ -34,8 +35,8 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Trims as the leader; then drops, as any replica and whatever became of that, the segments that lie
-/// wholly below the log start. Answers when to look again.
+/// Advances the log start offset if this replica leads, and then deletes the segments below it. Returns the
+/// time of the partition's next check.
 async fn enforce(core: &Core, partition: &Partition, moment: Moment) -> Option<i64> {
     let state = core.metadata.state();
     let config = &state.topic(&partition.key.topic_id)?.config;
@@ -47,15 +48,16 @@ async fn enforce(core: &Core, partition: &Partition, moment: Moment) -> Option<i
     };
     let group = partition.group();
     if let Err(failure) = trim(partition, &keep).await {
-        tracing::debug!(%group, %failure, "retention postponed");
+        tracing::debug!(%group, %failure, "failed to advance the log start offset");
     }
     if let Err(error) = partition.raft().trim(partition.log_start_offset()).await {
-        tracing::debug!(%group, %error, "segments not dropped yet");
+        tracing::debug!(%group, %error, "failed to delete expired segments");
     }
     Contents::of(partition).next_check_ms(&keep)
 }
 
-/// Moves the log start behind what the topic's settings no longer keep, if this is the leader.
+/// If this replica leads, moves the log start offset past the records that exceed the topic's retention
+/// limits.
 async fn trim(partition: &Partition, keep: &RetentionBounds) -> Result<(), Error> {
     if partition.serving_epoch().is_err() {
         return Ok(());
@@ -63,8 +65,8 @@ async fn trim(partition: &Partition, keep: &RetentionBounds) -> Result<(), Error
     if let Some(start) = Contents::of(partition).next_start(keep) {
         partition.control(Control::TrimBefore(start)).await?;
     }
-    // The segment that held the last records closes only at the next entry, and an idle partition gets none.
-    // So append another trim.
+    // The active segment is closed only when the next entry arrives, and an idle partition gets none. Append a
+    // second trim entry so that the segment can be deleted.
     let start = partition.log_start_offset();
     let is_emptied = partition.state().lock().is_empty();
     if is_emptied && partition.log().growing_from() < start {

@@ -1,11 +1,11 @@
-//! What was on the nodes when they were last asked.
+//! The disk usage and replica sizes of the nodes, as they last reported them.
 
 use std::collections::BTreeMap;
 
 use floe_metadata::plan::Sizes;
 use floe_model::NodeId;
 
-/// Of the nodes that answered.
+/// The reports of the nodes that responded.
 #[derive(Debug, Default)]
 pub(crate) struct Inventory {
     /// Size and free bytes of each disk.

@@ -1,7 +1,7 @@
-//! What the other nodes said last of themselves, and since when they are silent.
+//! The latest status report of every other node, and the time since which a node has been unreachable.
 //!
-//! What a node said stays on record while it is silent, with the time when it was last heard. Nodes of the
-//! first release say nothing; all that is known of them is whether they are alive.
+//! The last report of an unreachable node is kept, with the time when it arrived. Nodes of the first release
+//! send no reports, so only their liveness is known.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,28 +10,28 @@ use floe_model::NodeId;
 use floe_rpc::NodeFacts;
 use parking_lot::Mutex;
 
-/// What was said longer ago says nothing of a clock.
+/// A report that is older than this is not used to compare clocks.
 const CLOCK_AGE_MAX: Duration = Duration::from_secs(60);
-/// A process that ends sooner may be one of many that crash.
+/// A process that ends sooner than this may be in a crash loop.
 const SHORT_LIFE: Duration = Duration::from_secs(60);
-/// Probation doubles at most so often.
+/// The limit on how often the wait before a node may lead again is doubled.
 const DOUBLINGS_MAX: u32 = 4;
 
-/// What one node said last.
+/// The latest report of one node.
 #[derive(Clone, Debug)]
 pub(crate) struct HeardFacts {
     pub(crate) facts: NodeFacts,
-    /// When, by this node's monotonic clock.
+    /// When the report arrived, by this node's monotonic clock.
     pub(crate) heard_at: Duration,
-    /// Its wall clock then, minus this node's own.
+    /// How far the sender's wall clock was ahead of this node's.
     pub(crate) clock_offset_ms: i64,
-    /// How many of its processes in a row, before this one, had a short life.
+    /// How many consecutive earlier processes of the node were short-lived.
     short_lives: u32,
 }
 
 impl HeardFacts {
-    /// Whether the node has run long enough to lead again: for `probation`, which doubles with each short life
-    /// after the first.
+    /// Whether the node has run long enough to lead again. It must run for `probation`, which doubles with
+    /// each short-lived process after the first.
     pub(crate) fn has_settled(&self, probation: Duration, now: Duration) -> bool {
         let doublings = self.short_lives.saturating_sub(1).min(DOUBLINGS_MAX);
         let running = self.running() + now.saturating_sub(self.heard_at);
@@ -42,7 +42,7 @@ impl HeardFacts {
         Duration::from_millis(self.facts.running_ms)
     }
 
-    /// The count of short lives once the node says `next`.
+    /// The number of consecutive short-lived processes, given the node's `next` report.
     fn short_lives_with(&self, next: &NodeFacts, now: Duration) -> u32 {
         let running = Duration::from_millis(next.running_ms);
         let is_same_process = running >= now.saturating_sub(self.heard_at);
@@ -54,27 +54,27 @@ impl HeardFacts {
     }
 }
 
-/// What the other nodes said last.
+/// The latest reports of the other nodes.
 #[derive(Default)]
 pub(crate) struct PeerFacts {
-    /// Locked only for one read or change.
     heard: Mutex<BTreeMap<NodeId, HeardFacts>>,
-    /// Since when each node that is taken for dead is; those that never were heard, since the start.
+    /// Since when each unreachable node has been unreachable. For a node that was never reached, this is the
+    /// start of this node.
     silent_since: Mutex<BTreeMap<NodeId, Duration>>,
 }
 
 impl PeerFacts {
-    /// Every node that said anything since this one started.
+    /// The latest report of every node that has sent one since this node started.
     pub(crate) fn all(&self) -> BTreeMap<NodeId, HeardFacts> {
         self.heard.lock().clone()
     }
 
-    /// What one node said last.
+    /// The latest report of one node.
     pub(crate) fn get(&self, node: NodeId) -> Option<HeardFacts> {
         self.heard.lock().get(&node).cloned()
     }
 
-    /// The other nodes' own wall clocks, as far as they were heard lately, minus this node's own.
+    /// How far the wall clock of each other node is ahead of this node's, according to recent reports.
     pub(crate) fn clock_offsets_ms(&self, now: Duration) -> Vec<i64> {
         let heard = self.heard.lock();
         let recent = heard
@@ -83,7 +83,7 @@ impl PeerFacts {
         recent.map(|one| one.clock_offset_ms).collect()
     }
 
-    /// For how long a node has been taken for dead; zero while it is alive.
+    /// How long a node has been unreachable; zero while it is reachable.
     pub(crate) fn silence(&self, node: NodeId, now: Duration) -> Duration {
         let silent = self.silent_since.lock();
         let since = silent.get(&node);
@@ -134,7 +134,7 @@ mod tests {
     fn a_node_that_keeps_restarting_waits_ever_longer_for_its_leaders() {
         let known = PeerFacts::default();
         let mut now = Duration::ZERO;
-        // Starts a process that lives so long, and gives the second in which it had settled.
+        // Simulates a process with the given lifetime, and returns the second from which it may lead.
         let mut live = |life_s: u32| {
             now += SECOND;
             let mut settled_s = None;

@@ -1,4 +1,6 @@
-//! Which node may stop, as the controller remembers it until that node stops, or for a minute.
+//! Lets only one node at a time stop during a rolling restart.
+//!
+//! The controller remembers which node has the turn, until that node has stopped or a minute has passed.
 
 use std::time::Duration;
 
@@ -8,10 +10,9 @@ use parking_lot::Mutex;
 /// A node loses its turn if it does not stop within this time.
 const STOPS_WITHIN: Duration = Duration::from_secs(60);
 
-/// The turn to stop.
+/// The node that currently has permission to stop.
 #[derive(Default)]
 pub(crate) struct StopTurn {
-    /// Locked only for one read or change.
     taken: Mutex<Option<Turn>>,
 }
 
@@ -24,8 +25,8 @@ pub(crate) struct Turn {
 }
 
 impl StopTurn {
-    /// Who has the turn, if that is another node than this. `still_runs` tells whether the process that
-    /// asked is there.
+    /// The node that has the turn, unless that is `node`. `still_runs` returns whether the process that took
+    /// the turn is still running.
     pub(crate) fn of_another(
         &self,
         node: NodeId,
@@ -40,7 +41,7 @@ impl StopTurn {
         taken.map(|turn| turn.node).filter(|&other| other != node)
     }
 
-    /// Takes the turn unless somebody else was quicker.
+    /// Takes the turn, or returns the other node that has it.
     pub(crate) fn take(&self, turn: Turn) -> Result<(), NodeId> {
         let mut taken = self.taken.lock();
         match *taken {

@@ -1,7 +1,10 @@
-//! How old things are, also behind a jump of the wall clock.
+//! Computes the age of data in a way that is safe against jumps of the wall clock.
 //!
-//! The monotonic clock sees all time that passes in the life of the process. What the wall clock gains
-//! beyond that may never have passed, so it does not count as age for what was there before.
+//! If the wall clock jumped forward by a month, retention would delete a month of records at once. The
+//! monotonic clock measures how much time really passed while the process ran.
+//!
+//! Invariant: time that the wall clock gains over the monotonic clock does not add to the age of data written
+//! before the jump.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,24 +59,24 @@ impl ExpiryTimer {
     }
 }
 
-/// Looks for jumps between one reading of the time and the next.
+/// Detects jumps of the wall clock between consecutive readings.
 #[derive(Default)]
 struct JumpWatch {
     last: Option<DeletionTime>,
     jump: Option<Jump>,
 }
 
-/// Time that nobody saw pass.
+/// A forward jump of the wall clock that the monotonic clock did not make.
 #[derive(Clone, Copy, Debug)]
 struct Jump {
-    /// Wall time right before and right after.
+    /// The wall time just before the jump; `to_ms` is the time just after it.
     from_ms: i64,
     to_ms: i64,
-    /// How much of it is unseen: that of earlier jumps is included.
+    /// The total time that this jump and all earlier ones skipped.
     by_ms: i64,
 }
 
-/// One moment, to judge ages by.
+/// The current time, with the clock jump that must be left out when ages are computed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
     pub(crate) now_ms: i64,
@@ -81,13 +84,13 @@ pub(crate) struct Moment {
 }
 
 impl JumpWatch {
-    /// Takes in a reading of the time.
+    /// Compares a reading of the clock with the previous one, and returns the current moment.
     fn observe(&mut self, time: DeletionTime) -> Moment {
         let now_ms = time.wall_ms;
         if let Some(last) = self.last.replace(time) {
             let expected_ms = last.wall_ms.saturating_add(passed_ms(&last, &time));
             let gained_ms = now_ms.saturating_sub(expected_ms);
-            // A clock that was behind until enough others were heard has been put right.
+            // It is no jump if this node's clock was behind and a majority of clocks has just corrected it.
             let is_put_right = time.is_of_majority && !last.is_of_majority;
             let unseen_ms = self.jump.map_or(0, |jump| jump.by_ms);
             if gained_ms >= JUMP_MIN_MS && !is_put_right {
@@ -97,7 +100,7 @@ impl JumpWatch {
                     by_ms: unseen_ms.saturating_add(gained_ms),
                 });
             } else if gained_ms <= -JUMP_MIN_MS {
-                // Back again, wholly or in part.
+                // The clock jumped back, which undoes some or all of the earlier jump.
                 let by_ms = unseen_ms.saturating_add(gained_ms);
                 let left = self.jump.filter(|_| by_ms >= JUMP_MIN_MS);
                 self.jump = left.map(|jump| Jump {
@@ -115,7 +118,7 @@ impl JumpWatch {
 }
 
 impl Moment {
-    /// The wall time at which something of `stamp_ms` is `age_ms` old.
+    /// The wall time at which data with the timestamp `stamp_ms` reaches the age `age_ms`.
     pub(crate) fn expiry_ms(&self, stamp_ms: i64, age_ms: i64) -> i64 {
         let expiry_ms = stamp_ms.saturating_add(age_ms);
         match self.jump {
@@ -126,7 +129,7 @@ impl Moment {
         }
     }
 
-    /// All that has an earlier stamp is older than `age_ms`.
+    /// The timestamp before which all data is older than `age_ms`.
     pub(crate) fn older_than_ms(&self, age_ms: i64) -> i64 {
         let before_ms = self.now_ms.saturating_sub(age_ms);
         match self.jump {
@@ -155,7 +158,7 @@ mod tests {
     const HOUR_MS: i64 = 3_600_000;
     const DAY_MS: i64 = 24 * HOUR_MS;
 
-    /// A reading after so many hours of the process.
+    /// A reading of the clock after the process has run for `hours`.
     fn at(hours: i64, wall_ms: i64) -> DeletionTime {
         DeletionTime {
             read_at: Duration::from_millis((hours * HOUR_MS).unsigned_abs()),

@@ -105,7 +105,7 @@ fn a_jump_is_corrected_at_once_and_told_once() {
     assert_eq!(comparison.advance(&clock, &[0, 0]), None);
     machine.jump(-3 * DAY_MS);
     assert_eq!(clock.wall_ms(), START_MS);
-    // For some seconds all that is known of the others is from before the jump.
+    // For a few seconds, the known offsets of the other clocks still date from before the jump.
     assert_eq!(comparison.advance(&clock, &[0, 0]), Some(Verdict::Wrong));
     for second in 1..20 {
         machine.pass(1_000);

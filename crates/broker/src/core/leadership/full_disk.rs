@@ -1,21 +1,22 @@
-//! Whether the disk was full a moment ago. A disk that was full counts as full until it has had room for a while.
+//! Remembers that the disk was full, so that leadership does not return to a node whose disk is about to fill
+//! again.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// For how long a disk that was full must have room.
+/// How long a disk that was full must have ample free space before it counts as usable again.
 const ROOM_LASTS: Duration = Duration::from_secs(300);
 
-/// When the disk was last seen without enough room, since it was full.
+/// The last time at which the disk was full, or had not yet regained ample free space.
 #[derive(Default)]
 pub(crate) struct FullDisk {
-    /// Locked only for one read or change.
     seen_at: Mutex<Option<Duration>>,
 }
 
 impl FullDisk {
-    /// Whether the disk is full or was lately, given whether it is `full` now and has `ample` room.
+    /// Records whether the disk is `full` or has `ample` free space now, and returns whether it has been full
+    /// recently.
     pub(crate) fn is_recent(&self, full: bool, ample: bool, now: Duration) -> bool {
         let mut seen_at = self.seen_at.lock();
         if full || (seen_at.is_some() && !ample) {

@@ -12,10 +12,10 @@ use tokio::sync::Notify;
 
 #[derive(Default)]
 pub(crate) struct RoleChanges {
-    /// Groups that this node began to lead, until the membership task takes them.
+    /// The groups that this node began to lead, until the reconfiguration task takes them.
     newly_led: Mutex<BTreeSet<RaftGroupId>>,
     led: Notify,
-    /// Groups whose replica here may know another leader than the metadata does.
+    /// The groups whose local replica may know a newer leader than the metadata.
     unconfirmed: Mutex<BTreeSet<RaftGroupId>>,
 }
 

@@ -1,4 +1,4 @@
-//! What the other seeds hold against this node, as they said it last.
+//! Records why seeds refused this node's handshake, so that a node that cannot join can report the reason.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,23 +10,22 @@ use parking_lot::Mutex;
 /// A refusal that is part of a normal join is logged only if it lasts this long.
 const TRANSIENT_LIMIT: Duration = Duration::from_secs(10);
 
-/// What the seeds said when they were last asked.
+/// The latest handshake refusal of each seed that refuses this node.
 #[derive(Default)]
 pub(crate) struct Objections {
-    /// Locked only for one read or change.
     by_seed: Mutex<BTreeMap<NodeId, Objection>>,
 }
 
 #[derive(Clone)]
 pub(crate) struct Objection {
     pub(crate) refusal: Refusal,
-    /// When it was first heard.
+    /// When the seed first gave this refusal.
     pub(crate) since: Duration,
     is_logged: bool,
 }
 
 impl Objections {
-    /// Forgets all objections, because this node has joined: a seed that still refuses it is itself misplaced.
+    /// Clears all refusals because this node has joined. A seed that still refuses it is itself misconfigured.
     pub(crate) fn forget(&self) {
         self.by_seed.lock().clear();
     }
@@ -39,13 +38,13 @@ impl Objections {
         self.by_seed.lock().len()
     }
 
-    /// Whether a seed waits for this node to mark its disk. That takes a moment, and it has not said yet what
-    /// it knows.
+    /// Whether a seed is waiting for this node to mark its disk for a feature level. Until then that seed does
+    /// not report what it knows of the cluster.
     pub(crate) fn is_disk_unmarked(&self) -> bool {
         self.has(|refusal| matches!(refusal, Refusal::Unsealed { .. }))
     }
 
-    /// Whether a seed knows another disk that runs as this node.
+    /// Whether a seed reports that another disk is already running under this node's id.
     pub(crate) fn is_id_taken(&self, me: NodeId) -> bool {
         self.has(
             |refusal| matches!(refusal, Refusal::ForeignDisk { node_id, .. } if *node_id == me),

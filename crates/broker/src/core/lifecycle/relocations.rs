@@ -1,8 +1,8 @@
-//! Nodes that listen at another address than they registered with.
+//! Tracks nodes whose peer address differs from the one in the metadata.
 //!
-//! To register the new one takes a controller, and there may be none without the node: whoever could lead
-//! must find it first. So a node that asks to be registered at another address, on the disk that
-//! metadata knows, is sought there until metadata says the same.
+//! Registering a new address needs a controller, and electing one may need the vote of the node that moved.
+//! When a node with a known disk asks to register a new address, its peers therefore try that address until
+//! the metadata has it too.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,15 @@ use floe_metadata::NodeRegistration;
 use floe_model::NodeId;
 use parking_lot::Mutex;
 
-/// Where nodes say that their peers reach them.
+/// The peer addresses that nodes have announced and the metadata does not have yet.
 #[derive(Default)]
 pub(crate) struct Relocations {
-    /// Locked only for one read or change.
     by_node: Mutex<BTreeMap<NodeId, String>>,
 }
 
 impl Relocations {
-    /// A node asks to be registered as `wanted`. Returns whether it is to be sought elsewhere now. A copy of
-    /// the disk from before `registered` is not: metadata will refuse it.
+    /// Records that a node asked to register as `wanted`, and returns whether its address has changed. A
+    /// request from an older copy of the disk is ignored, because the metadata will refuse it.
     pub(crate) fn note(&self, registered: &NodeRegistration, wanted: NodeRegistration) -> bool {
         let is_next = (wanted.node_id, wanted.node_uuid)
             == (registered.node_id, registered.node_uuid)
@@ -30,7 +29,7 @@ impl Relocations {
             && self.by_node.lock().insert(wanted.node_id, addr.clone()) != Some(addr)
     }
 
-    /// Where the node of `registered` says that it is, if that is elsewhere.
+    /// The address that the node has announced, if it differs from the registered one.
     pub(crate) fn of(&self, registered: &NodeRegistration) -> Option<String> {
         let mut by_node = self.by_node.lock();
         if by_node.get(&registered.node_id) == Some(&registered.peer_addr) {

@@ -1,5 +1,7 @@
-//! What the rules did not allow: a few lines in the log, and a short list for whoever is about to close the
-//! cluster.
+//! Records the requests that would be refused if ACLs were enforced.
+//!
+//! Before an operator runs `floe access close`, this list shows which clients would lose access. Each such
+//! request also causes a rate-limited warning in the log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,43 +11,42 @@ use parking_lot::Mutex;
 
 use super::super::WarningLimit;
 
-/// Most entries in the list; further ones are dropped.
+/// The limit on entries in each list. Further entries are dropped.
 const LISTED_MAX: usize = 100;
 
-/// Ends the resource of an entry that reports a connection without TLS instead of a missing ACL. The operation of
-/// such an entry has no meaning: released clients cannot decode any other kind of entry.
+/// The suffix of the resource in an entry that reports a connection without TLS. Released clients can decode
+/// only entries about missing ACLs, so such an entry uses that form with a meaningless operation.
 pub const WITHOUT_TLS: &str = " without TLS";
 
-/// What a closed cluster would have refused.
+/// A request that was allowed only because ACLs are not enforced yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LetThroughRequest {
-    /// Who did it, as rules name him.
+    /// The principal, as ACLs name it.
     pub principal: String,
-    /// What he did.
+    /// The operation.
     pub operation: Operation,
-    /// With what.
+    /// The resource.
     pub resource: String,
-    /// How often.
+    /// How many such requests there were.
     pub count: u64,
-    /// When last, ms since 1970.
+    /// The time of the latest one, in milliseconds since the Unix epoch.
     pub last_ms: i64,
 }
 
-/// By principal, operation and resource: how often, and when last.
+/// The count and the latest time, by principal, operation and resource.
 type LetThroughCounts = BTreeMap<(String, Operation, String), (u64, i64)>;
 
-/// Remembers what was not allowed.
+/// The requests that enforcement would have refused.
 #[derive(Debug, Default)]
 pub(crate) struct AccessLog {
     pace: WarningLimit,
-    /// Held for one look or entry.
     let_through: Mutex<LetThroughCounts>,
     /// A separate list, so that missing ACLs cannot crowd these entries out.
     plaintext: Mutex<LetThroughCounts>,
 }
 
 impl AccessLog {
-    /// What was let through until now, for nobody refuses it yet.
+    /// The recorded requests, followed by the recorded connections without TLS.
     pub(crate) fn let_through(&self) -> Vec<LetThroughRequest> {
         let (listed, plaintext) = (self.let_through.lock(), self.plaintext.lock());
         let entries = listed.iter().chain(plaintext.iter());
@@ -77,7 +78,7 @@ impl AccessLog {
         }
     }
 
-    /// Notes a client that closing the cluster would lock out because it does not use TLS.
+    /// Records a client that would lose access when TLS becomes required.
     pub(crate) fn note_plaintext(&self, principal: &Principal, wall_ms: i64) {
         let port = format!("the {} port{WITHOUT_TLS}", principal.protocol.name());
         let key = (principal.to_string(), Operation::Describe, port);

@@ -1,20 +1,20 @@
-//! What logins share.
+//! The state that all authentications on this node share.
 
 use std::sync::OnceLock;
 
 use floe_access::{ScramRecord, Secret};
 use tokio::sync::Semaphore;
 
-/// Passwords that are hashed at a time.
+/// The limit on concurrent password hashes, which are expensive by design.
 const HASHED_AT_A_TIME: usize = 2;
 
-/// What logins share.
+/// The node's own credentials, and the limit on password hashing.
 pub(crate) struct Logins {
-    /// The credentials of the local administrator, once a password was made for it.
+    /// The SCRAM record of the local administrator, once its password has been generated.
     pub(crate) local: OnceLock<ScramRecord>,
-    /// The secret with which this node's console acts for users who have certificates, and its record.
+    /// The secret with which this node's console acts for certificate users, and its SCRAM record.
     pub(crate) console: OnceLock<(Secret, ScramRecord)>,
-    /// Who hashes a password.
+    /// A permit is needed to hash a password.
     pub(crate) hashing: Semaphore,
 }
 

@@ -1,7 +1,7 @@
-//! How much clients take of this node, and how long those wait who take more than their quota.
+//! Measures the rates of clients on this node, and computes the throttle time of those that exceed a quota.
 //!
-//! Rates are measured over the last eleven one-second samples, as in Kafka. A client above its quota waits
-//! until its rate would be back at the quota; nothing is refused.
+//! As in Kafka, a rate is measured over the last eleven one-second samples. A client above its quota is
+//! delayed until its rate would be back at the quota.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,30 +10,29 @@ use floe_access::{QuotaKey, QuotaRate, QuotaShare};
 use parking_lot::Mutex;
 
 const SAMPLES: usize = 11;
-/// Most meters on a node; clients beyond that share one meter.
+/// The limit on meters per node. Further clients share one meter.
 const METERS_MAX: usize = 10_000;
-/// Longest wait that is asked for at a time: clients give up what is silent for much longer.
+/// The limit on a single throttle time. Clients time out if they are delayed for much longer.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// What one meter counts.
+/// The key of a meter: the kind of quota, and the clients that share it.
 type QuotaUse = (QuotaKey, QuotaShare);
 
 /// The meters of a node.
 #[derive(Debug, Default)]
 pub(crate) struct QuotaMeters {
-    /// Held for one count.
     meters: Mutex<BTreeMap<QuotaUse, Meter>>,
 }
 
 #[derive(Debug, Default)]
 struct Meter {
-    /// By the second in which it happened.
+    /// The amount per second, as a ring buffer.
     amounts: [f64; SAMPLES],
     newest_s: u64,
 }
 
 impl Meter {
-    /// Counts an amount; tells how long to wait until the rate is back at `quota`.
+    /// Adds an amount, and returns how long the client must wait until its rate is back at `quota`.
     fn count(&mut self, amount: f64, quota: f64, now: Duration) -> Duration {
         let now_s = now.as_secs();
         let passed = now_s.saturating_sub(self.newest_s).min(SAMPLES as u64);
@@ -96,7 +95,7 @@ mod tests {
             let wait = meters.count((KEY, share("steady")), 900.0, quota, now);
             assert_eq!(wait, Duration::ZERO, "{second}");
         }
-        // Ten times as fast as allowed, but for the waits.
+        // The client would send at ten times its quota if it were not throttled.
         let (mut now, mut sent) = (Duration::from_secs(100), 0.0);
         while now < Duration::from_secs(400) {
             let wait = meters.count((KEY, share("fast")), 1_000.0, quota, now);

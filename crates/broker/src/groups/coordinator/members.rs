@@ -1,7 +1,8 @@
-//! Members of a tenure's groups: their questions in, answers out when the group has them.
+//! Routes the request of a member to its group, and loads the group with the right protocol.
 //!
-//! Only a join creates a group. This file decides a group's kind: one with members keeps its kind,
-//! and an empty one takes the kind of the member that joins it.
+//! Invariants:
+//! - Only a join creates a group.
+//! - A group with members keeps its kind. An empty group takes the kind of the member that joins it.
 
 use floe_group::classic::ClassicGroup;
 use floe_group::consumer::ConsumerGroup;
@@ -13,17 +14,18 @@ use super::{ActiveCoordinator, now_ms};
 use crate::core::MemberReply;
 use crate::groups::coordinator::proposal;
 
-/// Why a group cannot be taken up as one of the wanted kind.
+/// Why a group cannot be loaded with the requested kind.
 pub(super) enum Occupancy {
     /// It has members of another kind.
     Members,
-    /// The group has no members but is not free yet: the last member's leaving is not recorded, or a member
-    /// of another kind is about to join.
+    /// The group has no members but is not free yet: the departure of the last member is not stored, or a
+    /// member of another kind is about to join.
     Settling,
 }
 
 impl ActiveCoordinator {
-    /// A member's question. It is answered when the group does, or refused when this tenure ends.
+    /// Passes a member's request to its group. The request fails if this coordinator stops being active before
+    /// the group responds.
     pub(super) fn handle_member_request(
         &mut self,
         name: &GroupName,
@@ -43,7 +45,7 @@ impl ActiveCoordinator {
         self.unload_if_unused(name);
     }
 
-    /// Makes sure that the group is taken up as one of the kind that the question is for.
+    /// Ensures that the group is loaded with the kind that the request is for.
     fn find_for(&mut self, name: &GroupName, request: &Question) -> Result<(), Refusal> {
         if matches!(request, Question::Commit(..)) && !self.is_known(name) {
             return Err(Refusal::IllegalGeneration);
@@ -67,8 +69,8 @@ impl ActiveCoordinator {
         let state = self.core.metadata.state();
         let record = state.group(name);
         if kind == MembershipKind::Consumer {
-            // A member that was away may find its group deleted. It gets "unknown member" so that it joins
-            // again, because clients treat an unknown group as fatal.
+            // The group may have been deleted while the member was away. Respond with "unknown member" so that
+            // it rejoins, because clients treat an unknown group as fatal.
             let is_deleted = record.is_none() && state.generation_of(name).0 > 0;
             return match self.is_consumer(name) {
                 true => Ok(()),
@@ -85,7 +87,7 @@ impl ActiveCoordinator {
         }
     }
 
-    /// Whether the group is a consumer group, or was one last.
+    /// Whether the group uses the KIP-848 protocol, or used it last.
     fn is_consumer(&self, name: &GroupName) -> bool {
         let held = self.groups.get(name);
         let kind = held.map(|held| held.replication().kind());
@@ -94,8 +96,7 @@ impl ActiveCoordinator {
         kind.or_else(recorded) == Some(MembershipKind::Consumer)
     }
 
-    /// Makes sure that the group is taken up as one of `kind`. An empty group of another kind
-    /// gives way.
+    /// Ensures that the group is loaded with `kind`. An empty group of another kind is replaced.
     pub(super) fn find(&mut self, name: &GroupName, kind: MembershipKind) -> Result<(), Occupancy> {
         let held = self.groups.get(name);
         match held {
@@ -107,7 +108,7 @@ impl ActiveCoordinator {
         let state = self.core.metadata.state();
         let record = state.group(name).filter(|one| !one.members.is_empty());
         match record.map(|record| record.kind) {
-            // This node's metadata may be behind what the controller recorded.
+            // The loaded group is empty, so this node's metadata is probably stale.
             Some(other) if other != kind && held.is_some() => Err(Occupancy::Settling),
             Some(other) if other != kind => Err(Occupancy::Members),
             Some(_) | None => {

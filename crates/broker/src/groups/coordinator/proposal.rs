@@ -1,4 +1,7 @@
-//! What a membership asks for, carried out: proposals to metadata and to the offsets log.
+//! Executes the actions of a group that need I/O, and turns each result into an event for the group.
+//!
+//! The membership protocols are pure state machines. They ask for proposals to the metadata, fences in the
+//! offsets log and reads of their stored record.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +14,7 @@ use floe_raft::ProposeError;
 use crate::core::{Coordinator, Core, METADATA_TIMEOUT};
 use crate::metadata::ProposalError;
 
-/// Proposes what a group decided to metadata.
+/// Proposes a group's new generation, assignments or replaced member to the metadata.
 pub(super) async fn propose(
     core: &Core,
     group: GroupName,
@@ -77,7 +80,7 @@ pub(super) async fn propose(
             Event::ProposalFailed(Failure::NotCoordinator)
         }
         Err(rejected) => {
-            tracing::info!(%rejected, "change of a group not confirmed");
+            tracing::info!(%rejected, "failed to store a change of a consumer group");
             Event::ProposalFailed(Failure::Unknown)
         }
     }
@@ -90,12 +93,12 @@ pub(super) async fn fence(coordinator: &Coordinator, epoch: LeaderEpoch, fence: 
     match coordinator.propose(epoch, &command).await {
         Ok(Ok(_)) => Event::FenceApplied(generation),
         Ok(Err(refused)) => {
-            tracing::warn!(%refused, "fence refused");
+            tracing::warn!(%refused, "the offsets log refused the commit fence of a consumer group");
             Event::FenceFailed(Failure::NotCoordinator)
         }
         Err(ProposeError::NotLeader { .. }) => Event::FenceFailed(Failure::NotCoordinator),
         Err(error) => {
-            tracing::info!(%error, "fence not confirmed");
+            tracing::info!(%error, "failed to store the commit fence of a consumer group");
             Event::FenceFailed(Failure::Unknown)
         }
     }
@@ -106,13 +109,13 @@ pub(super) async fn read(core: &Core, group: &GroupName) -> Event {
     match core.controller.confirm(METADATA_TIMEOUT).await {
         Ok(view) => Event::RecordRead(record(&view.state, group)),
         Err(failure) => {
-            tracing::info!(%failure, "record of a group not read");
+            tracing::info!(%failure, "failed to read the metadata of a consumer group");
             Event::ProposalFailed(Failure::Unknown)
         }
     }
 }
 
-/// A group's record in the words of its membership; an empty one where there is none.
+/// The stored state of a group. It is empty if the metadata has no such group.
 pub(super) fn record(state: &State, group: &GroupName) -> Record {
     let Some(record) = state.group(group) else {
         return Record {

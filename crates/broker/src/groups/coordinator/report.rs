@@ -1,4 +1,4 @@
-//! What a tenure tells of its groups.
+//! Describes and lists the groups of an active coordinator.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ impl ActiveCoordinator {
         Ok(group.describe())
     }
 
-    /// Which of `topics` the group's members read. Fails if the members are not consumers, because their
-    /// subscriptions are then unknown.
+    /// Which of `topics` the group's members subscribe to. Fails if the members are not consumers, because
+    /// their subscriptions are then unknown.
     pub(super) fn readership(
         &self,
         name: &GroupName,

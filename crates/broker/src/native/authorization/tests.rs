@@ -23,17 +23,17 @@ use crate::{Node, NodeConfig, start_node};
 
 const TOPIC: &str = "secret";
 
-/// What somebody gets who has no right to anything.
+/// The response that a user without any permission receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Answer {
     /// What everybody may know.
     Anything,
-    /// A list without what he may not see.
+    /// A list from which the entries that the user may not see are omitted.
     Nothing,
     Refusal,
 }
 
-/// A new request does not compile before somebody says what a user without rights gets.
+/// The match is exhaustive, so a new request needs an expected response for a user without permissions.
 fn expected(request: &Request) -> Answer {
     match request {
         Request::DescribeCluster { .. } => Answer::Anything,
@@ -288,7 +288,7 @@ fn a_topic() -> CreateTopic {
     }
 }
 
-/// What an answer says, whether for the whole request or for its one part.
+/// Classifies a response by the result of the whole request or of its only part.
 fn answer_of(response: &Response) -> Answer {
     let judge = |failure: &Failure| {
         assert!(failure.denial().is_some(), "{failure}");
@@ -365,7 +365,7 @@ async fn a_user_without_rights_gets_nothing_and_learns_nothing() {
         user: UserName::new("admin").unwrap(),
         is_superuser: true,
     });
-    // Until the cluster is closed nobody is refused but for changes of users and rules.
+    // Until ACLs are enforced, only changes of users and ACLs are denied.
     let stranger = client(&broker, Caller::Stranger);
     broker.alter_access(&owner(), edits).await.unwrap();
     let listed = ask(&stranger, requests().remove(2)).await;

@@ -141,9 +141,8 @@ fn a_producer_is_forgotten_by_log_time_alone() {
 }
 
 proptest! {
-    /// A producer that sends its batches in order, some again, with any of the applied prefix
-    /// and the rest on its way: each is appended once, and each repetition within the last five
-    /// names the place of the first.
+    /// A producer sends batches in order and retries some, while any prefix of them is applied. Each batch is
+    /// appended once, and a retry of one of the last five returns the original's position.
     #[test]
     fn retries_never_append_twice(
         counts in prop::collection::vec(1..5_i32, 1..12),

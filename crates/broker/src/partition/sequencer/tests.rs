@@ -249,7 +249,7 @@ struct World {
     producers: Producers,
     epoch: i32,
     in_flight: VecDeque<NextEntry>,
-    /// Base sequence of each batch in the log, in log order; the place is the offset.
+    /// The base sequence of each batch in the log. Its index is its offset.
     log: Vec<i32>,
     sent: i32,
     answers: Vec<(i32, Answer)>,
@@ -288,7 +288,7 @@ impl World {
         base
     }
 
-    /// The leader is lost: of what is in flight a prefix is in the log, unknown to this node.
+    /// The leader fails. A prefix of its entries in flight is in the log, but it does not know which.
     fn lose(&mut self) {
         let entries = std::mem::take(&mut self.in_flight);
         let kept = entries.len() / 2;
@@ -321,7 +321,7 @@ impl World {
                 if entry.epoch == LeaderEpoch(self.epoch) {
                     self.in_flight.push_back(entry);
                 } else {
-                    // Raft takes nothing that was judged in another epoch.
+                    // Raft refuses entries that were sequenced in another epoch.
                     let moved = Error::NotLeader(None);
                     self.sequencer.refused(&entry.ids, &moved, entry.epoch, NOW);
                 }
@@ -358,8 +358,8 @@ impl World {
 }
 
 proptest! {
-    /// Whatever is retried, refused or lost with a leader: the log has every batch once, in the
-    /// producer's order, and every answer names the place where the batch is.
+    /// Despite retries, refusals and leader failures, the log has every batch once and in order, and every
+    /// response has the batch's real offset.
     #[test]
     fn the_log_has_each_batch_once_and_in_order(steps in prop::collection::vec(steps(), 0..120)) {
         let mut world = World::default();
