@@ -78,7 +78,7 @@ pub enum Error {
     /// The state machine of committed offsets refused a command.
     Offsets(Box<offsets::Refusal>),
     /// The metadata state machine refused a command.
-    Metadata(Box<floe_metadata::Refusal>),
+    Metadata(Box<floe_metadata::MetadataRefusal>),
     /// The request is invalid. The text, if any, is for the user.
     InvalidRequest(Option<String>),
     /// The principal is not authorized. The text names the missing permission.
@@ -198,8 +198,8 @@ impl From<offsets::Refusal> for Error {
     }
 }
 
-impl From<floe_metadata::Refusal> for Error {
-    fn from(refusal: floe_metadata::Refusal) -> Self {
+impl From<floe_metadata::MetadataRefusal> for Error {
+    fn from(refusal: floe_metadata::MetadataRefusal) -> Self {
         Self::Metadata(Box::new(refusal))
     }
 }

@@ -26,8 +26,8 @@ use std::sync::Arc;
 
 use floe_model::RequestId;
 
-pub use self::topics::places_alive;
-use crate::{Command, MetadataEffect, Outcome, Refusal, State};
+pub use self::topics::place_on_live_nodes;
+use crate::{Command, MetadataEffect, MetadataRefusal, Outcome, State};
 
 /// The scope of the change that a command made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ enum Reach {
     Layout,
 }
 
-type Change = Result<(MetadataEffect, Reach), Refusal>;
+type Change = Result<(MetadataEffect, Reach), MetadataRefusal>;
 
 /// Applies one command.
 ///
@@ -57,8 +57,8 @@ pub fn apply(state: &mut State, command: Command) -> Outcome {
                 at_ms,
             },
         ) => nodes::form(state, cluster_id, name, seeds, at_ms),
-        (None, _) => Err(Refusal::NotFormed),
-        (Some(_), command) if command.level() > state.level() => Err(Refusal::BelowLevel {
+        (None, _) => Err(MetadataRefusal::NotFormed),
+        (Some(_), command) if command.level() > state.level() => Err(MetadataRefusal::BelowLevel {
             current: state.level(),
             wanted: command.level(),
         }),
@@ -82,7 +82,7 @@ pub fn apply_request(state: &mut State, id: RequestId, command: Command) -> Outc
     let outcome = apply(state, command);
     if !matches!(
         outcome,
-        Err(Refusal::NotFormed | Refusal::BelowLevel { .. })
+        Err(MetadataRefusal::NotFormed | MetadataRefusal::BelowLevel { .. })
     ) {
         Arc::make_mut(&mut state.answered).remember(id, outcome.clone());
     }
@@ -92,7 +92,7 @@ pub fn apply_request(state: &mut State, id: RequestId, command: Command) -> Outc
 #[expect(clippy::too_many_lines, reason = "a table: one arm per command")]
 fn apply_formed(state: &mut State, command: Command) -> Change {
     match command {
-        Command::Form { .. } => Err(Refusal::AlreadyFormed),
+        Command::Form { .. } => Err(MetadataRefusal::AlreadyFormed),
         Command::RegisterNode { node, at_ms } => nodes::register(state, node, at_ms),
         Command::CreateTopic(topic) => topics::create(state, topic, None),
         Command::DeleteTopic { topic_id, at_ms } => topics::delete(state, topic_id, at_ms),
@@ -181,7 +181,9 @@ fn apply_formed(state: &mut State, command: Command) -> Change {
             from,
             to,
         } => moves::begin_group(state, raft_group, &from, &to),
-        Command::SetWish { node_id, wish } => operations::set_wish(state, node_id, wish),
+        Command::SetDesiredState { node_id, desired } => {
+            operations::set_desired_state(state, node_id, desired)
+        }
         Command::RemoveNode {
             node_id, node_uuid, ..
         } => operations::remove_node(state, node_id, node_uuid),

@@ -18,7 +18,9 @@ use floe_model::{
 use serde::{Deserialize, Serialize};
 
 use crate::versioned::{self, DecodeError};
-use crate::{ConfigEdit, LeaderReport, MembershipReport, MoveRate, NodeRegistration, NodeWish};
+use crate::{
+    ConfigEdit, DesiredNodeState, LeaderReport, MembershipReport, MoveRate, NodeRegistration,
+};
 
 /// The first byte of an entry that has a request id. Other entries start with their format version.
 const REQUEST: u8 = 2;
@@ -227,11 +229,11 @@ pub enum Command {
         to: Vec<NodeId>,
     },
     /// Sets whether a node stays, is drained or is decommissioned.
-    SetWish {
+    SetDesiredState {
         /// The node.
         node_id: NodeId,
         /// The new desired state.
-        wish: NodeWish,
+        desired: DesiredNodeState,
     },
     /// Removes a node that has no replicas left. Its disk can never rejoin the cluster.
     RemoveNode {
@@ -311,7 +313,7 @@ impl Command {
             Self::RaiseLevel { .. } => Level::FIRST,
             Self::SetVoters { .. }
             | Self::MoveGroup { .. }
-            | Self::SetWish { .. }
+            | Self::SetDesiredState { .. }
             | Self::RemoveNode { .. }
             | Self::SetBalancing { .. }
             | Self::SetMoveRate { .. } => Level::OPERATIONS,

@@ -10,11 +10,11 @@ use floe_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::Refusal;
+use crate::MetadataRefusal;
 use crate::versioned::{self, DecodeError};
 
 /// The result of one applied command; a refused command changed nothing.
-pub type Outcome = Result<MetadataEffect, Refusal>;
+pub type Outcome = Result<MetadataEffect, MetadataRefusal>;
 
 /// What an accepted command did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

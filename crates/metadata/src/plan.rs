@@ -31,7 +31,7 @@ use std::time::Duration;
 use floe_model::{NodeId, RaftGroupId};
 
 use self::cluster_view::ClusterView;
-use crate::{NodeWish, State};
+use crate::{DesiredNodeState, State};
 
 /// The size in bytes of each known replica. A group's size is that of its largest replica.
 pub type Sizes = BTreeMap<RaftGroupId, BTreeMap<NodeId, u64>>;
@@ -53,9 +53,9 @@ pub struct Facts {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeCondition {
     /// Whether the node is reachable.
-    pub is_there: bool,
+    pub is_reachable: bool,
     /// How long the node has been unreachable.
-    pub silent_for: Duration,
+    pub unreachable_for: Duration,
     /// The size of the node's disk, or 0 if it is unknown.
     pub disk_size_bytes: u64,
     /// What is free there.
@@ -126,21 +126,21 @@ pub struct StuckReplica {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Obstacle {
     /// Too few nodes would remain, because each replica needs its own node.
-    #[error("{copies} replicas need {copies} nodes, but only {nodes} would remain")]
+    #[error("{replicas} replicas need {replicas} nodes, but only {nodes} would remain")]
     TooFewNodes {
         /// Replicas of the group.
-        copies: u32,
+        replicas: u32,
         /// The number of nodes that are not draining.
         nodes: u32,
     },
     /// Fewer than a majority of the group's replicas are available.
     #[error(
         "no majority of its replicas is available (unavailable: {})",
-        list(silent)
+        list(unreachable)
     )]
     NoMajority {
         /// The nodes of the unavailable replicas.
-        silent: Vec<NodeId>,
+        unreachable: Vec<NodeId>,
     },
     /// The move is waiting for unreachable nodes that hold another replica or could receive this
     /// one.
@@ -151,7 +151,7 @@ pub enum Obstacle {
     },
     /// No disk has enough space for the replica.
     #[error("no other node has disk space for its {} MiB", bytes >> 20)]
-    NoRoom {
+    NoSpace {
         /// Size of the replica.
         bytes: u64,
     },
@@ -210,7 +210,7 @@ pub fn has_cause(state: &State, facts: &Facts) -> bool {
     let operations = state.operations();
     let is_cause = |node: &NodeCondition| {
         let used = node.disk_size_bytes.saturating_sub(node.disk_free_bytes);
-        node.silent_for >= facts.succeeded_after.min(facts.gone_after)
+        node.unreachable_for >= facts.succeeded_after.min(facts.gone_after)
             || cluster_view::parts(used, node.disk_size_bytes) > cluster_view::NEARLY_FULL
     };
     let may_grow = state.nodes().count() >= constraints::COORDINATOR_REPLICAS;
@@ -219,9 +219,9 @@ pub fn has_cause(state: &State, facts: &Facts) -> bool {
         .map(|one| &one.replica_set.replicas);
     operations.is_balancing
         || operations
-            .wishes
+            .desired_states
             .values()
-            .any(|&wish| wish != NodeWish::Stay)
+            .any(|&desired| desired != DesiredNodeState::Stay)
         || facts.nodes.values().any(is_cause)
         || may_grow
             && coordinators.any(|replicas| replicas.len() < constraints::COORDINATOR_REPLICAS)
@@ -230,7 +230,7 @@ pub fn has_cause(state: &State, facts: &Facts) -> bool {
 /// Whether any reassignment is in progress whose nodes are all reachable.
 #[must_use]
 pub fn is_moving(state: &State, facts: &Facts) -> bool {
-    let is_there = |node: &NodeId| facts.nodes.get(node).is_some_and(|node| node.is_there);
+    let is_reachable = |node: &NodeId| facts.nodes.get(node).is_some_and(|node| node.is_reachable);
     let mut moving = state.replica_sets().filter(|set| set.moving.is_some());
-    moving.any(|set| set.replicas.iter().all(|one| is_there(&one.node_id)))
+    moving.any(|set| set.replicas.iter().all(|one| is_reachable(&one.node_id)))
 }

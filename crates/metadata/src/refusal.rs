@@ -12,7 +12,7 @@ use crate::ConfigError;
 /// The reason why a command was refused. It is sent over the network, so new variants may only be
 /// appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum MetadataRefusal {
     /// `Form` on a formed cluster.
     #[error("the cluster is already formed")]
     AlreadyFormed,
@@ -281,7 +281,7 @@ pub enum AssignmentFault {
     },
 }
 
-impl Refusal {
+impl MetadataRefusal {
     /// The error code for a native client.
     #[must_use]
     pub fn code(&self) -> ErrorCode {

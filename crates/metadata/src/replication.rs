@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use floe_model::NodeId;
 
-use crate::{NodeWish, State, Topic};
+use crate::{DesiredNodeState, State, Topic};
 
 /// The nodes of each partition at replication factor `count`, with the preferred leader first.
 /// Returns `None` if too few nodes are alive and not draining.
@@ -22,7 +22,8 @@ pub fn resized(
     for replica in state.replica_sets().flat_map(|set| &set.replicas) {
         *load.entry(replica.node_id).or_default() += 1;
     }
-    let takes = |node: NodeId| is_alive(node) && state.wish(node) == NodeWish::Stay;
+    let takes =
+        |node: NodeId| is_alive(node) && state.desired_state(node) == DesiredNodeState::Stay;
     let rack = |node: NodeId| {
         state
             .node(node)

@@ -37,7 +37,7 @@ use self::group_record::RetiredGroup;
 use self::indexes::Indexes;
 use self::layout_log::LayoutLog;
 use crate::{
-    DeadReplica, Formation, GroupRecord, MoveRate, NodeRecord, NodeWish, OffsetsPartition,
+    DeadReplica, DesiredNodeState, Formation, GroupRecord, MoveRate, NodeRecord, OffsetsPartition,
     Operations, Partition, ReplicaSet, Tombstone, Topic,
 };
 
@@ -173,9 +173,9 @@ impl State {
 
     /// Whether the operator wants the node to stay, be drained or be decommissioned.
     #[must_use]
-    pub fn wish(&self, node: NodeId) -> NodeWish {
+    pub fn desired_state(&self, node: NodeId) -> DesiredNodeState {
         self.operations
-            .wishes
+            .desired_states
             .get(&node)
             .copied()
             .unwrap_or_default()

@@ -252,7 +252,7 @@ impl RaftGroup {
     /// Waits, after [`ProposeError::Busy`], until a proposal of this size is worth retrying. Groups
     /// wait in call order and only the first one polls, so a thousand waiting groups cost no more
     /// than one.
-    pub fn room_for(&self, size_bytes: usize) -> BoxFuture<'_, ()> {
+    pub fn wait_for_capacity(&self, size_bytes: usize) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             // Always sleep once: the proposal may have hit a limit that the loop below does not
             // check.

@@ -137,7 +137,7 @@ impl RaftNode {
 
     /// Sets or removes the operator's rate limit for replica recovery. The limit does not apply to
     /// a replica that commits are waiting for.
-    pub fn set_copy_ceiling(&self, bytes_per_s: Option<u64>) {
+    pub fn set_recovery_limit(&self, bytes_per_s: Option<u64>) {
         self.core.recovery.throttle.set_ceiling(bytes_per_s);
     }
 
@@ -168,7 +168,7 @@ impl RaftNode {
     /// A lower bound on the total time, in seconds, during which a proposal was waiting for
     /// capacity.
     #[must_use]
-    pub fn waited_for_room_s(&self) -> f64 {
+    pub fn back_pressure_s(&self) -> f64 {
         self.core.capacity_polls.load(Ordering::Relaxed) as f64 * CAPACITY_POLL.as_secs_f64()
     }
 

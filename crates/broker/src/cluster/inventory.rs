@@ -59,8 +59,8 @@ pub(crate) fn facts(core: &Core, state: &State) -> Facts {
                 .map(|heard| heard.facts),
         };
         let condition = NodeCondition {
-            is_there: report.is_some() && core.is_alive(node_id),
-            silent_for: match is_here {
+            is_reachable: report.is_some() && core.is_alive(node_id),
+            unreachable_for: match is_here {
                 true => Duration::ZERO,
                 false => core.cluster.peer_facts.silence(node_id, now),
             },

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use floe_metadata::plan::{self, Move};
-use floe_metadata::{Command, NodeRecord, NodeWish, Refusal, State};
+use floe_metadata::{Command, DesiredNodeState, MetadataRefusal, NodeRecord, State};
 use floe_model::Level;
 
 use super::STEP_MAX;
@@ -66,7 +66,7 @@ async fn begin(core: &Core, one: Move) -> bool {
     };
     match core.controller.propose(&command, METADATA_TIMEOUT).await {
         // If the replicas have moved already, an earlier attempt or another request moved them.
-        Ok(_) | Err(ProposalError::Refused(Refusal::ReplicasElsewhere { .. })) => true,
+        Ok(_) | Err(ProposalError::Refused(MetadataRefusal::ReplicasElsewhere { .. })) => true,
         Err(error) => {
             tracing::info!(%raft_group, %error, "could not start the reassignment; retrying");
             matches!(error, ProposalError::Refused(_))
@@ -79,7 +79,7 @@ async fn remove_nodes(core: &Core) {
     let state = core.metadata.state();
     let is_empty = |node: &&NodeRecord| {
         let node_id = node.registration.node_id;
-        state.wish(node_id) == NodeWish::Remove && !state.is_in_use(node_id)
+        state.desired_state(node_id) == DesiredNodeState::Remove && !state.is_in_use(node_id)
     };
     for node in state.nodes().filter(is_empty) {
         let node_id = node.registration.node_id;

@@ -1,6 +1,6 @@
 //! Adjusts the voters of the metadata quorum when nodes join, leave or fail.
 
-use floe_metadata::{Command, NodeWish, State, voters};
+use floe_metadata::{Command, DesiredNodeState, State, voters};
 use floe_model::Level;
 
 use crate::core::{Core, METADATA_TIMEOUT};
@@ -15,8 +15,9 @@ pub(super) async fn step(core: &Core, state: &State) {
     // replace it.
     let next = |skips_probation| voters::next(state, &candidates(core, state, skips_probation));
     let mut nodes = state.nodes().map(|node| node.registration.node_id);
-    let is_voter_leaving =
-        nodes.any(|node| state.wish(node) != NodeWish::Stay && state.votes_on_metadata(node));
+    let is_voter_leaving = nodes.any(|node| {
+        state.desired_state(node) != DesiredNodeState::Stay && state.votes_on_metadata(node)
+    });
     let nodes = next(state.metadata_votes() < 3);
     let Some(nodes) = nodes.or_else(|| is_voter_leaving.then(|| next(true))?) else {
         return;
@@ -41,7 +42,7 @@ fn candidates(core: &Core, state: &State, skips_probation: bool) -> Vec<voters::
         voters::Candidate {
             node_id,
             rack: node.registration.rack.clone(),
-            stays: state.wish(node_id) == NodeWish::Stay,
+            stays: state.desired_state(node_id) == DesiredNodeState::Stay,
             is_lost: core.cluster.peer_facts.silence(node_id, now) >= patience,
             is_settled: core.is_alive(node_id) && has_settled,
         }

@@ -20,7 +20,9 @@ use std::time::Duration;
 
 use floe_group::offsets::OffsetsState;
 use floe_group::{Action, Event, StandaloneCommits, Ticket, TopicShape, Topics, offsets};
-use floe_metadata::{Command, LayoutChanges, LayoutCursor, Refusal, State, offsets_partition_of};
+use floe_metadata::{
+    Command, LayoutChanges, LayoutCursor, MetadataRefusal, State, offsets_partition_of,
+};
 use floe_model::{GroupName, LeaderEpoch, MembershipKind, TopicId, TopicName};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -146,7 +148,7 @@ async fn commit_epoch(
         };
         match outcome {
             Ok(_) => return true,
-            Err(ProposalError::Refused(Refusal::CoordinatorFenced { .. })) => return false,
+            Err(ProposalError::Refused(MetadataRefusal::CoordinatorFenced { .. })) => return false,
             Err(error) => {
                 tracing::warn!(offsets_partition, %error, "failed to commit the coordinator's epoch; retrying");
                 tokio::time::sleep(Duration::from_millis(50)).await;

@@ -83,7 +83,7 @@ async fn sample(core: Arc<Core>) {
             core.health.store(me, report, core.env.clock.now());
             core.health.own_report_changed.notify_one();
         }
-        let waited_s = core.metrics.throttled.get() + core.raft.waited_for_room_s();
+        let waited_s = core.metrics.throttled.get() + core.raft.back_pressure_s();
         let is_sustained = back_pressure.sample(waited_s);
         let flag = &core.health.has_back_pressure;
         flag.store(is_sustained, Ordering::Relaxed);

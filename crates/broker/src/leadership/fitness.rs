@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use floe_journal::StoreStatus;
-use floe_metadata::NodeWish;
+use floe_metadata::DesiredNodeState;
 
 use crate::core::Core;
 
@@ -46,8 +46,8 @@ pub(crate) fn fitness(core: &Core) -> Fitness {
     if !can_write || core.draining.is_cancelled() {
         return Fitness::Unfit;
     }
-    match core.metadata.state().wish(core.config.node_id) {
-        NodeWish::Stay => Fitness::Fit,
-        NodeWish::Drain | NodeWish::Remove => Fitness::Leaving,
+    match core.metadata.state().desired_state(core.config.node_id) {
+        DesiredNodeState::Stay => Fitness::Fit,
+        DesiredNodeState::Drain | DesiredNodeState::Remove => Fitness::Leaving,
     }
 }

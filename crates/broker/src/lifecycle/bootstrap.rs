@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_metadata::{Command, NodeRegistration, Refusal};
+use floe_metadata::{Command, MetadataRefusal, NodeRegistration};
 use floe_model::{Incarnation, NodeId, RaftGroupId};
 use floe_raft::OpenRaftGroupError;
 
@@ -88,7 +88,7 @@ async fn complete_founding(core: Arc<Core>) {
                         .get_or_init(|| core.env.clock.now());
                     core.spawn_until_stop(watch_for_seekers(Arc::clone(&core)));
                 }
-                Err(ProposalError::Refused(Refusal::AlreadyFormed)) => {}
+                Err(ProposalError::Refused(MetadataRefusal::AlreadyFormed)) => {}
                 Err(error) => {
                     tracing::warn!(%error, "could not record the founding of the cluster")
                 }

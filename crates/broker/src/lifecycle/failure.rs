@@ -148,7 +148,7 @@ pub enum NodeFailure {
         /// Its disk.
         node_uuid: NodeUuid,
         /// Why.
-        refusal: floe_metadata::Refusal,
+        refusal: floe_metadata::MetadataRefusal,
     },
     /// This node lost its disk and founded a new cluster, but members of its former cluster are trying to reach it.
     #[error(

@@ -268,7 +268,7 @@ pub(crate) async fn ask_for_replica(core: &Core) -> Result<Option<ReplicaId>, No
             })) => {
                 return Ok(Some(metadata_replica));
             }
-            Ok(Err(floe_metadata::Refusal::NotFormed)) => {}
+            Ok(Err(floe_metadata::MetadataRefusal::NotFormed)) => {}
             Ok(Err(refusal)) => {
                 return Err(seeds::rejected(core, refusal));
             }

@@ -217,10 +217,10 @@ fn failure(core: &Core, seed: NodeId, refusal: &Refusal) -> Option<NodeFailure> 
 }
 
 /// Converts the controller's refusal of this node's registration into a node failure.
-pub(crate) fn rejected(core: &Core, refusal: floe_metadata::Refusal) -> NodeFailure {
+pub(crate) fn rejected(core: &Core, refusal: floe_metadata::MetadataRefusal) -> NodeFailure {
     let (node_id, node_uuid) = (core.config.node_id, core.lifecycle.identity.node_uuid);
     match refusal {
-        floe_metadata::Refusal::DiskReplaced {
+        floe_metadata::MetadataRefusal::DiskReplaced {
             current, since_ms, ..
         } => NodeFailure::DiskReplaced {
             node_id,
@@ -229,7 +229,9 @@ pub(crate) fn rejected(core: &Core, refusal: floe_metadata::Refusal) -> NodeFail
             since_ms: Some(since_ms),
         },
         // The disk was retired without a replacement, so its node was removed.
-        floe_metadata::Refusal::RetiredDisk { .. } => NodeFailure::Removed { node_id, node_uuid },
+        floe_metadata::MetadataRefusal::RetiredDisk { .. } => {
+            NodeFailure::Removed { node_id, node_uuid }
+        }
         refusal => NodeFailure::Rejected {
             node_id,
             node_uuid,

@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_metadata::{Command, MetadataEffect, Refusal};
+use floe_metadata::{Command, MetadataEffect, MetadataRefusal};
 use floe_model::{LogId, LogIndex, NodeId, RaftGroupId, RequestId};
 use floe_raft::{CallError, Member, Proposal, ProposeError, RaftGroup, RaftNode, ReadIndexError};
 use floe_rpc::{
@@ -32,7 +32,7 @@ const RETRY: Duration = Duration::from_millis(20);
 pub(crate) enum ProposalError {
     /// The state machine refused it.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] MetadataRefusal),
     /// The command did not reach the controller, or its outcome is unknown.
     #[error("no outcome: {0}")]
     NoOutcome(#[from] Error),
@@ -127,7 +127,7 @@ impl ControllerClient {
         let current = self.confirm(timeout).await?.state.level();
         match wanted <= current {
             true => Ok(()),
-            false => Err(Refusal::BelowLevel { current, wanted }.into()),
+            false => Err(MetadataRefusal::BelowLevel { current, wanted }.into()),
         }
     }
 
@@ -200,7 +200,7 @@ impl ControllerClient {
         })?;
         let (current, wanted) = (self.view.state().level(), command.level());
         if wanted > current {
-            return Err(Refusal::BelowLevel { current, wanted }.into());
+            return Err(MetadataRefusal::BelowLevel { current, wanted }.into());
         }
         Ok(())
     }

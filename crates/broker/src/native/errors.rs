@@ -5,7 +5,7 @@
 //! nodes use the same mapping.
 
 use floe_group::offsets;
-use floe_metadata::{ConfigError, Refusal, SettingKind, setting};
+use floe_metadata::{ConfigError, MetadataRefusal, SettingKind, setting};
 use floe_model::ErrorCode;
 use floe_rpc::{Excerpt, Failure, FailureDetail, RecordPlaces};
 
@@ -141,31 +141,33 @@ fn batch_detail(index: usize, fault: BatchFault) -> FailureDetail {
     }
 }
 
-fn metadata_detail(refusal: &Refusal) -> Option<FailureDetail> {
+fn metadata_detail(refusal: &MetadataRefusal) -> Option<FailureDetail> {
     let detail = match refusal {
-        Refusal::InvalidConfig(error) => config_detail(error),
-        Refusal::InvalidReplication { given, max } => FailureDetail::Replication {
+        MetadataRefusal::InvalidConfig(error) => config_detail(error),
+        MetadataRefusal::InvalidReplication { given, max } => FailureDetail::Replication {
             given: *given,
             max: *max,
         },
-        Refusal::InvalidPartitions { given, min, max } => FailureDetail::Partitions {
+        MetadataRefusal::InvalidPartitions { given, min, max } => FailureDetail::Partitions {
             given: *given,
             min: *min,
             max: *max,
         },
-        Refusal::GenerationMismatch { current, given, .. } => FailureDetail::Generation {
+        MetadataRefusal::GenerationMismatch { current, given, .. } => FailureDetail::Generation {
             current: *current,
             given: *given,
         },
-        Refusal::GroupNotEmpty { members, .. } => FailureDetail::Members { members: *members },
-        Refusal::UnknownMember { member_id } => FailureDetail::Member {
+        MetadataRefusal::GroupNotEmpty { members, .. } => {
+            FailureDetail::Members { members: *members }
+        }
+        MetadataRefusal::UnknownMember { member_id } => FailureDetail::Member {
             member_id: Excerpt::new(member_id.as_str()),
         },
         // The error code says everything: the client knows which name it asked for.
-        Refusal::TopicExists { .. }
-        | Refusal::UnknownTopic { .. }
-        | Refusal::UnknownGroup { .. }
-        | Refusal::NotFormed => return None,
+        MetadataRefusal::TopicExists { .. }
+        | MetadataRefusal::UnknownTopic { .. }
+        | MetadataRefusal::UnknownGroup { .. }
+        | MetadataRefusal::NotFormed => return None,
         other => FailureDetail::Reason(Excerpt::new(other.to_string())),
     };
     Some(detail)
@@ -262,11 +264,11 @@ mod tests {
         };
         assert_eq!(batch.detail.as_deref(), Some(&size));
 
-        let replication = wire(Refusal::InvalidReplication { given: 5, max: 3 });
+        let replication = wire(MetadataRefusal::InvalidReplication { given: 5, max: 3 });
         let counts = FailureDetail::Replication { given: 5, max: 3 };
         assert_eq!(replication.detail.as_deref(), Some(&counts));
 
-        let config = wire(Refusal::InvalidConfig(ConfigError::NotANumber {
+        let config = wire(MetadataRefusal::InvalidConfig(ConfigError::NotANumber {
             key: "retention.ms".to_owned(),
             value: "soon".to_owned(),
         }));
@@ -280,9 +282,11 @@ mod tests {
     #[test]
     fn a_refusal_without_its_own_detail_keeps_a_bounded_message() {
         let key = "k".repeat(1 << 20);
-        let long = wire(Refusal::InvalidConfig(ConfigError::UnknownKey { key }));
+        let long = wire(MetadataRefusal::InvalidConfig(ConfigError::UnknownKey {
+            key,
+        }));
         assert!(long.to_string().len() < 2 * Excerpt::BYTES_MAX);
-        let other = wire(Refusal::WrongKind).detail;
+        let other = wire(MetadataRefusal::WrongKind).detail;
         assert!(matches!(other.as_deref(), Some(FailureDetail::Reason(_))));
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use floe_metadata::plan::{self, Cause, Forecast, Move};
-use floe_metadata::{Command, NodeWish, RaftGroupOwner, Refusal, State, apply};
+use floe_metadata::{Command, DesiredNodeState, MetadataRefusal, RaftGroupOwner, State, apply};
 use floe_model::{Level, NodeId, RaftGroupId, RequestId};
 use floe_rpc::{
     CopyOf, Excerpt, MoveOrder, MovePlan, NodeOrder, NodeState, OrderMoves, PlannedMove, StuckCopy,
@@ -51,7 +51,7 @@ impl Broker {
                     true => 0,
                     false => u64::try_from(silence.as_millis()).unwrap_or(u64::MAX),
                 },
-                order: order_of(state.wish(node)),
+                order: order_of(state.desired_state(node)),
                 build: facts.map(|facts| facts.build.clone()),
                 disk_size_bytes: disk.map(|facts| facts.disk_size_bytes),
                 disk_free_bytes: disk.map(|facts| facts.disk_free_bytes),
@@ -73,9 +73,9 @@ impl Broker {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
         let command = match request.what {
-            MoveOrder::Node { node, order } => Command::SetWish {
+            MoveOrder::Node { node, order } => Command::SetDesiredState {
                 node_id: node,
-                wish: wish_of(order),
+                desired: desired_state_of(order),
             },
             MoveOrder::Balance { is_on } => Command::SetBalancing { is_on },
         };
@@ -116,7 +116,7 @@ impl Broker {
         let core = &self.core;
         let state = self.confirmed_metadata().await?;
         let node = state.node(node_id);
-        let node = node.ok_or(Refusal::UnknownNode { node_id })?;
+        let node = node.ok_or(MetadataRefusal::UnknownNode { node_id })?;
         let instead = |why: &str| {
             let text = format!("node {node_id} {why}; use floe node remove {node_id}");
             Error::invalid_request(text)
@@ -137,19 +137,19 @@ impl Broker {
     }
 }
 
-fn wish_of(order: NodeOrder) -> NodeWish {
+fn desired_state_of(order: NodeOrder) -> DesiredNodeState {
     match order {
-        NodeOrder::Stay => NodeWish::Stay,
-        NodeOrder::Drain => NodeWish::Drain,
-        NodeOrder::Remove => NodeWish::Remove,
+        NodeOrder::Stay => DesiredNodeState::Stay,
+        NodeOrder::Drain => DesiredNodeState::Drain,
+        NodeOrder::Remove => DesiredNodeState::Remove,
     }
 }
 
-fn order_of(wish: NodeWish) -> NodeOrder {
-    match wish {
-        NodeWish::Stay => NodeOrder::Stay,
-        NodeWish::Drain => NodeOrder::Drain,
-        NodeWish::Remove => NodeOrder::Remove,
+fn order_of(desired: DesiredNodeState) -> NodeOrder {
+    match desired {
+        DesiredNodeState::Stay => NodeOrder::Stay,
+        DesiredNodeState::Drain => NodeOrder::Drain,
+        DesiredNodeState::Remove => NodeOrder::Remove,
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use floe_metadata::{Command, Partition, Refusal, Topic};
+use floe_metadata::{Command, MetadataRefusal, Partition, Topic};
 use floe_model::{NodeId, PartitionIndex, TopicIdPartition, TopicName};
 
 use crate::Broker;
@@ -51,7 +51,7 @@ impl Broker {
         let proposed = self.propose_once(&command, limit);
         match proposed.await {
             Ok(_) => Ok(true),
-            Err(ProposalError::Refused(Refusal::NotMoving { .. })) => Ok(false),
+            Err(ProposalError::Refused(MetadataRefusal::NotMoving { .. })) => Ok(false),
             Err(rejected) => Err(rejected.into()),
         }
     }

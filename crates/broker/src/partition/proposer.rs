@@ -79,7 +79,9 @@ impl Partition {
                 }
             }
             match lacks_bytes {
-                Some(size_bytes) if in_flight.is_empty() => self.raft.room_for(size_bytes).await,
+                Some(size_bytes) if in_flight.is_empty() => {
+                    self.raft.wait_for_capacity(size_bytes).await
+                }
                 // This partition's entries in flight may be using the space, so wait for one of them.
                 Some(_) => drop(in_flight.next().await),
                 None => tokio::select! {

@@ -106,7 +106,7 @@ fn follow_peers(core: &Core) {
     if state.formation().is_some() {
         core.raft.set_peers(peers_of(core, &state));
         let ceiling = throttle::ceiling(&state, core.config.node_id);
-        core.raft.set_copy_ceiling(ceiling);
+        core.raft.set_recovery_limit(ceiling);
     }
 }
 

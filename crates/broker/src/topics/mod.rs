@@ -7,7 +7,7 @@ pub(crate) mod reserved_names;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use floe_metadata::{Command, MetadataEffect, NewTopic, State, Topic, places_alive};
+use floe_metadata::{Command, MetadataEffect, NewTopic, State, Topic, place_on_live_nodes};
 use floe_model::{Level, NodeId, RaftGroupId, RequestId, TopicId, TopicName};
 use floe_rpc::{
     AlterTopic, ClusterReply, ClusterRequest, CreateTopic, ElectLeaders, PartitionInfo, TopicInfo,
@@ -159,7 +159,7 @@ impl Broker {
         if nodes.all(is_alive) {
             return None;
         }
-        places_alive(state, partitions, replication, is_alive)
+        place_on_live_nodes(state, partitions, replication, is_alive)
     }
 
     /// Changes settings or adds partitions, and returns once every partition has a leader.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::{
-    Command, ConfigEdit, MetadataEffect, NewTopic, Refusal, State, TopicConfig, apply,
+    Command, ConfigEdit, MetadataEffect, MetadataRefusal, NewTopic, State, TopicConfig, apply,
 };
 use floe_model::{NodeId, TopicId, TopicName};
 
@@ -201,7 +201,7 @@ impl Broker {
             .await
         {
             // The topic existed a moment ago, so an earlier attempt or a concurrent request has deleted it.
-            Ok(_) | Err(ProposalError::Refused(Refusal::UnknownTopic { .. })) => Ok(name),
+            Ok(_) | Err(ProposalError::Refused(MetadataRefusal::UnknownTopic { .. })) => Ok(name),
             Err(rejected) => Err(rejected.into()),
         }
     }

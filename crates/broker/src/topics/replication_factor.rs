@@ -1,6 +1,6 @@
 //! Changes the replication factor of a topic.
 
-use floe_metadata::{Command, Refusal, replication};
+use floe_metadata::{Command, MetadataRefusal, replication};
 use floe_model::TopicIdPartition;
 use floe_rpc::SetReplication;
 
@@ -25,7 +25,7 @@ impl Broker {
             .filter(|node| core.is_alive(node.registration.node_id));
         let max = alive.count() as u32;
         let given = request.replication;
-        let refused = || Error::from(Refusal::InvalidReplication { given, max });
+        let refused = || Error::from(MetadataRefusal::InvalidReplication { given, max });
         let count = usize::try_from(given).map_err(|_| refused())?;
         let placed = replication::resized(&state, topic, count, |node| core.is_alive(node));
         let placed = placed.filter(|_| count > 0).ok_or_else(refused)?;

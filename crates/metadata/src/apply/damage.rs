@@ -12,7 +12,7 @@ use floe_model::{Incarnation, NodeId, NodeUuid, RaftGroupId, ReplicaId};
 
 use super::nodes::reserve_replicas;
 use super::{Change, Reach};
-use crate::{MembershipReport, MetadataEffect, Refusal, State};
+use crate::{MembershipReport, MetadataEffect, MetadataRefusal, State};
 
 /// Marks replicas of a node as damaged.
 pub(super) fn report(
@@ -26,9 +26,11 @@ pub(super) fn report(
     let node = node.filter(|node| node.node_uuid == node_uuid);
     // Treat an incarnation that has not registered yet as an unknown node.
     let node = node.filter(|node| node.incarnation >= given);
-    let known = node.ok_or(Refusal::UnknownNode { node_id })?.incarnation;
+    let known = node
+        .ok_or(MetadataRefusal::UnknownNode { node_id })?
+        .incarnation;
     if given < known {
-        return Err(Refusal::StaleIncarnation {
+        return Err(MetadataRefusal::StaleIncarnation {
             node_id,
             known,
             given,
@@ -73,7 +75,7 @@ pub(super) fn replace_removed(
     state: &mut State,
     raft_group: RaftGroupId,
     newest: Option<&MembershipReport>,
-) -> Result<(), Refusal> {
+) -> Result<(), MetadataRefusal> {
     let Some(set) = state.replica_set(raft_group) else {
         return Ok(());
     };

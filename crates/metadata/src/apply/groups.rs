@@ -16,7 +16,7 @@ use floe_model::{
 
 use super::{Change, Reach};
 use crate::state::group_record::RetiredGroup;
-use crate::{GroupRecord, MetadataEffect, Rebalance, Refusal, State};
+use crate::{GroupRecord, MetadataEffect, MetadataRefusal, Rebalance, State};
 
 /// Most producer ids in one block.
 const PRODUCER_IDS_MAX: u32 = 1_000_000;
@@ -29,11 +29,11 @@ pub(super) fn coordinator_epoch(
     epoch: LeaderEpoch,
 ) -> Change {
     let Some(partition) = state.offsets.get_mut(offsets_partition as usize) else {
-        return Err(Refusal::UnknownOffsetsPartition { offsets_partition });
+        return Err(MetadataRefusal::UnknownOffsetsPartition { offsets_partition });
     };
     let current = partition.coordinator_epoch;
     match epoch.cmp(&current) {
-        std::cmp::Ordering::Less => Err(Refusal::CoordinatorFenced {
+        std::cmp::Ordering::Less => Err(MetadataRefusal::CoordinatorFenced {
             current,
             given: epoch,
         }),
@@ -47,7 +47,7 @@ pub(super) fn coordinator_epoch(
 
 pub(super) fn allocate_producer_ids(state: &mut State, count: u32) -> Change {
     if !(1..=PRODUCER_IDS_MAX).contains(&count) {
-        return Err(Refusal::InvalidCount {
+        return Err(MetadataRefusal::InvalidCount {
             given: count,
             max: PRODUCER_IDS_MAX,
         });
@@ -56,7 +56,7 @@ pub(super) fn allocate_producer_ids(state: &mut State, count: u32) -> Change {
     let end = first
         .0
         .checked_add(i64::from(count))
-        .ok_or(Refusal::Exhausted)?;
+        .ok_or(MetadataRefusal::Exhausted)?;
     state.next_producer = ProducerId(end);
     Ok((MetadataEffect::ProducerIds { first, count }, Reach::Facts))
 }
@@ -68,7 +68,7 @@ pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Cha
         rebalance.expected_generation,
     );
     if current != given {
-        return Err(Refusal::GenerationMismatch {
+        return Err(MetadataRefusal::GenerationMismatch {
             group: rebalance.group,
             current,
             given,
@@ -76,17 +76,17 @@ pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Cha
     }
     if rebalance.members.len() > GROUP_MEMBERS_MAX {
         let given = u32::try_from(rebalance.members.len()).unwrap_or(u32::MAX);
-        return Err(Refusal::TooManyMembers {
+        return Err(MetadataRefusal::TooManyMembers {
             given,
             max: GROUP_MEMBERS_MAX as u32,
         });
     }
     if rebalance.kind != MembershipKind::Native && !rebalance.owners.is_empty() {
-        return Err(Refusal::WrongKind);
+        return Err(MetadataRefusal::WrongKind);
     }
     let is_not_member = |owner: &&MemberId| !rebalance.members.contains_key(*owner);
     if let Some(member_id) = rebalance.owners.values().find(is_not_member) {
-        return Err(Refusal::UnknownMember {
+        return Err(MetadataRefusal::UnknownMember {
             member_id: member_id.clone(),
         });
     }
@@ -113,8 +113,11 @@ pub(super) fn complete_rebalance(state: &mut State, rebalance: Rebalance) -> Cha
     ))
 }
 
-fn following(generation: Generation) -> Result<Generation, Refusal> {
-    let next = generation.0.checked_add(1).ok_or(Refusal::Exhausted)?;
+fn following(generation: Generation) -> Result<Generation, MetadataRefusal> {
+    let next = generation
+        .0
+        .checked_add(1)
+        .ok_or(MetadataRefusal::Exhausted)?;
     Ok(Generation(next))
 }
 
@@ -124,7 +127,7 @@ fn assign_tokens(
     state: &State,
     group: &GroupName,
     owners: BTreeMap<TopicIdPartition, MemberId>,
-) -> Result<(BTreeMap<TopicIdPartition, PartitionOwner>, FencingToken), Refusal> {
+) -> Result<(BTreeMap<TopicIdPartition, PartitionOwner>, FencingToken), MetadataRefusal> {
     let record = state.group(group);
     let retired = || {
         state
@@ -149,7 +152,7 @@ fn assign_tokens(
             Some(token) => token,
             None => {
                 let token = next;
-                next = FencingToken(token.0.checked_add(1).ok_or(Refusal::Exhausted)?);
+                next = FencingToken(token.0.checked_add(1).ok_or(MetadataRefusal::Exhausted)?);
                 token
             }
         };
@@ -167,24 +170,24 @@ pub(super) fn store_assignment(
 ) -> Change {
     check_coordinator(state, &group, coordinator_epoch)?;
     let Some(record) = state.groups.get_mut(&group) else {
-        return Err(Refusal::UnknownGroup { group });
+        return Err(MetadataRefusal::UnknownGroup { group });
     };
     let current = record.generation;
     if current != given {
-        return Err(Refusal::GenerationMismatch {
+        return Err(MetadataRefusal::GenerationMismatch {
             group,
             current,
             given,
         });
     }
     if record.kind != MembershipKind::Classic {
-        return Err(Refusal::WrongKind);
+        return Err(MetadataRefusal::WrongKind);
     }
     if let Some(member_id) = assignments
         .keys()
         .find(|id| !record.members.contains_key(*id))
     {
-        return Err(Refusal::UnknownMember {
+        return Err(MetadataRefusal::UnknownMember {
             member_id: member_id.clone(),
         });
     }
@@ -211,18 +214,18 @@ pub(super) fn replace_member(
 ) -> Change {
     check_coordinator(state, &group, coordinator_epoch)?;
     let Some(known) = state.groups.get_mut(&group) else {
-        return Err(Refusal::UnknownGroup { group });
+        return Err(MetadataRefusal::UnknownGroup { group });
     };
     let current = known.generation;
     if current != given {
-        return Err(Refusal::GenerationMismatch {
+        return Err(MetadataRefusal::GenerationMismatch {
             group,
             current,
             given,
         });
     }
     if known.kind != MembershipKind::Classic {
-        return Err(Refusal::WrongKind);
+        return Err(MetadataRefusal::WrongKind);
     }
     let Replacement {
         former,
@@ -230,7 +233,7 @@ pub(super) fn replace_member(
         record,
     } = replacement;
     if !known.members.contains_key(&former) {
-        return Err(Refusal::UnknownMember { member_id: former });
+        return Err(MetadataRefusal::UnknownMember { member_id: former });
     }
     let known = Arc::make_mut(known);
     known.members.remove(&former);
@@ -253,7 +256,7 @@ pub(super) fn delete(
     let (generation, next_token) = match state.groups.get(&group) {
         Some(record) if !record.members.is_empty() => {
             let members = u32::try_from(record.members.len()).unwrap_or(u32::MAX);
-            return Err(Refusal::GroupNotEmpty { group, members });
+            return Err(MetadataRefusal::GroupNotEmpty { group, members });
         }
         Some(record) => (record.generation, record.next_token),
         None => {
@@ -275,10 +278,14 @@ pub(super) fn delete(
     Ok((MetadataEffect::Done, Reach::Facts))
 }
 
-fn check_coordinator(state: &State, group: &GroupName, given: LeaderEpoch) -> Result<(), Refusal> {
+fn check_coordinator(
+    state: &State,
+    group: &GroupName,
+    given: LeaderEpoch,
+) -> Result<(), MetadataRefusal> {
     let current = state.coordinator_epoch(group);
     match current == given {
         true => Ok(()),
-        false => Err(Refusal::CoordinatorFenced { current, given }),
+        false => Err(MetadataRefusal::CoordinatorFenced { current, given }),
     }
 }

@@ -19,8 +19,8 @@ use super::nodes::reserve_replicas;
 use super::topics::check_nodes;
 use super::{Change, Reach, damage, reports};
 use crate::{
-    ConfigError, MembershipReport, MetadataEffect, RaftGroupOwner, Refusal, Replica, ReplicaMove,
-    ReplicaSet, State, TopicConfig,
+    ConfigError, MembershipReport, MetadataEffect, MetadataRefusal, RaftGroupOwner, Replica,
+    ReplicaMove, ReplicaSet, State, TopicConfig,
 };
 
 /// Reassigns a partition to `nodes`. `None` cancels the reassignment in progress.
@@ -31,16 +31,16 @@ pub(super) fn begin(
 ) -> Change {
     let topic_id = partition.topic_id;
     let topic = state.topic(&topic_id);
-    let topic = topic.ok_or(Refusal::UnknownTopic { topic_id })?;
+    let topic = topic.ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
     let found = topic.partition(partition.partition);
     let set = &found
-        .ok_or(Refusal::UnknownPartition { partition })?
+        .ok_or(MetadataRefusal::UnknownPartition { partition })?
         .replica_set;
     let nodes = match nodes {
         Some(nodes) => nodes,
-        None => before_move(set).ok_or(Refusal::NotMoving { partition })?,
+        None => before_move(set).ok_or(MetadataRefusal::NotMoving { partition })?,
     };
-    check_nodes(state, &nodes).map_err(|fault| Refusal::InvalidAssignment {
+    check_nodes(state, &nodes).map_err(|fault| MetadataRefusal::InvalidAssignment {
         partition: partition.partition.0,
         fault,
     })?;
@@ -59,11 +59,11 @@ pub(super) fn begin_group(
     let owner = state.owner_of(raft_group);
     let set = state.replica_set(raft_group);
     let (Some(owner), Some(set)) = (owner, set) else {
-        return Err(Refusal::UnknownRaftGroup { raft_group });
+        return Err(MetadataRefusal::UnknownRaftGroup { raft_group });
     };
     let index = match owner {
         // The metadata group cannot be reassigned, because every node has a replica of it.
-        RaftGroupOwner::Metadata => return Err(Refusal::UnknownRaftGroup { raft_group }),
+        RaftGroupOwner::Metadata => return Err(MetadataRefusal::UnknownRaftGroup { raft_group }),
         RaftGroupOwner::Offsets(index) => index,
         RaftGroupOwner::Partition(id) => {
             if let Some(topic) = state.topic(&id.topic_id) {
@@ -73,9 +73,9 @@ pub(super) fn begin_group(
         }
     };
     if !set.replicas.iter().map(|one| &one.node_id).eq(from) {
-        return Err(Refusal::ReplicasElsewhere { raft_group });
+        return Err(MetadataRefusal::ReplicasElsewhere { raft_group });
     }
-    check_nodes(state, to).map_err(|fault| Refusal::InvalidAssignment {
+    check_nodes(state, to).map_err(|fault| MetadataRefusal::InvalidAssignment {
         partition: index,
         fault,
     })?;
@@ -85,7 +85,7 @@ pub(super) fn begin_group(
 /// Assigns a group's replicas to `nodes`, which the caller has validated.
 pub(super) fn relocate(state: &mut State, raft_group: RaftGroupId, nodes: &[NodeId]) -> Change {
     let Some(set) = state.replica_set(raft_group) else {
-        return Err(Refusal::UnknownRaftGroup { raft_group });
+        return Err(MetadataRefusal::UnknownRaftGroup { raft_group });
     };
     if set.replicas.iter().map(|one| &one.node_id).eq(nodes) {
         return Ok((MetadataEffect::Done, Reach::Nothing));
@@ -117,14 +117,14 @@ fn before_move(set: &ReplicaSet) -> Option<Vec<NodeId>> {
 }
 
 /// Checks a replication factor against the maximum and against the topic's `min.insync.replicas`.
-fn check_count(config: &TopicConfig, given: u32) -> Result<(), Refusal> {
+fn check_count(config: &TopicConfig, given: u32) -> Result<(), MetadataRefusal> {
     if given > REPLICATION_MAX {
         let max = REPLICATION_MAX;
-        return Err(Refusal::InvalidReplication { given, max });
+        return Err(MetadataRefusal::InvalidReplication { given, max });
     }
     let (in_sync, majority) = (config.min_insync_replicas(), given / 2 + 1);
     if in_sync > majority {
-        return Err(Refusal::InvalidConfig(ConfigError::AboveMajority {
+        return Err(MetadataRefusal::InvalidConfig(ConfigError::AboveMajority {
             value: in_sync.into(),
             replication: given,
             majority,
@@ -138,7 +138,7 @@ fn assign_replicas(
     state: &mut State,
     set: &ReplicaSet,
     nodes: &[NodeId],
-) -> Result<Vec<Replica>, Refusal> {
+) -> Result<Vec<Replica>, MetadataRefusal> {
     let newcomers = nodes.iter().filter(|&&node| set.kept_on(node).is_none());
     let first = reserve_replicas(state, newcomers.count() as u64)?;
     let mut fresh = (first.0..).map(ReplicaId);
@@ -186,13 +186,13 @@ pub(super) fn end(
 ) -> Change {
     let set = state
         .replica_set(raft_group)
-        .ok_or(Refusal::UnknownRaftGroup { raft_group })?;
+        .ok_or(MetadataRefusal::UnknownRaftGroup { raft_group })?;
     let is_over = |moving: &ReplicaMove| {
         let mut leaving = moving.leaving.iter();
         moving.number == number && !leaving.any(|one| membership.contains(one.replica_id))
     };
     if !set.moving.as_ref().is_some_and(is_over) {
-        return Err(Refusal::StaleReport { raft_group });
+        return Err(MetadataRefusal::StaleReport { raft_group });
     }
     reports::membership(state, raft_group, membership)?;
     state.update_replica_set(raft_group, |set| set.moving = None);

@@ -10,8 +10,8 @@ use floe_model::{ClusterId, LeaderEpoch, NodeId, NodeUuid, RaftGroupId, ReplicaI
 use super::topics::place;
 use super::{Change, Reach, damage};
 use crate::{
-    DeadReplica, Formation, MetadataEffect, NodeRecord, NodeRegistration, OffsetsPartition,
-    Refusal, Replica, State,
+    DeadReplica, Formation, MetadataEffect, MetadataRefusal, NodeRecord, NodeRegistration,
+    OffsetsPartition, Replica, State,
 };
 
 /// The maximum number of metadata voters. With fewer seeds, the largest odd number of them vote.
@@ -27,14 +27,14 @@ pub(super) fn form(
     at_ms: i64,
 ) -> Change {
     if state.formation.is_some() {
-        return Err(Refusal::AlreadyFormed);
+        return Err(MetadataRefusal::AlreadyFormed);
     }
     seeds.sort_by_key(|seed| seed.node_id);
     let ids: BTreeSet<_> = seeds.iter().map(|seed| seed.node_id).collect();
     let disks: BTreeSet<_> = seeds.iter().map(|seed| seed.node_uuid).collect();
     let distinct = ids.len() == seeds.len() && disks.len() == seeds.len();
     if seeds.is_empty() || !distinct || !ids.iter().all(|&id| is_node_id(id)) {
-        return Err(Refusal::InvalidSeeds);
+        return Err(MetadataRefusal::InvalidSeeds);
     }
     let voters = match seeds.len().min(VOTERS_MAX) {
         even if even % 2 == 0 => even - 1,
@@ -72,17 +72,17 @@ pub(super) fn form(
 pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) -> Change {
     let (node_id, node_uuid) = (node.node_id, node.node_uuid);
     if !is_node_id(node_id) {
-        return Err(Refusal::InvalidNodeId { node_id });
+        return Err(MetadataRefusal::InvalidNodeId { node_id });
     }
     if state.retired_disks.contains(&node_uuid) {
         return Err(match state.node(node_id) {
-            Some(now) => Refusal::DiskReplaced {
+            Some(now) => MetadataRefusal::DiskReplaced {
                 node_id,
                 node_uuid,
                 current: now.registration.node_uuid,
                 since_ms: now.registered_at_ms,
             },
-            None => Refusal::RetiredDisk { node_uuid },
+            None => MetadataRefusal::RetiredDisk { node_uuid },
         });
     }
     let has_disk = move |other: &&NodeRecord| other.registration.node_uuid == node_uuid;
@@ -90,7 +90,7 @@ pub(super) fn register(state: &mut State, node: NodeRegistration, at_ms: i64) ->
     match owner {
         Some(other) if other.registration.node_id != node_id => {
             let owner = other.registration.node_id;
-            return Err(Refusal::DiskOfAnotherNode { node_uuid, owner });
+            return Err(MetadataRefusal::DiskOfAnotherNode { node_uuid, owner });
         }
         Some(known) => return restart(state, &known, node),
         None => {}
@@ -126,7 +126,7 @@ fn restart(state: &mut State, known: &NodeRecord, node: NodeRegistration) -> Cha
     };
     if given < known.registration.incarnation {
         let known = known.registration.incarnation;
-        return Err(Refusal::StaleIncarnation {
+        return Err(MetadataRefusal::StaleIncarnation {
             node_id,
             known,
             given,
@@ -173,7 +173,7 @@ fn replace_disk(
     former: NodeUuid,
     node: NodeRegistration,
     at_ms: i64,
-) -> Result<ReplicaId, Refusal> {
+) -> Result<ReplicaId, MetadataRefusal> {
     let (node_id, node_uuid) = (node.node_id, node.node_uuid);
     let hosted: Vec<_> = state.hosted_by(node_id).map(|set| set.raft_group).collect();
     let metadata_replica = reserve_replicas(state, hosted.len() as u64 + 1)?;
@@ -217,8 +217,16 @@ pub(super) fn retire_disk(state: &mut State, node_id: NodeId, disk: NodeUuid) {
 }
 
 /// Allocates `count` unused replica ids and returns the first.
-pub(super) fn reserve_replicas(state: &mut State, count: u64) -> Result<ReplicaId, Refusal> {
+pub(super) fn reserve_replicas(
+    state: &mut State,
+    count: u64,
+) -> Result<ReplicaId, MetadataRefusal> {
     let first = state.next_replica;
-    state.next_replica = ReplicaId(first.0.checked_add(count).ok_or(Refusal::Exhausted)?);
+    state.next_replica = ReplicaId(
+        first
+            .0
+            .checked_add(count)
+            .ok_or(MetadataRefusal::Exhausted)?,
+    );
     Ok(first)
 }

@@ -8,7 +8,7 @@ use floe_model::{Level, NodeId, NodeUuid};
 
 use super::nodes::retire_disk;
 use super::{Change, Reach, desired_state};
-use crate::{MetadataEffect, MoveRate, NodeWish, Refusal, State};
+use crate::{DesiredNodeState, MetadataEffect, MetadataRefusal, MoveRate, State};
 
 /// Levels only rise.
 pub(super) fn raise_level(state: &mut State, level: Level, at_ms: i64) -> (MetadataEffect, Reach) {
@@ -26,7 +26,7 @@ pub(super) fn set_voters(state: &mut State, nodes: &[NodeId]) -> Change {
     let distinct: BTreeSet<_> = nodes.iter().collect();
     let are_known = nodes.iter().all(|&node| state.node(node).is_some());
     if !matches!(nodes.len(), 1 | 3 | 5) || distinct.len() != nodes.len() || !are_known {
-        return Err(Refusal::InvalidVoters);
+        return Err(MetadataRefusal::InvalidVoters);
     }
     let index = |node: NodeId| nodes.iter().position(|&one| one == node);
     let mut replicas = state.metadata_set.replicas.clone();
@@ -41,21 +41,25 @@ pub(super) fn set_voters(state: &mut State, nodes: &[NodeId]) -> Change {
     Ok((MetadataEffect::Done, Reach::Layout))
 }
 
-pub(super) fn set_wish(state: &mut State, node_id: NodeId, wish: NodeWish) -> Change {
+pub(super) fn set_desired_state(
+    state: &mut State,
+    node_id: NodeId,
+    desired: DesiredNodeState,
+) -> Change {
     if state.node(node_id).is_none() {
-        return Err(Refusal::UnknownNode { node_id });
+        return Err(MetadataRefusal::UnknownNode { node_id });
     }
-    if state.wish(node_id) == wish {
+    if state.desired_state(node_id) == desired {
         return Ok((MetadataEffect::Done, Reach::Nothing));
     }
-    let wishes = &mut Arc::make_mut(&mut state.operations).wishes;
-    let reach = match wish {
-        NodeWish::Stay => {
-            wishes.remove(&node_id);
+    let desired_states = &mut Arc::make_mut(&mut state.operations).desired_states;
+    let reach = match desired {
+        DesiredNodeState::Stay => {
+            desired_states.remove(&node_id);
             desired_state::cancel_moves_off(state, node_id)
         }
-        NodeWish::Drain | NodeWish::Remove => {
-            wishes.insert(node_id, wish);
+        DesiredNodeState::Drain | DesiredNodeState::Remove => {
+            desired_states.insert(node_id, desired);
             Reach::Facts
         }
     };
@@ -68,7 +72,7 @@ pub(super) fn remove_node(state: &mut State, node_id: NodeId, node_uuid: NodeUui
     if known != Some(node_uuid) {
         return match state.is_retired(&node_uuid) {
             true => Ok((MetadataEffect::Done, Reach::Nothing)),
-            false => Err(Refusal::UnknownNode { node_id }),
+            false => Err(MetadataRefusal::UnknownNode { node_id }),
         };
     }
     let replicas = state.hosted_by(node_id).count() as u32;
@@ -79,7 +83,7 @@ pub(super) fn remove_node(state: &mut State, node_id: NodeId, node_uuid: NodeUui
         .take(state.metadata_votes());
     let votes = voters.any(|one| one.node_id == node_id);
     if replicas > 0 || votes {
-        return Err(Refusal::NodeInUse {
+        return Err(MetadataRefusal::NodeInUse {
             node_id,
             replicas,
             votes,
@@ -92,7 +96,7 @@ pub(super) fn remove_node(state: &mut State, node_id: NodeId, node_uuid: NodeUui
     state.nodes.remove(&node_id);
     retire_disk(state, node_id, node_uuid);
     let operations = Arc::make_mut(&mut state.operations);
-    operations.wishes.remove(&node_id);
+    operations.desired_states.remove(&node_id);
     operations.move_rates.remove(&Some(node_id));
     Ok((MetadataEffect::Done, Reach::Layout))
 }
@@ -111,7 +115,7 @@ pub(super) fn set_move_rate(
     rate: Option<MoveRate>,
 ) -> Change {
     if let Some(node_id) = node_id.filter(|&node| state.node(node).is_none()) {
-        return Err(Refusal::UnknownNode { node_id });
+        return Err(MetadataRefusal::UnknownNode { node_id });
     }
     let rates = &mut Arc::make_mut(&mut state.operations).move_rates;
     let before = match rate {

@@ -3,7 +3,7 @@
 use floe_model::{NodeId, NodeUuid, RaftGroupId};
 
 use super::{Change, Reach, damage};
-use crate::{LeaderReport, MembershipReport, MetadataEffect, Refusal, State};
+use crate::{LeaderReport, MembershipReport, MetadataEffect, MetadataRefusal, State};
 
 /// Stores each leader report that is newer than the known one. Reports for deleted groups are
 /// ignored.
@@ -30,9 +30,9 @@ pub(super) fn membership(
 ) -> Change {
     let set = state
         .replica_set(raft_group)
-        .ok_or(Refusal::UnknownRaftGroup { raft_group })?;
+        .ok_or(MetadataRefusal::UnknownRaftGroup { raft_group })?;
     if !set.accepts(&membership) {
-        return Err(Refusal::StaleReport { raft_group });
+        return Err(MetadataRefusal::StaleReport { raft_group });
     }
     if set.membership.as_ref() == Some(&membership) {
         return Ok((MetadataEffect::Done, Reach::Nothing));
@@ -51,7 +51,7 @@ pub(super) fn confirm_deleted(
 ) -> Change {
     let is_current = |node: &crate::NodeRecord| node.registration.node_uuid == node_uuid;
     if !state.node(node_id).is_some_and(is_current) {
-        return Err(Refusal::UnknownNode { node_id });
+        return Err(MetadataRefusal::UnknownNode { node_id });
     }
     let mut reach = Reach::Nothing;
     for &raft_group in raft_groups {

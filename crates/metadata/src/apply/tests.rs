@@ -25,8 +25,9 @@ use floe_model::{
 
 use super::{apply, apply_request};
 use crate::{
-    Command, LayoutChanges, LayoutCursor, LeaderReport, MembershipReport, MetadataEffect, NewTopic,
-    NodeRegistration, Outcome, RaftGroupOwner, Rebalance, Refusal, State, offsets_partition_of,
+    Command, LayoutChanges, LayoutCursor, LeaderReport, MembershipReport, MetadataEffect,
+    MetadataRefusal, NewTopic, NodeRegistration, Outcome, RaftGroupOwner, Rebalance, State,
+    offsets_partition_of,
 };
 
 fn node(id: u32, disk: u8) -> NodeRegistration {

@@ -10,8 +10,9 @@ use super::nodes::reserve_replicas;
 use super::{Change, Reach, damage};
 use crate::placement::{self, Candidate};
 use crate::{
-    AssignmentFault, ConfigEdit, MetadataEffect, NewTopic, NodeRecord, NodeRegistration, NodeWish,
-    Partition, Refusal, Replica, ReplicaSet, State, Tombstone, Topic, TopicConfig,
+    AssignmentFault, ConfigEdit, DesiredNodeState, MetadataEffect, MetadataRefusal, NewTopic,
+    NodeRecord, NodeRegistration, Partition, Replica, ReplicaSet, State, Tombstone, Topic,
+    TopicConfig,
 };
 
 /// The replication factor of a topic that does not specify one.
@@ -38,10 +39,10 @@ pub(super) fn create(
                 Reach::Nothing,
             ));
         }
-        return Err(Refusal::TopicExists { name: new.name });
+        return Err(MetadataRefusal::TopicExists { name: new.name });
     }
     if state.topics.contains_key(&topic_id) {
-        return Err(Refusal::TopicIdUsed { topic_id });
+        return Err(MetadataRefusal::TopicIdUsed { topic_id });
     }
     if let Some(nodes) = nodes {
         new.partitions = nodes.len() as u32;
@@ -49,11 +50,11 @@ pub(super) fn create(
     }
     if !(1..=TOPIC_PARTITIONS_MAX).contains(&new.partitions) {
         let (given, max) = (new.partitions, TOPIC_PARTITIONS_MAX);
-        return Err(Refusal::InvalidPartitions { given, min: 1, max });
+        return Err(MetadataRefusal::InvalidPartitions { given, min: 1, max });
     }
     let (replication, replication_max) = replication_of(state, new.replication);
     if !(1..=replication_max).contains(&replication) {
-        return Err(Refusal::InvalidReplication {
+        return Err(MetadataRefusal::InvalidReplication {
             given: replication,
             max: replication_max,
         });
@@ -100,7 +101,7 @@ pub(super) fn alter(
     let known = state
         .topics
         .get(&topic_id)
-        .ok_or(Refusal::UnknownTopic { topic_id })?;
+        .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
     let mut topic = Topic::clone(known);
     let replicas = topic.replicas_min();
     topic.config = topic.config.altered(configs, replicas, state.level())?;
@@ -123,7 +124,7 @@ pub(super) fn edit_config(
     let known = state
         .topics
         .get(&topic_id)
-        .ok_or(Refusal::UnknownTopic { topic_id })?;
+        .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
     let former = if replace {
         &TopicConfig::default()
     } else {
@@ -142,7 +143,7 @@ pub(super) fn edit_config(
 pub(super) fn delete(state: &mut State, topic_id: TopicId, at_ms: i64) -> Change {
     let topic = state
         .remove_topic(&topic_id)
-        .ok_or(Refusal::UnknownTopic { topic_id })?;
+        .ok_or(MetadataRefusal::UnknownTopic { topic_id })?;
     let sets = topic
         .partitions
         .iter()
@@ -189,10 +190,10 @@ fn extend(
     topic: &mut Topic,
     count: u32,
     nodes: Option<&[Vec<NodeId>]>,
-) -> Result<(), Refusal> {
+) -> Result<(), MetadataRefusal> {
     let (first, max) = (topic.partitions.len() as u32, TOPIC_PARTITIONS_MAX);
     if !(first + 1..=max).contains(&count) {
-        return Err(Refusal::InvalidPartitions {
+        return Err(MetadataRefusal::InvalidPartitions {
             given: count,
             min: first + 1,
             max,
@@ -203,7 +204,7 @@ fn extend(
     };
     let (given, wanted) = (nodes.len() as u32, count - first);
     if given != wanted {
-        return Err(Refusal::InvalidAssignment {
+        return Err(MetadataRefusal::InvalidAssignment {
             partition: first,
             fault: AssignmentFault::Count { given, wanted },
         });
@@ -212,7 +213,7 @@ fn extend(
 }
 
 /// Adds automatically placed partitions to a topic until it has `count`.
-fn grow(state: &mut State, topic: &mut Topic, count: u32) -> Result<(), Refusal> {
+fn grow(state: &mut State, topic: &mut Topic, count: u32) -> Result<(), MetadataRefusal> {
     let first = topic.partitions.len() as u32;
     let raft_groups = next_raft_groups(state, count - first)?;
     let sets = place(state, topic.replication as usize, &raft_groups)?;
@@ -221,11 +222,15 @@ fn grow(state: &mut State, topic: &mut Topic, count: u32) -> Result<(), Refusal>
 }
 
 /// Adds one partition to a topic per list of nodes.
-fn grow_at(state: &mut State, topic: &mut Topic, nodes: &[Vec<NodeId>]) -> Result<(), Refusal> {
+fn grow_at(
+    state: &mut State,
+    topic: &mut Topic,
+    nodes: &[Vec<NodeId>],
+) -> Result<(), MetadataRefusal> {
     let first = topic.partitions.len() as u32;
     for (partition, nodes) in (first..).zip(nodes) {
         check_assignment(state, topic.replication, nodes)
-            .map_err(|fault| Refusal::InvalidAssignment { partition, fault })?;
+            .map_err(|fault| MetadataRefusal::InvalidAssignment { partition, fault })?;
     }
     let raft_groups = next_raft_groups(state, nodes.len() as u32)?;
     let sets = assign_replicas(state, nodes.to_vec(), &raft_groups)?;
@@ -264,11 +269,11 @@ pub(super) fn check_nodes(state: &State, nodes: &[NodeId]) -> Result<(), Assignm
 }
 
 /// The ids of the next `count` Raft groups. They are not allocated until [`add`] is called.
-fn next_raft_groups(state: &State, count: u32) -> Result<Vec<RaftGroupId>, Refusal> {
+fn next_raft_groups(state: &State, count: u32) -> Result<Vec<RaftGroupId>, MetadataRefusal> {
     let next = state.next_raft_group.0;
     let end = next
         .checked_add(u64::from(count))
-        .ok_or(Refusal::Exhausted)?;
+        .ok_or(MetadataRefusal::Exhausted)?;
     Ok((next..end).map(RaftGroupId).collect())
 }
 
@@ -288,7 +293,7 @@ pub(super) fn place(
     state: &mut State,
     replication: usize,
     raft_groups: &[RaftGroupId],
-) -> Result<Vec<ReplicaSet>, Refusal> {
+) -> Result<Vec<ReplicaSet>, MetadataRefusal> {
     let placed = placement::place(&candidates(state), replication, raft_groups);
     assign_replicas(state, placed, raft_groups)
 }
@@ -298,7 +303,7 @@ fn assign_replicas(
     state: &mut State,
     placed: Vec<Vec<NodeId>>,
     raft_groups: &[RaftGroupId],
-) -> Result<Vec<ReplicaSet>, Refusal> {
+) -> Result<Vec<ReplicaSet>, MetadataRefusal> {
     let count = placed.iter().map(|nodes| nodes.len() as u64).sum();
     let mut replica_ids = (reserve_replicas(state, count)?.0..).map(ReplicaId);
     let mut sets = Vec::with_capacity(placed.len());
@@ -324,7 +329,7 @@ fn assign_replicas(
 /// Chooses live nodes for the replicas of new partitions, with the preferred leader first. Returns
 /// `None` if too few nodes are alive or the request is invalid.
 #[must_use]
-pub fn places_alive(
+pub fn place_on_live_nodes(
     state: &State,
     partitions: u32,
     replication: Option<u32>,
@@ -346,7 +351,9 @@ pub fn places_alive(
 
 /// The nodes that may receive new replicas, which excludes draining nodes.
 fn staying_nodes(state: &State) -> impl Iterator<Item = &NodeRecord> {
-    let stays = |node: &&NodeRecord| state.wish(node.registration.node_id) == NodeWish::Stay;
+    let stays = |node: &&NodeRecord| {
+        state.desired_state(node.registration.node_id) == DesiredNodeState::Stay
+    };
     state.nodes().filter(stays)
 }
 

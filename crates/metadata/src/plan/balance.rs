@@ -131,5 +131,5 @@ impl ClusterView {
 }
 
 pub(super) fn takes_part(node: &Node) -> bool {
-    node.stays && node.is_there && node.size_bytes > 0
+    node.stays && node.is_reachable && node.size_bytes > 0
 }

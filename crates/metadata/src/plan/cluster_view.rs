@@ -10,7 +10,7 @@ use std::time::Duration;
 use floe_model::{NodeId, RaftGroupId, TopicId};
 
 use super::{Cause, Facts, Move, NodeCondition, Sizes};
-use crate::{NodeWish, Replica, ReplicaSet, State};
+use crate::{DesiredNodeState, Replica, ReplicaSet, State};
 
 /// Disk usage is measured in millionths of the disk's size.
 const WHOLE: u64 = 1_000_000;
@@ -43,8 +43,8 @@ pub(super) struct Node {
     pub(super) rack: Option<String>,
     /// Whether the node keeps its replicas, that is, it is not draining.
     pub(super) stays: bool,
-    pub(super) is_there: bool,
-    pub(super) silent_for: Duration,
+    pub(super) is_reachable: bool,
+    pub(super) unreachable_for: Duration,
     pub(super) size_bytes: u64,
     used_bytes: u64,
     /// Bytes that reassignments will still copy to this node.
@@ -56,12 +56,12 @@ pub(super) struct Node {
 }
 
 impl Node {
-    fn new(rack: Option<String>, wish: NodeWish, condition: NodeCondition) -> Self {
+    fn new(rack: Option<String>, desired: DesiredNodeState, condition: NodeCondition) -> Self {
         Self {
             rack,
-            stays: wish == NodeWish::Stay,
-            is_there: condition.is_there,
-            silent_for: condition.silent_for,
+            stays: desired == DesiredNodeState::Stay,
+            is_reachable: condition.is_reachable,
+            unreachable_for: condition.unreachable_for,
             size_bytes: condition.disk_size_bytes,
             used_bytes: condition
                 .disk_size_bytes
@@ -201,7 +201,10 @@ impl ClusterView {
             let node_id = node.registration.node_id;
             let condition = facts.nodes.get(&node_id).copied().unwrap_or_default();
             let rack = node.registration.rack.clone();
-            (node_id, Node::new(rack, state.wish(node_id), condition))
+            (
+                node_id,
+                Node::new(rack, state.desired_state(node_id), condition),
+            )
         };
         let sets = state.replica_sets();
         let mut view = Self {
@@ -252,13 +255,13 @@ impl ClusterView {
         moving.collect()
     }
 
-    pub(super) fn is_there(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|node| node.is_there)
+    pub(super) fn is_reachable(&self, node: NodeId) -> bool {
+        self.nodes.get(&node).is_some_and(|node| node.is_reachable)
     }
 
     /// Whether the group's replica on `node` is a reachable, undamaged voter.
     pub(super) fn is_up(&self, group: &RaftGroupPlacement, node: NodeId) -> bool {
-        self.is_there(node) && !group.incomplete.contains(&node)
+        self.is_reachable(node) && !group.incomplete.contains(&node)
     }
 
     /// Plans a reassignment of the group at `index`, unless one of its nodes is too busy.
@@ -319,7 +322,7 @@ impl ClusterView {
     fn charge(&mut self, index: usize) {
         let group = &self.groups[index];
         for id in group.added() {
-            let goes_on = self.nodes.get(&id).is_some_and(|node| node.is_there);
+            let goes_on = self.nodes.get(&id).is_some_and(|node| node.is_reachable);
             if let Some(node) = self.nodes.get_mut(&id) {
                 node.incoming_bytes += group.lacking(id);
             }
@@ -350,7 +353,7 @@ impl ClusterView {
         for index in 0..self.groups.len() {
             let group = &self.groups[index];
             let added = group.added();
-            let goes_on = added.iter().all(|&node| self.is_there(node));
+            let goes_on = added.iter().all(|&node| self.is_reachable(node));
             let Some(under_way) = group.under_way.clone().filter(|_| goes_on) else {
                 continue;
             };

@@ -46,7 +46,8 @@ impl ClusterView {
             let mut groups = groups.filter(|group| group.is_coordinator == coordinators);
             groups.any(|group| group.nodes.contains(id))
         };
-        let is_gone = |node: &Node| node.stays && !node.is_there && node.silent_for >= after;
+        let is_gone =
+            |node: &Node| node.stays && !node.is_reachable && node.unreachable_for >= after;
         let gone = self.nodes.iter().filter(|(_, node)| is_gone(node));
         let gone: Vec<_> = gone.filter(|(id, _)| is_host(id)).collect();
         let racks: BTreeSet<_> = gone.iter().map(|(_, node)| node.rack.as_ref()).collect();
@@ -115,7 +116,7 @@ impl ClusterView {
         let is_free = |id: &NodeId| !group.nodes.contains(id) && !others.contains(id);
         let is_fit = |node: &Node| {
             node.stays
-                && node.is_there
+                && node.is_reachable
                 && node.has_space(group.bytes, filled_max)
                 && is_allowed(node)
         };
@@ -149,7 +150,7 @@ impl ClusterView {
     /// Adds missing replicas to offsets partitions, and spreads their preferred leaders over the
     /// nodes.
     fn complete_coordinators(&mut self) {
-        let takes = |node: &&Node| node.stays && node.is_there;
+        let takes = |node: &&Node| node.stays && node.is_reachable;
         let there = self.nodes.values().filter(takes).count();
         for index in 0..self.groups.len() {
             let group = &self.groups[index];
@@ -181,9 +182,10 @@ impl ClusterView {
             let Some(under_way) = &group.under_way else {
                 continue;
             };
-            let is_silent = |node: &Node| !node.is_there && node.silent_for >= self.succeeded_after;
+            let is_lost =
+                |node: &Node| !node.is_reachable && node.unreachable_for >= self.succeeded_after;
             let has_reason = |node: &Node| {
-                !node.stays || is_silent(node) || node.filled() > NEARLY_FULL || self.is_balancing
+                !node.stays || is_lost(node) || node.filled() > NEARLY_FULL || self.is_balancing
             };
             let mut sources = under_way.leaving.iter().filter_map(|id| self.nodes.get(id));
             if !group.is_coordinator && !sources.any(has_reason) {
@@ -191,7 +193,7 @@ impl ClusterView {
             }
             let is_unfit = |id: &NodeId| {
                 let node = self.nodes.get(id);
-                node.is_none_or(|node| is_silent(node) || !node.stays || node.filled() > FULL)
+                node.is_none_or(|node| is_lost(node) || !node.stays || node.filled() > FULL)
             };
             let mut unfit = group.added();
             unfit.retain(is_unfit);
@@ -287,34 +289,34 @@ impl ClusterView {
     }
 
     fn obstacle(&self, group: &RaftGroupPlacement, node_id: NodeId) -> Obstacle {
-        let (copies, staying) = (
+        let (replicas, staying) = (
             group.nodes.len(),
             self.nodes.values().filter(|one| one.stays),
         );
         let staying = staying.count();
-        if staying < copies {
-            let (copies, nodes) = (copies as u32, staying as u32);
-            return Obstacle::TooFewNodes { copies, nodes };
+        if staying < replicas {
+            let (replicas, nodes) = (replicas as u32, staying as u32);
+            return Obstacle::TooFewNodes { replicas, nodes };
         }
         let nodes = group.nodes.iter().copied();
-        let silent: Vec<NodeId> = nodes.filter(|&one| !self.is_up(group, one)).collect();
-        if 2 * silent.len() >= copies {
-            return Obstacle::NoMajority { silent };
+        let unreachable: Vec<NodeId> = nodes.filter(|&one| !self.is_up(group, one)).collect();
+        if 2 * unreachable.len() >= replicas {
+            return Obstacle::NoMajority { unreachable };
         }
-        if silent.iter().any(|&one| one != node_id) {
-            return Obstacle::Waiting { nodes: silent };
+        if unreachable.iter().any(|&one| one != node_id) {
+            return Obstacle::Waiting { nodes: unreachable };
         }
-        let is_silent = |(id, node): &(&NodeId, &Node)| {
-            node.stays && !node.is_there && !group.nodes.contains(id)
+        let is_lost = |(id, node): &(&NodeId, &Node)| {
+            node.stays && !node.is_reachable && !group.nodes.contains(id)
         };
         let nodes: Vec<NodeId> = self
             .nodes
             .iter()
-            .filter(is_silent)
+            .filter(is_lost)
             .map(|(&id, _)| id)
             .collect();
         match nodes.is_empty() {
-            true => Obstacle::NoRoom { bytes: group.bytes },
+            true => Obstacle::NoSpace { bytes: group.bytes },
             false => Obstacle::Waiting { nodes },
         }
     }

@@ -255,5 +255,5 @@ impl ClusterView {
 }
 
 fn takes_load(node: &Node) -> bool {
-    node.stays && node.is_there
+    node.stays && node.is_reachable
 }

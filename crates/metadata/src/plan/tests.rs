@@ -16,8 +16,8 @@ use super::{
     Cause, Facts, Forecast, Move, NodeCondition, Obstacle, Sizes, forecast, has_cause, next,
 };
 use crate::{
-    Command, MembershipReport, NewTopic, NodeRegistration, NodeWish, Outcome, ReplicaSet, State,
-    apply,
+    Command, DesiredNodeState, MembershipReport, NewTopic, NodeRegistration, Outcome, ReplicaSet,
+    State, apply,
 };
 
 const GIB: u64 = 1 << 30;
@@ -48,8 +48,8 @@ impl World {
         });
         let seeds: Vec<_> = seeds.collect();
         let condition = NodeCondition {
-            is_there: true,
-            silent_for: Duration::ZERO,
+            is_reachable: true,
+            unreachable_for: Duration::ZERO,
             disk_size_bytes: 1024 * GIB,
             disk_free_bytes: 1024 * GIB,
         };
@@ -138,14 +138,14 @@ impl World {
         self.facts.nodes.get_mut(&node).unwrap()
     }
 
-    fn silence(&mut self, node: u32, silent_for: Duration) {
+    fn silence(&mut self, node: u32, unreachable_for: Duration) {
         let condition = self.condition(NodeId(node));
-        (condition.is_there, condition.silent_for) = (false, silent_for);
+        (condition.is_reachable, condition.unreachable_for) = (false, unreachable_for);
     }
 
-    fn wish(&mut self, node: u32, wish: NodeWish) {
+    fn set_desired(&mut self, node: u32, desired: DesiredNodeState) {
         let node_id = NodeId(node);
-        self.does(Command::SetWish { node_id, wish });
+        self.does(Command::SetDesiredState { node_id, desired });
     }
 
     fn next(&self) -> Vec<Move> {
@@ -182,7 +182,10 @@ impl World {
                 .iter()
                 .filter(|one| !moving.from.contains(&one.node_id));
             let added: Vec<NodeId> = added.map(|one| one.node_id).collect();
-            if added.iter().any(|node| !self.facts.nodes[node].is_there) {
+            if added
+                .iter()
+                .any(|node| !self.facts.nodes[node].is_reachable)
+            {
                 continue;
             }
             self.does(Command::ReportMoved {

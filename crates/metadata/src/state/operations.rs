@@ -18,7 +18,7 @@ pub struct Operations {
     /// The number of metadata voters, or `None` for the number with which the cluster was founded.
     pub voters: Option<u32>,
     /// The desired state of each node. A node without an entry stays.
-    pub wishes: BTreeMap<NodeId, NodeWish>,
+    pub desired_states: BTreeMap<NodeId, DesiredNodeState>,
     /// Whether replicas are to be spread evenly over racks and disks.
     pub is_balancing: bool,
     /// The rate limits for replica recovery, by node. The key `None` holds the default for all
@@ -28,7 +28,7 @@ pub struct Operations {
 
 /// Whether a node stays, is drained or is decommissioned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum NodeWish {
+pub enum DesiredNodeState {
     /// The node keeps its replicas and receives new ones.
     #[default]
     Stay,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use floe_group::offsets::{self, Fence};
 use floe_group::{Event, Failure, Proposal, Record};
-use floe_metadata::{Command, MetadataEffect, Rebalance, Refusal, State};
+use floe_metadata::{Command, MetadataEffect, MetadataRefusal, Rebalance, State};
 use floe_model::{GroupName, LeaderEpoch};
 use floe_raft::ProposeError;
 
@@ -76,7 +76,7 @@ pub(super) async fn propose(
         }
         // The other commands leave the generation as it is.
         Ok(_) => Event::ProposalCommitted(former, BTreeMap::new()),
-        Err(ProposalError::Refused(Refusal::CoordinatorFenced { .. })) => {
+        Err(ProposalError::Refused(MetadataRefusal::CoordinatorFenced { .. })) => {
             Event::ProposalFailed(Failure::NotCoordinator)
         }
         Err(rejected) => {

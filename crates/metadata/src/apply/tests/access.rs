@@ -69,7 +69,10 @@ fn edits_happen_all_or_none() {
             seed: [0; 32],
         },
     );
-    assert_eq!(refused, Err(Refusal::Access(EditRefusal::LastSuperuser)));
+    assert_eq!(
+        refused,
+        Err(MetadataRefusal::Access(EditRefusal::LastSuperuser))
+    );
     assert_eq!(state, before);
 }
 
@@ -103,10 +106,10 @@ fn a_change_of_ones_own_password_cannot_bring_a_deleted_user_back() {
     raise(&mut state, Level::ACCESS);
     apply(&mut state, alter(set(1))).unwrap();
     let too_early = apply(&mut state, change(1, 2));
-    assert!(matches!(too_early, Err(Refusal::BelowLevel { .. })));
+    assert!(matches!(too_early, Err(MetadataRefusal::BelowLevel { .. })));
     raise(&mut state, Level::FIFTH);
     apply(&mut state, change(1, 2)).unwrap();
-    let stale = Err(Refusal::Access(EditRefusal::StaleCredential));
+    let stale = Err(MetadataRefusal::Access(EditRefusal::StaleCredential));
     assert_eq!(apply(&mut state, change(1, 3)), stale);
     apply(
         &mut state,
@@ -132,7 +135,10 @@ fn more_than_ten_thousand_users_require_level_five() {
     let refused = apply(&mut state, command.clone());
     assert!(matches!(
         refused,
-        Err(Refusal::Access(EditRefusal::TooMany { max: 10_000, .. }))
+        Err(MetadataRefusal::Access(EditRefusal::TooMany {
+            max: 10_000,
+            ..
+        }))
     ));
     raise(&mut state, Level::FIFTH);
     apply(&mut state, command).unwrap();
@@ -159,7 +165,7 @@ fn range_acls_require_level_six_and_survive_a_snapshot() {
     let mut state = formed(1);
     raise(&mut state, Level::FIFTH);
     let too_early = apply(&mut state, command.clone());
-    assert!(matches!(too_early, Err(Refusal::BelowLevel { .. })));
+    assert!(matches!(too_early, Err(MetadataRefusal::BelowLevel { .. })));
     raise(&mut state, Level::SIXTH);
     apply(&mut state, command).unwrap();
     let snapshot = state.snapshot();

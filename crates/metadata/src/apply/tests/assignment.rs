@@ -1,7 +1,7 @@
 //! Explicit replica assignments, and edits of single topic settings.
 
 use super::*;
-use crate::{AssignmentFault, ConfigEdit, ConfigError, places_alive};
+use crate::{AssignmentFault, ConfigEdit, ConfigError, place_on_live_nodes};
 
 fn ids(nodes: &[u32]) -> Vec<NodeId> {
     nodes.iter().copied().map(NodeId).collect()
@@ -77,7 +77,7 @@ fn settings_and_partitions_on_named_nodes_change_together_or_not_at_all() {
 #[test]
 fn an_impossible_assignment_is_refused_and_changes_nothing() {
     let mut state = formed(3);
-    let refused = |partition, fault| Err(Refusal::InvalidAssignment { partition, fault });
+    let refused = |partition, fault| Err(MetadataRefusal::InvalidAssignment { partition, fault });
     let before = state.snapshot();
     let node_id = NodeId(9);
     assert_eq!(
@@ -111,7 +111,7 @@ fn an_impossible_assignment_is_refused_and_changes_nothing() {
     assert_eq!(add_at(&mut state, 3, &[&[1, 2]]), refused(1, count));
     assert!(matches!(
         add_at(&mut state, 1, &[]),
-        Err(Refusal::InvalidPartitions { given: 1, .. })
+        Err(MetadataRefusal::InvalidPartitions { given: 1, .. })
     ));
 }
 
@@ -149,7 +149,7 @@ fn settings_are_edited_one_by_one_or_replaced_as_a_whole() {
     assert_eq!(kept, BTreeMap::from([(text("segment.ms"), text("7"))]));
     let refused = edit(false, &[("segment.ms", set("8")), ("nonsense", set("1"))]);
     let key = text("nonsense");
-    let unknown = Refusal::InvalidConfig(ConfigError::UnknownKey { key });
+    let unknown = MetadataRefusal::InvalidConfig(ConfigError::UnknownKey { key });
     assert_eq!(refused, Err(unknown));
     assert_eq!(edit(false, &[]), Ok(kept));
 }
@@ -159,7 +159,7 @@ fn new_replicas_avoid_dead_nodes_while_there_are_others() {
     let state = formed(4);
     let alive = |node: NodeId| node != NodeId(2);
     for replication in [None, Some(1), Some(3)] {
-        let nodes = places_alive(&state, 12, replication, alive).unwrap();
+        let nodes = place_on_live_nodes(&state, 12, replication, alive).unwrap();
         assert_eq!(nodes.len(), 12);
         for nodes in &nodes {
             assert_eq!(nodes.len(), replication.unwrap_or(3) as usize);
@@ -176,6 +176,6 @@ fn new_replicas_avoid_dead_nodes_while_there_are_others() {
         apply(&mut state.clone(), Command::CreateTopicAt { topic, nodes }).unwrap();
     }
     // There are too few live nodes, or the request is invalid anyway.
-    assert_eq!(places_alive(&state, 1, Some(4), alive), None);
-    assert_eq!(places_alive(&state, 0, None, alive), None);
+    assert_eq!(place_on_live_nodes(&state, 1, Some(4), alive), None);
+    assert_eq!(place_on_live_nodes(&state, 0, None, alive), None);
 }

@@ -120,12 +120,15 @@ fn only_the_process_that_runs_there_says_that_its_own_replica_is_damaged() {
     restarted.incarnation = Incarnation(2);
     register(&mut state, restarted).unwrap();
     let refused = apply(&mut state, late.clone());
-    assert!(matches!(refused, Err(Refusal::StaleIncarnation { .. })));
+    assert!(matches!(
+        refused,
+        Err(MetadataRefusal::StaleIncarnation { .. })
+    ));
     if let Command::ReportDamaged { node_uuid, .. } = &mut late {
         *node_uuid = NodeUuid([7; 16]);
     }
     let refused = apply(&mut state, late);
-    let unknown = Err(Refusal::UnknownNode { node_id: NodeId(2) });
+    let unknown = Err(MetadataRefusal::UnknownNode { node_id: NodeId(2) });
     assert_eq!(refused, unknown);
     let early = Command::ReportDamaged {
         node_id: NodeId(2),

@@ -3,7 +3,7 @@
 use floe_model::Level;
 
 use super::*;
-use crate::NodeWish;
+use crate::DesiredNodeState;
 
 fn ids(nodes: &[u32]) -> Vec<NodeId> {
     nodes.iter().copied().map(NodeId).collect()
@@ -17,9 +17,9 @@ fn five() -> State {
     state
 }
 
-fn wish(state: &mut State, node: u32, wish: NodeWish) {
+fn set_desired(state: &mut State, node: u32, desired: DesiredNodeState) {
     let node_id = NodeId(node);
-    apply(state, Command::SetWish { node_id, wish }).unwrap();
+    apply(state, Command::SetDesiredState { node_id, desired }).unwrap();
 }
 
 fn placed(state: &State) -> Vec<NodeId> {
@@ -30,8 +30,8 @@ fn placed(state: &State) -> Vec<NodeId> {
 #[test]
 fn new_partitions_keep_away_from_nodes_that_leave() {
     let mut state = five();
-    wish(&mut state, 2, NodeWish::Drain);
-    wish(&mut state, 3, NodeWish::Remove);
+    set_desired(&mut state, 2, DesiredNodeState::Drain);
+    set_desired(&mut state, 3, DesiredNodeState::Remove);
     create(&mut state, 1, 20).unwrap();
     let topic = state.topic(&topic_id(1)).unwrap();
     let mut sets = topic.partitions.iter().map(|one| &one.replica_set);
@@ -43,7 +43,7 @@ fn new_partitions_keep_away_from_nodes_that_leave() {
     let refused = apply(&mut state, Command::CreateTopic(four));
     assert_eq!(
         refused,
-        Err(Refusal::InvalidReplication { given: 4, max: 3 })
+        Err(MetadataRefusal::InvalidReplication { given: 4, max: 3 })
     );
 }
 
@@ -55,8 +55,8 @@ fn what_is_leaving_a_node_comes_back_to_its_place_when_the_node_is_to_stay() {
     apply(&mut state, Command::CreateTopicAt { topic, nodes }).unwrap();
     let raft_group = RaftGroupId::PARTITIONS_FIRST;
     let second = state.replica_set(raft_group).unwrap().replicas[1];
-    wish(&mut state, 2, NodeWish::Drain);
-    wish(&mut state, 3, NodeWish::Drain);
+    set_desired(&mut state, 2, DesiredNodeState::Drain);
+    set_desired(&mut state, 3, DesiredNodeState::Drain);
     for (from, to) in [([1, 2, 3], [1, 4, 3]), ([1, 4, 3], [1, 4, 5])] {
         let (from, to) = (ids(&from), ids(&to));
         let command = Command::MoveGroup {
@@ -66,7 +66,7 @@ fn what_is_leaving_a_node_comes_back_to_its_place_when_the_node_is_to_stay() {
         };
         apply(&mut state, command).unwrap();
     }
-    wish(&mut state, 2, NodeWish::Stay);
+    set_desired(&mut state, 2, DesiredNodeState::Stay);
     assert_eq!(placed(&state), ids(&[1, 2, 5]));
     let set = state.replica_set(raft_group).unwrap();
     assert_eq!(set.replica_on(NodeId(2)), Some(&second), "with all it has");

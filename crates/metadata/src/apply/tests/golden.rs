@@ -9,7 +9,7 @@ use floe_access::{
 use floe_model::Level;
 
 use crate::{ConfigEdit, decode, decode_outcome, encode, encode_outcome, encode_request};
-use crate::{MoveRate, NodeWish};
+use crate::{DesiredNodeState, MoveRate};
 
 #[expect(clippy::too_many_lines, reason = "a table")]
 fn every_command() -> Vec<Command> {
@@ -143,9 +143,9 @@ fn every_command() -> Vec<Command> {
             from: vec![NodeId(1)],
             to: vec![NodeId(2)],
         },
-        Command::SetWish {
+        Command::SetDesiredState {
             node_id: NodeId(1),
-            wish: NodeWish::Remove,
+            desired: DesiredNodeState::Remove,
         },
         Command::RemoveNode {
             node_id: NodeId(1),
@@ -309,11 +309,11 @@ fn golden_bytes_of_outcomes() {
             "0100020101010101010101010101010101010101",
         ),
         (
-            Err(Refusal::InvalidReplication { given: 4, max: 3 }),
+            Err(MetadataRefusal::InvalidReplication { given: 4, max: 3 }),
             "01010c0403",
         ),
         (
-            Err(Refusal::DiskReplaced {
+            Err(MetadataRefusal::DiskReplaced {
                 node_id: NodeId(2),
                 node_uuid: NodeUuid([2; 16]),
                 current: NodeUuid([22; 16]),
@@ -353,9 +353,9 @@ fn golden_bytes_of_a_snapshot() {
     // At the next feature level, the same state is encoded in sections and includes the new fields.
     let (level, at_ms) = (Level::OPERATIONS, 9);
     apply(&mut state, Command::RaiseLevel { level, at_ms }).unwrap();
-    let wish = NodeWish::Drain;
+    let desired = DesiredNodeState::Drain;
     let node_id = NodeId(1);
-    apply(&mut state, Command::SetWish { node_id, wish }).unwrap();
+    apply(&mut state, Command::SetDesiredState { node_id, desired }).unwrap();
     let sections = state.snapshot();
     assert_eq!(sections[..3], [3, 1, 0]);
     let operations = "030009000000010212000101010000";

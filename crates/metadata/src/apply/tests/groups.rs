@@ -23,7 +23,7 @@ fn producer_ids_are_handed_out_once() {
     for count in [0, 1_000_001] {
         assert_eq!(
             allocate(count),
-            Err(Refusal::InvalidCount {
+            Err(MetadataRefusal::InvalidCount {
                 given: count,
                 max: 1_000_000
             })
@@ -41,7 +41,7 @@ fn a_rebalance_needs_the_newest_coordinator_and_the_generation() {
         (partition(1, 1), "b"),
         (partition(9, 0), "a"),
     ];
-    let fenced = |current, given| Refusal::CoordinatorFenced {
+    let fenced = |current, given| MetadataRefusal::CoordinatorFenced {
         current: LeaderEpoch(current),
         given: LeaderEpoch(given),
     };
@@ -56,7 +56,7 @@ fn a_rebalance_needs_the_newest_coordinator_and_the_generation() {
         tokens(complete(&mut state, rebalance(0, 3, &owners))),
         [1, 2]
     );
-    let mismatch = Refusal::GenerationMismatch {
+    let mismatch = MetadataRefusal::GenerationMismatch {
         group: group(),
         current: Generation(1),
         given: Generation(0),
@@ -87,7 +87,7 @@ fn a_rebalance_needs_the_newest_coordinator_and_the_generation() {
     );
     let mut stranger = rebalance(2, 4, &moved);
     stranger.members.remove(&member("b"));
-    let unknown = Refusal::UnknownMember {
+    let unknown = MetadataRefusal::UnknownMember {
         member_id: member("b"),
     };
     assert_eq!(complete(&mut state, stranger), Err(unknown));
@@ -95,7 +95,10 @@ fn a_rebalance_needs_the_newest_coordinator_and_the_generation() {
         kind: MembershipKind::Classic,
         ..rebalance(2, 4, &moved)
     };
-    assert_eq!(complete(&mut state, classic), Err(Refusal::WrongKind));
+    assert_eq!(
+        complete(&mut state, classic),
+        Err(MetadataRefusal::WrongKind)
+    );
 }
 
 #[test]
@@ -119,7 +122,7 @@ fn a_deleted_group_never_starts_over() {
         )),
         [1]
     );
-    let not_empty = Refusal::GroupNotEmpty {
+    let not_empty = MetadataRefusal::GroupNotEmpty {
         group: group(),
         members: 1,
     };
@@ -156,7 +159,7 @@ fn classic_assignments_belong_to_one_generation() {
     };
     assert_eq!(
         apply(&mut state, store(1, "a")),
-        Err(Refusal::UnknownGroup { group: group() })
+        Err(MetadataRefusal::UnknownGroup { group: group() })
     );
     let members = BTreeMap::from([(member("a"), record())]);
     let classic = |expected| Rebalance {
@@ -165,7 +168,7 @@ fn classic_assignments_belong_to_one_generation() {
         ..rebalance(expected, 1, &[])
     };
     apply(&mut state, Command::CompleteRebalance(classic(0))).unwrap();
-    let unknown = Err(Refusal::UnknownMember {
+    let unknown = Err(MetadataRefusal::UnknownMember {
         member_id: member("b"),
     });
     assert_eq!(apply(&mut state, store(1, "b")), unknown);
@@ -206,18 +209,18 @@ fn a_static_member_takes_its_place_over_within_the_generation() {
     };
     assert!(matches!(
         apply(&mut state, replace(1, 0, "a")),
-        Err(Refusal::CoordinatorFenced { .. })
+        Err(MetadataRefusal::CoordinatorFenced { .. })
     ));
     assert!(matches!(
         apply(&mut state, replace(2, 1, "a")),
-        Err(Refusal::GenerationMismatch { .. })
+        Err(MetadataRefusal::GenerationMismatch { .. })
     ));
     apply(&mut state, replace(1, 1, "a")).unwrap();
     let known = state.group(&group()).unwrap();
     assert_eq!(known.generation, Generation(1));
     assert!(known.members.keys().eq(known.assignments.keys()));
     assert_eq!(known.assignments[&member("c")], [7]);
-    let unknown = Err(Refusal::UnknownMember {
+    let unknown = Err(MetadataRefusal::UnknownMember {
         member_id: member("a"),
     });
     assert_eq!(apply(&mut state, replace(1, 1, "a")), unknown);

@@ -87,7 +87,7 @@ fn a_replica_that_leaves_is_kept_until_its_group_goes_on_without_it() {
             .any(|set| set.raft_group == group)
     );
     let all: Vec<_> = set(&state).kept().map(|one| one.replica_id).collect();
-    let stale = Err(Refusal::StaleReport { raft_group: group });
+    let stale = Err(MetadataRefusal::StaleReport { raft_group: group });
     assert_eq!(end(&mut state, 5, &all), stale);
     assert!(!state.has_left(group, gone));
     end_as_wanted(&mut state, 6);
@@ -106,7 +106,7 @@ fn a_replica_that_leaves_is_kept_until_its_group_goes_on_without_it() {
 #[test]
 fn a_cancelled_move_goes_back_with_the_replicas_that_were_there() {
     let mut state = placed();
-    let not_moving = Err(Refusal::NotMoving {
+    let not_moving = Err(MetadataRefusal::NotMoving {
         partition: partition(1, 0),
     });
     assert_eq!(order(&mut state, None), not_moving);
@@ -160,7 +160,7 @@ fn a_report_on_an_earlier_move_ends_nothing() {
     let before = state.clone();
     assert_eq!(
         apply(&mut state, late),
-        Err(Refusal::StaleReport { raft_group })
+        Err(MetadataRefusal::StaleReport { raft_group })
     );
     assert_eq!(state, before);
 }
@@ -203,7 +203,7 @@ fn an_impossible_move_is_refused_and_changes_nothing() {
     apply(&mut state, alter).unwrap();
     let before = state.clone();
     let fault = |fault| {
-        Err(Refusal::InvalidAssignment {
+        Err(MetadataRefusal::InvalidAssignment {
             partition: 0,
             fault,
         })
@@ -221,7 +221,7 @@ fn an_impossible_move_is_refused_and_changes_nothing() {
         ),
         (
             &[1],
-            Err(Refusal::InvalidConfig(ConfigError::AboveMajority {
+            Err(MetadataRefusal::InvalidConfig(ConfigError::AboveMajority {
                 value: 2,
                 replication: 1,
                 majority: 1,

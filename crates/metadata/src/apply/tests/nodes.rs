@@ -37,7 +37,7 @@ fn seeds_get_replica_ids_by_place_and_the_first_odd_number_votes() {
 #[test]
 fn forming_is_first_once_and_needs_distinct_seeds() {
     let mut state = State::new();
-    assert_eq!(create(&mut state, 1, 1), Err(Refusal::NotFormed));
+    assert_eq!(create(&mut state, 1, 1), Err(MetadataRefusal::NotFormed));
     let mut seeds = vec![node(1, 1), node(1, 2)];
     for broken in [
         seeds.clone(),
@@ -52,12 +52,18 @@ fn forming_is_first_once_and_needs_distinct_seeds() {
             seeds: broken,
             at_ms: 0,
         };
-        assert_eq!(apply(&mut state, command), Err(Refusal::InvalidSeeds));
+        assert_eq!(
+            apply(&mut state, command),
+            Err(MetadataRefusal::InvalidSeeds)
+        );
     }
     seeds.clear();
     assert_eq!(state, State::new());
     apply(&mut state, form(3)).unwrap();
-    assert_eq!(apply(&mut state, form(3)), Err(Refusal::AlreadyFormed));
+    assert_eq!(
+        apply(&mut state, form(3)),
+        Err(MetadataRefusal::AlreadyFormed)
+    );
 }
 
 #[test]
@@ -79,19 +85,19 @@ fn a_restart_moves_addresses_and_an_older_process_is_refused() {
         "elsewhere:1"
     );
     assert!(state.version() > version && state.layout_version() == layout);
-    let stale = Refusal::StaleIncarnation {
+    let stale = MetadataRefusal::StaleIncarnation {
         node_id: NodeId(2),
         known: Incarnation(5),
         given: Incarnation(1),
     };
     assert_eq!(register(&mut state, node(2, 2)), Err(stale));
     let owner = NodeId(3);
-    let foreign = Refusal::DiskOfAnotherNode {
+    let foreign = MetadataRefusal::DiskOfAnotherNode {
         node_uuid: NodeUuid([3; 16]),
         owner,
     };
     assert_eq!(register(&mut state, node(2, 3)), Err(foreign));
-    let out_of_range = Refusal::InvalidNodeId {
+    let out_of_range = MetadataRefusal::InvalidNodeId {
         node_id: NodeId(1 << 31),
     };
     assert_eq!(register(&mut state, node(1 << 31, 7)), Err(out_of_range));
@@ -162,7 +168,7 @@ fn a_wiped_disk_kills_its_replicas_and_names_their_successors() {
         (old.epoch, old.log_index) = (LeaderEpoch(epoch), LogIndex(log_index));
         assert_eq!(
             apply(&mut state, report(old)),
-            Err(Refusal::StaleReport { raft_group })
+            Err(MetadataRefusal::StaleReport { raft_group })
         );
     }
 }
@@ -171,14 +177,14 @@ fn a_wiped_disk_kills_its_replicas_and_names_their_successors() {
 fn a_disk_that_was_replaced_is_told_which_one_the_node_has_now() {
     let mut state = formed(3);
     register(&mut state, node(2, 22)).unwrap();
-    let replaced = Refusal::DiskReplaced {
+    let replaced = MetadataRefusal::DiskReplaced {
         node_id: NodeId(2),
         node_uuid: NodeUuid([2; 16]),
         current: NodeUuid([22; 16]),
         since_ms: 3,
     };
     assert_eq!(register(&mut state, node(2, 2)), Err(replaced));
-    let retired = Refusal::RetiredDisk {
+    let retired = MetadataRefusal::RetiredDisk {
         node_uuid: NodeUuid([2; 16]),
     };
     assert_eq!(register(&mut state, node(9, 2)), Err(retired));

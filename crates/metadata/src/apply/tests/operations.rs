@@ -3,7 +3,7 @@
 use floe_model::Level;
 
 use super::*;
-use crate::{NodeWish, apply_request};
+use crate::{DesiredNodeState, apply_request};
 
 fn risen(nodes: u32) -> State {
     let mut state = formed(nodes);
@@ -20,7 +20,7 @@ fn a_command_above_the_level_changes_nothing() {
     let before = state.clone();
     let command = Command::SetBalancing { is_on: true };
     let refused = apply_request(&mut state, RequestId([1; 16]), command);
-    assert!(matches!(refused, Err(Refusal::BelowLevel { .. })));
+    assert!(matches!(refused, Err(MetadataRefusal::BelowLevel { .. })));
     assert_eq!(state, before);
 }
 
@@ -40,7 +40,7 @@ fn voters_are_an_odd_number_of_known_nodes() {
         apply(&mut state, Command::SetVoters { nodes })
     };
     for wrong in [&[][..], &[1, 2], &[1, 2, 2], &[1, 2, 9]] {
-        assert_eq!(set(wrong), Err(Refusal::InvalidVoters), "{wrong:?}");
+        assert_eq!(set(wrong), Err(MetadataRefusal::InvalidVoters), "{wrong:?}");
     }
     set(&[4, 2, 1]).unwrap();
     let order = state.metadata_set.replicas.iter().map(|one| one.node_id.0);
@@ -67,7 +67,10 @@ fn a_planned_move_counts_only_where_the_replicas_are_still_there() {
     apply(&mut state, command.clone()).unwrap();
     assert_eq!(nodes(&state), to);
     let again = apply(&mut state, command);
-    assert_eq!(again, Err(Refusal::ReplicasElsewhere { raft_group }));
+    assert_eq!(
+        again,
+        Err(MetadataRefusal::ReplicasElsewhere { raft_group })
+    );
 }
 
 #[test]
@@ -84,13 +87,16 @@ fn a_node_is_forgotten_once_it_has_nothing_and_its_disk_never_returns() {
         at_ms: 4,
     };
     let refused = apply(&mut state, remove(1)).unwrap_err();
-    assert!(matches!(refused, Refusal::NodeInUse { votes: true, .. }));
-    let (node_id, wish) = (NodeId(4), NodeWish::Remove);
-    apply(&mut state, Command::SetWish { node_id, wish }).unwrap();
+    assert!(matches!(
+        refused,
+        MetadataRefusal::NodeInUse { votes: true, .. }
+    ));
+    let (node_id, desired) = (NodeId(4), DesiredNodeState::Remove);
+    apply(&mut state, Command::SetDesiredState { node_id, desired }).unwrap();
     apply(&mut state, remove(4)).unwrap();
     assert_eq!(state.node(node_id), None);
-    assert_eq!(state.wish(node_id), NodeWish::Stay);
+    assert_eq!(state.desired_state(node_id), DesiredNodeState::Stay);
     apply(&mut state, remove(4)).expect("a second attempt is a success");
     let back = apply(&mut state, register);
-    assert!(matches!(back, Err(Refusal::RetiredDisk { .. })));
+    assert!(matches!(back, Err(MetadataRefusal::RetiredDisk { .. })));
 }

@@ -55,7 +55,7 @@ fn impossible_topics_are_refused() {
         topic_id: topic_id(7),
         ..new_topic(1, 1)
     };
-    let refused = Err(Refusal::TopicExists { name });
+    let refused = Err(MetadataRefusal::TopicExists { name });
     assert_eq!(apply(&mut state, Command::CreateTopic(other)), refused);
     let again = NewTopic {
         if_not_exists: true,
@@ -71,12 +71,12 @@ fn impossible_topics_are_refused() {
         topic_id: topic_id(1),
         ..new_topic(2, 1)
     };
-    let used = Err(Refusal::TopicIdUsed {
+    let used = Err(MetadataRefusal::TopicIdUsed {
         topic_id: topic_id(1),
     });
     assert_eq!(apply(&mut state, Command::CreateTopic(same_id)), used);
     for partitions in [0, 10_001] {
-        let refused = Refusal::InvalidPartitions {
+        let refused = MetadataRefusal::InvalidPartitions {
             given: partitions,
             min: 1,
             max: 10_000,
@@ -88,7 +88,7 @@ fn impossible_topics_are_refused() {
             replication: Some(replication),
             ..new_topic(2, 1)
         };
-        let refused = Refusal::InvalidReplication {
+        let refused = MetadataRefusal::InvalidReplication {
             given: replication,
             max: 3,
         };
@@ -114,7 +114,7 @@ fn altering_is_all_or_nothing() {
         partitions,
     };
     let before = state.clone();
-    let refused = Refusal::InvalidPartitions {
+    let refused = MetadataRefusal::InvalidPartitions {
         given: 2,
         min: 3,
         max: 10_000,
@@ -160,7 +160,7 @@ fn a_deleted_topic_stays_a_tombstone_until_every_disk_confirmed_or_is_gone() {
         raft_groups: raft_groups.clone(),
     };
     assert_eq!(apply(&mut state, delete.clone()), Ok(deleted));
-    let unknown = Err(Refusal::UnknownTopic {
+    let unknown = Err(MetadataRefusal::UnknownTopic {
         topic_id: topic_id(1),
     });
     assert_eq!(apply(&mut state, delete), unknown);
@@ -174,7 +174,7 @@ fn a_deleted_topic_stays_a_tombstone_until_every_disk_confirmed_or_is_gone() {
         node_uuid: NodeUuid([disk; 16]),
         raft_groups: raft_groups.clone(),
     };
-    let other_disk = Err(Refusal::UnknownNode { node_id: NodeId(1) });
+    let other_disk = Err(MetadataRefusal::UnknownNode { node_id: NodeId(1) });
     assert_eq!(apply(&mut state, confirm(1, 9)), other_disk);
     apply(&mut state, confirm(1, 1)).unwrap();
     apply(&mut state, confirm(2, 2)).unwrap();
@@ -265,7 +265,7 @@ fn a_late_attempt_to_make_a_topic_does_not_bring_it_back() {
         name: new_topic(1, 1).name,
         ..new_topic(2, 1)
     };
-    let exists = Err(Refusal::TopicExists {
+    let exists = Err(MetadataRefusal::TopicExists {
         name: other.name.clone(),
     });
     assert_eq!(create(&mut state, 2, other.clone()), exists);

@@ -9,7 +9,7 @@ use super::*;
 #[derive(Clone, Copy, Debug)]
 enum Trouble {
     None,
-    Silent(Duration),
+    Unreachable(Duration),
     Leaves,
     Full,
 }
@@ -24,7 +24,7 @@ struct Plan {
 fn trouble() -> impl Strategy<Value = Trouble> {
     prop_oneof![
         8 => Just(Trouble::None),
-        1 => (0_u32..90).prop_map(|minutes| Trouble::Silent(minutes * MINUTE)),
+        1 => (0_u32..90).prop_map(|minutes| Trouble::Unreachable(minutes * MINUTE)),
         2 => Just(Trouble::Leaves),
         1 => Just(Trouble::Full),
     ]
@@ -54,8 +54,8 @@ fn world(plan: &Plan) -> World {
     for (id, &(_, trouble)) in (1..).zip(&plan.nodes) {
         match trouble {
             Trouble::None => {}
-            Trouble::Silent(silent_for) => world.silence(id, silent_for),
-            Trouble::Leaves => world.wish(id, NodeWish::Drain),
+            Trouble::Unreachable(unreachable_for) => world.silence(id, unreachable_for),
+            Trouble::Leaves => world.set_desired(id, DesiredNodeState::Drain),
             Trouble::Full => {
                 let condition = world.condition(NodeId(id));
                 condition.disk_free_bytes = condition.disk_free_bytes.min(50 * GIB);
@@ -66,9 +66,9 @@ fn world(plan: &Plan) -> World {
 }
 
 fn leaving(world: &World) -> Vec<(RaftGroupId, NodeId)> {
-    let wishes = world.state.operations().wishes.keys();
+    let desired_states = world.state.operations().desired_states.keys();
     let on = |&node: &NodeId| world.on(node).into_iter().map(move |group| (group, node));
-    let mut left: Vec<_> = wishes.flat_map(on).collect();
+    let mut left: Vec<_> = desired_states.flat_map(on).collect();
     left.sort();
     left
 }

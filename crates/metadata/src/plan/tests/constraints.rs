@@ -48,7 +48,7 @@ fn two_lost_nodes_wait_for_an_order_unless_they_share_a_rack() {
     world.add_topic(1, &[&[1, 3, 4], &[2, 3, 4]], GIB);
     for node in [1, 2] {
         world.silence(node, MINUTE);
-        world.wish(node, NodeWish::Remove);
+        world.set_desired(node, DesiredNodeState::Remove);
     }
     // Offsets partitions that had a majority of their replicas on these nodes are lost.
     let stuck = world.forecast().stuck;
@@ -65,7 +65,7 @@ fn two_lost_nodes_wait_for_an_order_unless_they_share_a_rack() {
 #[test]
 fn a_partition_without_all_its_other_replicas_is_left_alone() {
     let mut world = four();
-    world.wish(1, NodeWish::Drain);
+    world.set_desired(1, DesiredNodeState::Drain);
     world.silence(3, Duration::ZERO);
     assert!(
         world
@@ -85,7 +85,7 @@ fn a_partition_without_all_its_other_replicas_is_left_alone() {
 fn what_cannot_leave_says_why() {
     let mut world = World::new(&[None; 3]);
     world.add_topic(1, &[&[1, 2, 3]], GIB);
-    world.wish(3, NodeWish::Drain);
+    world.set_desired(3, DesiredNodeState::Drain);
     let stuck = world.forecast().stuck;
     assert_eq!(
         stuck.len(),
@@ -98,18 +98,18 @@ fn what_cannot_leave_says_why() {
     let mut world = four();
     world.add_topic(2, &[&[4]], GIB);
     world.silence(4, MINUTE);
-    world.wish(4, NodeWish::Remove);
+    world.set_desired(4, DesiredNodeState::Remove);
     let stuck = world.forecast().stuck;
-    let silent = ids(&[4]);
+    let unreachable = ids(&[4]);
     assert_eq!(stuck.len(), 1);
-    assert_eq!(stuck[0].obstacle, Obstacle::NoMajority { silent });
+    assert_eq!(stuck[0].obstacle, Obstacle::NoMajority { unreachable });
 
     let mut world = four();
     world.condition(NodeId(4)).disk_free_bytes = 105 * GIB;
-    world.wish(1, NodeWish::Drain);
+    world.set_desired(1, DesiredNodeState::Drain);
     let stuck = world.forecast().stuck;
     let bytes = 10 * GIB;
-    assert_eq!(stuck[0].obstacle, Obstacle::NoRoom { bytes });
+    assert_eq!(stuck[0].obstacle, Obstacle::NoSpace { bytes });
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn a_node_takes_two_replicas_at_once_or_many_small_ones() {
         let mut world = World::new(&[None; 2]);
         let partitions = vec![&[1_u32][..]; 40];
         world.add_topic(1, &partitions, bytes);
-        world.wish(1, NodeWish::Drain);
+        world.set_desired(1, DesiredNodeState::Drain);
         let taken = |moves: &[Move]| {
             let mut moves = moves.iter();
             moves
@@ -198,7 +198,7 @@ fn a_node_takes_two_replicas_at_once_or_many_small_ones() {
 fn a_target_that_dies_or_fills_up_is_replaced_and_a_move_by_hand_is_not() {
     let mut world = World::new(&[None; 5]);
     world.add_topic(1, &[&[1, 2, 3]], 10 * GIB);
-    world.wish(1, NodeWish::Drain);
+    world.set_desired(1, DesiredNodeState::Drain);
     world.begin(&world.next());
     let target = world.placed(0)[0];
     let other = NodeId(9 - target.0);
@@ -238,7 +238,7 @@ fn replicas_go_to_the_rack_with_fewest_then_to_the_emptiest_disk() {
     let mut world = World::new(&[Some(1), Some(2), Some(3), Some(1), Some(3), Some(3)]);
     world.add_topic(1, &[&[1, 2, 3]], GIB);
     world.condition(NodeId(5)).disk_free_bytes = 400 * GIB;
-    world.wish(3, NodeWish::Drain);
+    world.set_desired(3, DesiredNodeState::Drain);
     world.run();
     assert_eq!(world.placed(0), ids(&[1, 2, 6]));
 }
