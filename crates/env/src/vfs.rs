@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::Arc;
@@ -170,8 +171,12 @@ pub trait VfsFile: Send + Sync {
     /// # Errors
     /// Returns the operating system's error.
     fn len_bytes(&self) -> io::Result<u64>;
-    /// Advises the operating system that the synced content need not stay in the page cache.
-    fn evict_from_cache(&self) {}
+    /// Advises the operating system that the synced content in this range of bytes need not stay in the page cache.
+    fn evict_from_cache(&self, _range: Range<u64>) {}
+    /// Whether the file is known to have no name left, so that it exists only while it is open.
+    fn is_unlinked(&self) -> bool {
+        false
+    }
 }
 
 /// The operating system's files.
@@ -324,9 +329,19 @@ impl VfsFile for RealFile {
         Ok(self.0.metadata()?.len())
     }
 
+    fn is_unlinked(&self) -> bool {
+        let metadata = self.0.metadata();
+        metadata.is_ok_and(|metadata| std::os::unix::fs::MetadataExt::nlink(&metadata) == 0)
+    }
+
     #[cfg(target_os = "linux")]
-    fn evict_from_cache(&self) {
-        if let Err(error) = rustix::fs::fadvise(&self.0, 0, None, rustix::fs::Advice::DontNeed) {
+    fn evict_from_cache(&self, range: Range<u64>) {
+        let Some(len_bytes) = std::num::NonZeroU64::new(range.end.saturating_sub(range.start))
+        else {
+            return;
+        };
+        let advice = rustix::fs::Advice::DontNeed;
+        if let Err(error) = rustix::fs::fadvise(&self.0, range.start, Some(len_bytes), advice) {
             tracing::debug!(%error, "cannot evict a file from the page cache");
         }
     }

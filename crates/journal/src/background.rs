@@ -4,5 +4,6 @@ pub(crate) mod checkpoint_image;
 pub(crate) mod checkpointer;
 pub(crate) mod file_removal;
 pub(crate) mod queue;
+mod reclaim;
 pub(crate) mod segment_write;
 pub(crate) mod worker;

@@ -149,7 +149,11 @@ impl VfsFile for BreakableFile {
         self.inner.len_bytes()
     }
 
-    fn evict_from_cache(&self) {
-        self.inner.evict_from_cache();
+    fn is_unlinked(&self) -> bool {
+        self.inner.is_unlinked()
+    }
+
+    fn evict_from_cache(&self, range: std::ops::Range<u64>) {
+        self.inner.evict_from_cache(range);
     }
 }

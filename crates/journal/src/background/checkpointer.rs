@@ -18,8 +18,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use floe_env::OpenMode;
-use floe_model::RaftGroupId;
+use floe_model::{Offset, RaftGroupId};
 
+use crate::LogKind;
 use crate::background::checkpoint_image::{CheckpointImage, GrowingImage};
 use crate::background::segment_write::WriteOutcome;
 use crate::io_failure::IoFailure;
@@ -30,7 +31,7 @@ use crate::shared::{Node, groups_dir};
 
 /// Entries older than this when they reach their segment are assumed to belong to a replica
 /// recovery.
-const RECOVERED_AGE_MS: i64 = 10_000;
+pub(crate) const RECOVERED_AGE_MS: i64 = 10_000;
 
 /// Files of one group that were written since their last sync.
 struct UnsyncedFiles {
@@ -38,6 +39,14 @@ struct UnsyncedFiles {
     files: BTreeSet<String>,
     unsynced_bytes: u64,
     new_names: bool,
+}
+
+impl UnsyncedFiles {
+    fn is_new_empty_partition(&self) -> bool {
+        self.new_names
+            && self.group.kind == LogKind::Data
+            && self.group.lock().tail.end().next_offset == Offset(0)
+    }
 }
 
 /// Tracks unsynced files and the progress of the current checkpoint.
@@ -104,11 +113,15 @@ impl Checkpointer {
     }
 
     /// Syncs the most recently written group if it has at least one chunk of unsynced bytes.
+    /// A new partition without records is synced at once too, because a checkpoint would otherwise
+    /// have to sync thousands of newly created topics in one burst.
     /// Returns whether a group was synced.
     pub(crate) fn sync_large(&mut self, node: &Node) -> Result<bool, IoFailure> {
         let is_large = |id: &RaftGroupId| {
             let dirty = self.dirty.get(id);
-            dirty.is_some_and(|dirty| dirty.unsynced_bytes >= node.budget.chunk_bytes())
+            dirty.is_some_and(|dirty| {
+                dirty.unsynced_bytes >= node.budget.chunk_bytes() || dirty.is_new_empty_partition()
+            })
         };
         let Some(id) = self.latest.take().filter(is_large) else {
             return Ok(false);
@@ -325,7 +338,7 @@ fn sync_group(
             .map_err(|error| IoFailure::sync(&path, error))?;
         Counters::add(&node.counters.checkpoint_syncs, 1);
         if is_recovering {
-            file.evict_from_cache();
+            file.evict_from_cache(0..file.len_bytes().unwrap_or(0));
         }
     }
     if dirty.new_names {

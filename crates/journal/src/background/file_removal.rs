@@ -13,6 +13,7 @@ use floe_env::Vfs;
 use floe_model::{LogIndex, RaftGroupId};
 
 use crate::LogKind;
+use crate::background::reclaim::{HeldFile, Reclaimer};
 use crate::crash_recovery::replay::Replay;
 use crate::log::core::RaftGroupCore;
 use crate::log::position::next_index;
@@ -26,7 +27,11 @@ const FILES_PER_STEP: usize = 16;
 
 /// Removes files of `group` that precede its durable log start. Returns `true` if more such files
 /// remain.
-pub(crate) fn clean(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<bool> {
+pub(crate) fn clean(
+    node: &Node,
+    group: &Arc<RaftGroupCore>,
+    reclaimer: &mut Reclaimer,
+) -> io::Result<bool> {
     let dir = node.group_dir(group.id);
     let (first_kept, first_state) = {
         let state = group.lock();
@@ -63,6 +68,7 @@ pub(crate) fn clean(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<bool>
         None => false,
     };
     let mut gone = entries.iter().filter(|entry| needless(&entry.name));
+    let held = reclaimer.hold(&*node.vfs, &dir, gone.clone().take(FILES_PER_STEP));
     for entry in gone.by_ref().take(FILES_PER_STEP) {
         node.vfs.remove_file(&dir.join(&entry.name))?;
         // Evict after the removal, because until then a late reader could still open and cache the file.
@@ -70,7 +76,40 @@ pub(crate) fn clean(node: &Node, group: &Arc<RaftGroupCore>) -> io::Result<bool>
             node.cache.forget((group.id, index));
         }
     }
+    reclaim(node, &dir, held, reclaimer)?;
     Ok(gone.next().is_some())
+}
+
+/// Like [`remove_group`], but frees the space of large files gradually.
+pub(crate) fn reclaim_group(
+    node: &Node,
+    id: RaftGroupId,
+    reclaimer: &mut Reclaimer,
+) -> io::Result<()> {
+    let dir = node.group_dir(id);
+    // The removal reports any error that matters.
+    let entries = node.vfs.list(&dir).unwrap_or_default();
+    let held = reclaimer.hold(&*node.vfs, &dir, &entries);
+    remove_group(node, id)?;
+    reclaim(node, &groups_dir(&node.config.dir), held, reclaimer)
+}
+
+/// Makes the deletions in `dir` durable, and then queues the deleted files for truncation.
+fn reclaim(
+    node: &Node,
+    dir: &Path,
+    held: Vec<HeldFile>,
+    reclaimer: &mut Reclaimer,
+) -> io::Result<()> {
+    if !held.is_empty() {
+        // A failed sync must poison the store, so it may not look like a full disk, which is retried.
+        node.vfs.sync_dir(dir).map_err(|error| match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => io::Error::other(error),
+            _ => error,
+        })?;
+        reclaimer.queue(held);
+    }
+    Ok(())
 }
 
 /// Removes all files of a deleted group. The group directory is removed last, so that after a crash

@@ -18,8 +18,9 @@ use floe_env::{IoMachine, Step};
 
 use crate::StoreError;
 use crate::background::checkpointer::{Checkpointer, awaits_writes, reappend_oldest};
-use crate::background::file_removal::{clean, remove_group};
+use crate::background::file_removal::{clean, reclaim_group};
 use crate::background::queue::{DirtyRaftGroup, FileWork, PendingWork};
+use crate::background::reclaim::Reclaimer;
 use crate::background::segment_write::write_chunk;
 use crate::io_failure::IoFailure;
 use crate::node_meta::NodeMeta;
@@ -42,6 +43,7 @@ const SPACE_HOLD: Duration = Duration::from_secs(2);
 pub(crate) struct BackgroundWorker {
     node: Arc<Node>,
     checkpointer: Checkpointer,
+    reclaimer: Reclaimer,
     linger: Duration,
     /// The time at which the oldest data that is not in a synced segment appeared.
     unsynced_since: Option<Duration>,
@@ -70,6 +72,7 @@ impl BackgroundWorker {
         Self {
             node,
             checkpointer,
+            reclaimer: Reclaimer::default(),
             linger: LINGER.min(interval / 2),
             unsynced_since: None,
             write_up_to: None,
@@ -173,8 +176,10 @@ impl BackgroundWorker {
             return Ok(false);
         };
         let removed = match &work {
-            FileWork::Clean(group) => clean(&self.node, group),
-            FileWork::RemoveGroup(id) => remove_group(&self.node, *id).map(|()| false),
+            FileWork::Clean(group) => clean(&self.node, group, &mut self.reclaimer),
+            FileWork::RemoveGroup(id) => {
+                reclaim_group(&self.node, *id, &mut self.reclaimer).map(|()| false)
+            }
             FileWork::SetAside(files) => files.carry_out(&self.node).map(|()| false),
         };
         match (removed, work) {
@@ -292,6 +297,7 @@ impl BackgroundWorker {
             dirty_since.map(|since| since + self.linger),
             self.checkpoint_at,
             self.journal_space_at,
+            self.reclaimer.due_at(),
             self.sync_at(),
             (self.node.health.is_disk_full() || self.unnoted_segment().is_some())
                 .then_some(now + SPACE_RETRY),
@@ -328,6 +334,10 @@ impl BackgroundWorker {
             self.check_space(now);
         }
         let removed = self.remove_some()?;
+        match self.node.health.is_disk_full() {
+            true => self.reclaimer.free_all(),
+            false => self.reclaimer.step(now),
+        }
         let synced = self.checkpointer.sync_large(&self.node);
         let synced = synced.map_err(|failure| self.fail(failure))?;
         let due = self.is_write_due(now, pending);

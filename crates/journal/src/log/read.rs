@@ -16,6 +16,7 @@ use std::sync::Arc;
 use floe_model::{LogIndex, Offset, limits};
 use floe_record::{Entry, Limits, StampedBatch, records};
 
+use crate::background::checkpointer::RECOVERED_AGE_MS;
 use crate::log::core::RaftGroupCore;
 use crate::log::state::LogState;
 use crate::segment::cache::CachedSegment;
@@ -25,6 +26,9 @@ use crate::segment::reader::{CHUNK_BYTES, ScanError, scan};
 use crate::segment::sparse_index::{IndexWalk, SparseIndex};
 use crate::shared::Node;
 use crate::{ReadError, SegmentInfo};
+
+/// How far behind a recovery read the page cache is dropped. The kernel drops only whole folios of up to 2 MiB.
+const EVICTED_BEHIND_BYTES: u64 = 8 << 20;
 
 /// A read of one segment, planned under the group's lock.
 struct ColdRead {
@@ -225,18 +229,31 @@ impl RaftGroupCore {
             let mut out = T::default();
             let range = position..cold.len_bytes;
             let mut walk = cold.walk.take();
+            let mut appended_at_ms = i64::MAX;
             let scanned = scan(&*opened.file, range, |entry, at| {
+                appended_at_ms = entry.appended_at_ms;
                 if let Some(walk) = &mut walk {
                     walk.note(&entry, at);
                 }
                 collect(&mut out, entry)
             });
+            // Only Raft reads by index. It sends old entries once, to a recovering replica, and caching
+            // gigabytes of them would evict what consumers read.
+            let is_old = appended_at_ms.saturating_add(RECOVERED_AGE_MS) < blocking.clock.wall_ms();
+            if is_old && matches!(seek, Seek::Index(_)) {
+                let behind = position.saturating_sub(EVICTED_BEHIND_BYTES)..position;
+                opened.file.evict_from_cache(behind);
+            }
             if let Some(walk) = walk.filter(|walk| walk.passed_bytes() > 0) {
                 group.lock().segments.fill_gap(cold.first_index, walk);
             }
             match scanned {
                 Ok(_) => Ok(out),
                 Err(ScanError::Io(error)) => Err(error),
+                // A removed segment is truncated while readers may still have it open.
+                Err(ScanError::Damage(_)) if !group.has_segment(cold.first_index) => {
+                    Err(io::ErrorKind::NotFound.into())
+                }
                 Err(ScanError::Damage(damage)) => {
                     group.set_damage(damage);
                     Err(io::Error::from(io::ErrorKind::InvalidData))
@@ -267,6 +284,12 @@ impl RaftGroupCore {
         }
     }
 
+    /// Whether the segment that begins at `first_index` still belongs to the log.
+    fn has_segment(&self, first_index: LogIndex) -> bool {
+        let state = self.lock();
+        !state.deleted && state.segments.by_index(first_index).is_some()
+    }
+
     fn open_cold(&self, node: &Node, cold: &ColdRead) -> io::Result<Arc<CachedSegment>> {
         let dir = node.group_dir(self.id);
         let key = (self.id, cold.first_index);
@@ -277,13 +300,9 @@ impl RaftGroupCore {
             return Err(io::ErrorKind::NotFound.into());
         }
         let missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
-        if opened.as_ref().is_err_and(missing) {
-            let state = self.lock();
-            // The segment is still part of the log but its file is missing. Report an error that
-            // the caller does not retry.
-            if !state.deleted && state.segments.by_index(cold.first_index).is_some() {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
+        // A segment of the log that has no file is lost, so a retry cannot help.
+        if opened.as_ref().is_err_and(missing) && self.has_segment(cold.first_index) {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
         opened
     }

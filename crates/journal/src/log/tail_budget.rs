@@ -20,10 +20,13 @@ use crate::log::core::RaftGroupCore;
 
 /// The number of bytes that eviction tries to free from a group before moving to the next.
 const SHARE_BYTES_MIN: u64 = 256 << 10;
-/// The smaller of the two chunk sizes for segment writes. A chunk ends with the entry that reaches
+/// The smallest chunk size for segment writes. A chunk ends with the entry that reaches
 /// the size.
 const WRITE_CHUNK_BYTES_MIN: u64 = 256 << 10;
 pub(crate) const WRITE_CHUNK_BYTES_MAX: u64 = 1 << 20;
+/// The chunk size while a backlog builds up. Each sync waits for a journal write of up to 4 MiB, so
+/// with smaller chunks the segments could never keep up with the journal.
+const WRITE_CHUNK_BYTES_BACKLOG: u64 = 8 << 20;
 
 /// The budget of one node.
 pub(crate) struct TailBudget {
@@ -100,6 +103,9 @@ impl TailBudget {
     /// journal latency low, because journal writes queue behind them at the disk. Under heavy load,
     /// larger chunks give better throughput.
     pub(crate) fn chunk_bytes(&self) -> u64 {
+        if self.gathered_bytes() > 2 * self.gathered_bytes_max {
+            return WRITE_CHUNK_BYTES_BACKLOG;
+        }
         let is_behind =
             self.gathered_bytes() > self.gathered_bytes_max + self.gathered_bytes_max / 8;
         match is_behind || self.uncommitted_bytes.load(Ordering::Relaxed) > WRITE_CHUNK_BYTES_MAX {
@@ -181,5 +187,8 @@ mod tests {
         budget.appended(8 << 20);
         budget.committed(8 << 20);
         assert_eq!(budget.chunk_bytes(), WRITE_CHUNK_BYTES_MAX);
+        budget.appended(24 << 20);
+        budget.committed(24 << 20);
+        assert_eq!(budget.chunk_bytes(), WRITE_CHUNK_BYTES_BACKLOG);
     }
 }

@@ -10,13 +10,14 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use floe_env::VfsFile;
-use floe_record::{Entry, EntryError};
+use floe_record::{ENTRY_HEADER_BYTES, Entry, EntryError};
 
 use crate::Damage;
 
 /// The size of one read, unless an entry is larger. Any entry decoded from a chunk keeps the whole
 /// chunk in memory.
 pub(crate) const CHUNK_BYTES: u64 = 256 << 10;
+const HEADER_BYTES: u64 = ENTRY_HEADER_BYTES as u64;
 
 /// Why a scan stopped early.
 pub(crate) enum ScanError {
@@ -32,7 +33,8 @@ pub(crate) fn scan(
     mut visit: impl FnMut(Entry, u64) -> ControlFlow<()>,
 ) -> Result<u64, ScanError> {
     let mut position = range.start;
-    let mut chunk_bytes = CHUNK_BYTES;
+    // The first header shows whether the entries are large.
+    let mut chunk_bytes = HEADER_BYTES;
     while position < range.end {
         let damage = ScanError::Damage(Damage::Checksum { position });
         let want = chunk_bytes.min(range.end - position);
@@ -66,7 +68,11 @@ pub(crate) fn scan(
                         let position = position + used;
                         return Err(ScanError::Damage(Damage::Checksum { position }));
                     }
-                    chunk_bytes = needed.max(CHUNK_BYTES);
+                    // A large entry is read exactly, with the next header, so that no part of it is read twice.
+                    chunk_bytes = match needed > CHUNK_BYTES / 4 {
+                        true => needed + HEADER_BYTES,
+                        false => CHUNK_BYTES,
+                    };
                     break;
                 }
                 Err(_) => {

@@ -5,13 +5,15 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
-use floe_env::{CrashPlan, Env, SimVfs, Vfs as _};
-use floe_journal::{Journal, JournalConfig, StoreError, StoreStatus};
-use floe_model::NodeId;
+use floe_env::{CrashPlan, Env, OpenMode, SimVfs, Vfs as _};
+use floe_journal::{Journal, JournalConfig, ReadError, StoreError, StoreStatus};
+use floe_model::{LogIndex, NodeId, Offset};
 
 use crate::damage::sealed_segments;
 use crate::refusing_disk::asking;
 use crate::{GROUP, append, applied, config, create, disk, id, life, open, until};
+
+const FIRST_SEGMENT: &str = "00000000000000000000.log";
 
 fn group_dir(dir: &Path) -> PathBuf {
     dir.join("p").join(format!("{:016x}", GROUP.0))
@@ -93,4 +95,49 @@ async fn a_group_is_deleted_while_its_state_is_saved() {
     until(|| !group_dir.exists()).await;
     assert!(matches!(*journal.status().borrow(), StoreStatus::Healthy));
     journal.shutdown().await.unwrap();
+}
+
+/// The test's own descriptor shows what happens to the file after its name is gone.
+#[tokio::test]
+async fn the_segment_of_a_deleted_group_is_truncated_before_it_is_closed() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = JournalConfig {
+        dir: dir.path().to_owned(),
+        disk_reserve_bytes: 0,
+        ..config()
+    };
+    let env = Env::real().unwrap();
+    let journal = Journal::open(config, NodeId(1), &env).await.unwrap();
+    let log = create(&journal, GROUP).await;
+    append(&log, 0, 10).await.unwrap();
+    applied(&log, 0);
+    let path = group_dir(dir.path()).join(FIRST_SEGMENT);
+    until(|| path.exists()).await;
+    let segment = env.vfs.open(&path, OpenMode::WRITE).unwrap();
+    segment.set_len(3 << 20).unwrap();
+    journal.delete_group(GROUP).await.unwrap();
+    until(|| segment.len_bytes().unwrap() == 0).await;
+    journal.shutdown().await.unwrap();
+}
+
+#[test]
+fn a_read_of_a_segment_that_is_purged_and_truncated_meanwhile_reports_no_damage() {
+    let vfs = disk();
+    sealed_segments(&vfs);
+    life(&vfs, async |env| {
+        let journal = open(env).await;
+        let log = journal.group(GROUP).unwrap();
+        let mut read = std::pin::pin!(log.read_entries(LogIndex(0)..LogIndex(1), 1));
+        assert!(futures::poll!(&mut read).is_pending());
+        let upto = log.advance_log_start(Offset(i64::MAX)).unwrap();
+        log.purge(upto).unwrap();
+        let path = group_dir(Path::new("/data")).join(FIRST_SEGMENT);
+        vfs.open(&path, OpenMode::WRITE)
+            .unwrap()
+            .set_len(0)
+            .unwrap();
+        let read = read.await;
+        assert!(matches!(read, Err(ReadError::Purged { .. })), "{read:?}");
+        assert_eq!(log.is_damaged(), None);
+    });
 }
