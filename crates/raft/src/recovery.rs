@@ -5,8 +5,9 @@
 //!
 //! Invariants:
 //! - A replica that commits are waiting for is never throttled, and never queues behind a throttled one.
-//! - All groups together have at most one window in flight to a peer on each of the two lanes, so recovery
-//!   cannot fill the link's queue and does not hold more memory when more groups recover.
+//! - All groups together have at most one window in flight to a peer on each of its two lanes (one for throttled
+//!   and one for unthrottled entries), so recovery cannot fill the link's queue and does not hold
+//!   more memory when more groups recover.
 
 mod latencies;
 mod progress;
@@ -26,44 +27,44 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) use progress::{CommitStall, LogGrowth};
 pub(crate) use throttle::Throttle;
 
-/// The size of one recovery append beside producers, whose appends wait behind it on the link and in the journal.
-pub(crate) const PIECE_BYTES: usize = 240 << 10;
-/// The size of one recovery append where only throughput counts.
-const LARGE_PIECE_BYTES: usize = 1000 << 10;
+/// The size of one recovery append while producers are active. It is small because their appends queue behind it.
+pub(crate) const CHUNK_BYTES: usize = 240 << 10;
+/// The size of one recovery append on a node without producers.
+const LARGE_CHUNK_BYTES: usize = 1000 << 10;
 
 /// The window begins at this size, and never shrinks below it.
 const WINDOW_BYTES_MIN: usize = 2 << 20;
-/// A piece that takes longer has queued on a saturated link, where it delays heartbeats and other partitions.
+/// A chunk that takes longer has queued on a saturated link, where it delays heartbeats and other partitions.
 const CONGESTED_AFTER: Duration = Duration::from_millis(400);
 
 /// The recovery limits of one node.
 pub(crate) struct Recovery {
     pub(crate) throttle: Throttle,
     window_bytes: usize,
-    /// The lanes that are in use, by peer and by whether they are throttled. Held for one lookup.
+    /// The lanes that are in use, keyed by peer and by whether they are throttled.
     lanes: Mutex<BTreeMap<(NodeId, bool), Weak<Lane>>>,
 }
 
-/// The pieces on their way to one peer.
+/// Flow control for the recovery appends that are in flight to one peer.
 struct Lane {
-    /// Held from before a read until the piece fits the window, so that only one piece waits in memory.
+    /// Held from before a read until the chunk fits the window, so that only one chunk waits in memory.
     reading: tokio::sync::Mutex<()>,
     /// Has `window_bytes_max` permits. While the window is smaller, each byte takes more than one.
     window: Arc<Semaphore>,
     window_bytes_max: usize,
-    /// Held for one read or change.
+    /// The current size of the window.
     window_bytes: Mutex<usize>,
 }
 
 /// Entries that may be sent now.
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     pub(crate) entries: Vec<Entry>,
     pub(crate) is_throttled: bool,
     /// Must be kept until the replica has answered.
     pub(crate) share: WindowShare,
 }
 
-/// A piece's share of its peer's window.
+/// A chunk's share of its peer's window.
 pub(crate) struct WindowShare {
     _bytes: OwnedSemaphorePermit,
     size_bytes: usize,
@@ -91,16 +92,16 @@ impl Recovery {
         }
     }
 
-    /// Waits until a piece may be sent to `peer`, and reads it. `read` gets the largest size in bytes.
+    /// Waits until a chunk may be sent to `peer`, and reads it. `read` gets the largest size in bytes.
     ///
     /// # Errors
     /// The error of `read`.
-    pub(crate) async fn next_piece<E, F>(
+    pub(crate) async fn next_chunk<E, F>(
         &self,
         peer: NodeId,
         is_throttled: bool,
         read: impl FnOnce(usize) -> F,
-    ) -> Result<Piece, E>
+    ) -> Result<Chunk, E>
     where
         F: Future<Output = Result<Vec<Entry>, E>>,
     {
@@ -110,11 +111,11 @@ impl Recovery {
             true => Some(self.throttle.turn().await),
             false => None,
         };
-        let piece_bytes = match self.throttle.has_producers() {
-            true => PIECE_BYTES,
-            false => LARGE_PIECE_BYTES,
+        let chunk_bytes = match self.throttle.has_producers() {
+            true => CHUNK_BYTES,
+            false => LARGE_CHUNK_BYTES,
         };
-        let entries = read(piece_bytes.min(self.window_bytes)).await?;
+        let entries = read(chunk_bytes.min(self.window_bytes)).await?;
         let size_bytes = size_bytes(&entries);
         if let Some(turn) = turn {
             turn.charge(size_bytes);
@@ -123,11 +124,11 @@ impl Recovery {
         let share = u32::try_from(size_bytes.min(current) * max / current).unwrap_or(u32::MAX);
         let bytes = Arc::clone(&lane.window).acquire_many_owned(share).await;
         drop(reading);
-        Ok(Piece {
+        Ok(Chunk {
             entries,
             is_throttled,
             share: WindowShare {
-                _bytes: bytes.expect("nobody closes a window"),
+                _bytes: bytes.expect("the window's semaphore is never closed"),
                 size_bytes: size_bytes as usize,
                 lane,
             },
@@ -172,20 +173,20 @@ mod tests {
         Recovery::new(clock, window_entries * entry(1).encoded_len())
     }
 
-    fn piece_now(recovery: &Recovery, peer: u32, is_throttled: bool) -> Option<Piece> {
+    fn chunk_now(recovery: &Recovery, peer: u32, is_throttled: bool) -> Option<Chunk> {
         let read = |_| async { Ok::<_, Infallible>(vec![entry(1)]) };
-        let piece = recovery.next_piece(NodeId(peer), is_throttled, read);
-        piece.now_or_never().map(Result::unwrap)
+        let chunk = recovery.next_chunk(NodeId(peer), is_throttled, read);
+        chunk.now_or_never().map(Result::unwrap)
     }
 
     #[tokio::test]
     async fn the_window_counts_bytes_for_each_peer() {
         let recovery = recovery(20);
-        let mut sent: Vec<_> = std::iter::from_fn(|| piece_now(&recovery, 2, false)).collect();
+        let mut sent: Vec<_> = std::iter::from_fn(|| chunk_now(&recovery, 2, false)).collect();
         assert_eq!(sent.len(), 20);
-        assert!(piece_now(&recovery, 3, false).is_some());
+        assert!(chunk_now(&recovery, 3, false).is_some());
         sent.pop();
-        assert!(piece_now(&recovery, 2, false).is_some());
+        assert!(chunk_now(&recovery, 2, false).is_some());
     }
 
     #[tokio::test]
@@ -193,8 +194,8 @@ mod tests {
         let recovery = recovery(1 << 20);
         let lane = recovery.lane(NodeId(2), false);
         let answer_after = |latency| {
-            let piece = piece_now(&recovery, 2, false).unwrap();
-            piece.share.answered(latency);
+            let chunk = chunk_now(&recovery, 2, false).unwrap();
+            chunk.share.answered(latency);
             *lane.window_bytes.lock() - WINDOW_BYTES_MIN
         };
         let size_bytes = entry(1).encoded_len();
@@ -206,14 +207,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unthrottled_piece_passes_one_that_waits_for_the_throttle() {
+    async fn an_unthrottled_chunk_passes_one_that_waits_for_the_throttle() {
         let recovery = recovery(20);
         recovery.throttle.set_ceiling(Some(1));
-        assert!(piece_now(&recovery, 2, true).is_some());
+        assert!(chunk_now(&recovery, 2, true).is_some());
         let read = |_| async { Ok::<_, Infallible>(vec![entry(1)]) };
-        let mut waiting = std::pin::pin!(recovery.next_piece(NodeId(2), true, read));
+        let mut waiting = std::pin::pin!(recovery.next_chunk(NodeId(2), true, read));
         assert!(futures::poll!(&mut waiting).is_pending());
-        assert!(piece_now(&recovery, 2, false).is_some());
+        assert!(chunk_now(&recovery, 2, false).is_some());
         recovery.throttle.set_ceiling(None);
         assert!(futures::poll!(&mut waiting).is_ready());
     }

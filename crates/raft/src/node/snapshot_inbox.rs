@@ -62,7 +62,7 @@ mod tests {
     const B: (ReplicaId, u64) = (ReplicaId(1), 2);
 
     #[test]
-    fn pieces_in_order_make_a_whole() {
+    fn chunks_in_order_make_a_whole() {
         let mut inbox = SnapshotInbox::default();
         assert_eq!(inbox.take(A, 0, 5, b"abc"), ChunkOutcome::More);
         assert_eq!(

@@ -1,10 +1,10 @@
-//! Observes a log during a recovery, to find the pieces that must not be throttled.
+//! Observes a log during a recovery, to find the chunks that must not be throttled.
 
 use std::time::Duration;
 
 use floe_model::LogId;
 
-use super::PIECE_BYTES;
+use super::CHUNK_BYTES;
 
 /// An entry that is uncommitted for this long means that the other replicas cannot commit it.
 const STALLED_AFTER: Duration = Duration::from_millis(300);
@@ -14,22 +14,22 @@ const STALLED_AFTER: Duration = Duration::from_millis(300);
 #[derive(Default)]
 pub(crate) struct LogGrowth {
     log_bytes: Option<u64>,
-    /// Negative after a piece that was larger than the credit.
+    /// Negative after a chunk that was larger than the credit.
     credit_bytes: i64,
 }
 
 impl LogGrowth {
-    /// Whether the next piece bypasses the throttle, now that the log has this size.
-    pub(crate) fn covers_piece(&mut self, log_bytes: u64) -> bool {
+    /// Whether the next chunk bypasses the throttle, now that the log has this size.
+    pub(crate) fn covers_chunk(&mut self, log_bytes: u64) -> bool {
         let before = self.log_bytes.replace(log_bytes).unwrap_or(log_bytes);
         let grown_bytes = log_bytes.saturating_sub(before);
         self.credit_bytes = self.credit_bytes.saturating_add_unsigned(grown_bytes);
-        self.credit_bytes >= PIECE_BYTES as i64
+        self.credit_bytes >= CHUNK_BYTES as i64
     }
 
-    /// Notes a piece that bypassed the throttle. Pieces that did so for another reason use no credit.
+    /// Notes a chunk that bypassed the throttle. Chunks that did so for another reason use no credit.
     pub(crate) fn spend(&mut self, size_bytes: u64) {
-        if self.credit_bytes >= PIECE_BYTES as i64 {
+        if self.credit_bytes >= CHUNK_BYTES as i64 {
             self.credit_bytes = self.credit_bytes.saturating_sub_unsigned(size_bytes);
         }
     }
@@ -65,21 +65,21 @@ mod tests {
 
     #[test]
     fn the_growth_of_a_partition_bypasses_the_throttle() {
-        let piece = PIECE_BYTES as u64;
+        let chunk = CHUNK_BYTES as u64;
         let mut growth = LogGrowth::default();
-        assert!(!growth.covers_piece(100 * piece));
-        assert!(!growth.covers_piece(100 * piece + 1));
+        assert!(!growth.covers_chunk(100 * chunk));
+        assert!(!growth.covers_chunk(100 * chunk + 1));
         for _ in 0..3 {
-            assert!(growth.covers_piece(103 * piece));
-            growth.spend(piece);
+            assert!(growth.covers_chunk(103 * chunk));
+            growth.spend(chunk);
         }
-        assert!(!growth.covers_piece(103 * piece));
+        assert!(!growth.covers_chunk(103 * chunk));
         // Retention has removed a segment.
-        assert!(!growth.covers_piece(50 * piece));
-        assert!(growth.covers_piece(51 * piece));
-        growth.spend(4 * piece);
-        assert!(!growth.covers_piece(54 * piece));
-        assert!(growth.covers_piece(55 * piece));
+        assert!(!growth.covers_chunk(50 * chunk));
+        assert!(growth.covers_chunk(51 * chunk));
+        growth.spend(4 * chunk);
+        assert!(!growth.covers_chunk(54 * chunk));
+        assert!(growth.covers_chunk(55 * chunk));
     }
 
     #[test]

@@ -6,7 +6,7 @@
 //! period, because the recovery that one node sends also delays the commits of the others.
 //!
 //! Invariants:
-//! - Pieces get their turns in the order in which they asked.
+//! - Chunks get their turns in the order in which they asked.
 //! - The rate never falls below a floor, except by an operator's ceiling.
 
 use std::sync::Arc;
@@ -19,17 +19,16 @@ use tokio::sync::Notify;
 use super::latencies::Latencies;
 
 const MIB: f64 = (1 << 20) as f64;
-/// Bytes per second beside producers: at the start, at least and at most.
-const RATE_FIRST: f64 = 32.0 * MIB;
-const RATE_MIN: f64 = 24.0 * MIB;
+/// The lowest rate in bytes per second while producers are active. A recovery starts at this rate.
+const RATE_MIN: f64 = 36.0 * MIB;
 const RATE_MAX: f64 = 4096.0 * MIB;
 /// The factor by which recovery may raise the 98th percentile of commit latency.
 const SLOWDOWN_MAX: f64 = 2.0;
-/// No producer notices a smaller increase.
+/// An increase in latency below this many seconds is always tolerated.
 const UNNOTICED_S: f64 = 0.001;
 /// The rate is adjusted at most this often.
 const ADJUSTED_EVERY: Duration = Duration::from_secs(1);
-/// A percentile of fewer samples means nothing. With fewer commits than this in [`SAMPLED_FOR_MAX`], the rate doubles.
+/// The fewest samples for a meaningful percentile. With fewer commits in [`SAMPLED_FOR_MAX`], the rate doubles.
 const SAMPLES_MIN: u32 = 100;
 const SAMPLED_FOR_MAX: Duration = Duration::from_secs(3);
 /// The baseline is replaced by newer samples at most this often. It must forget an earlier overload completely,
@@ -42,20 +41,20 @@ const PERIOD: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(500);
 /// A recovery that has sent nothing for this long has ended.
 const ENDED_AFTER: Duration = Duration::from_secs(5);
-/// Time that a late timer may make up for.
+/// How much unused time may be spent later, to make up for timers that fire late.
 const BURST: Duration = Duration::from_millis(2);
 
 /// The throttle of one node.
 pub(crate) struct Throttle {
     clock: Arc<dyn Clock>,
-    /// Held by the piece whose turn it is, or is next.
+    /// Held by the first waiting chunk, so that chunks are sent in order.
     queue: tokio::sync::Mutex<()>,
-    /// Held for one read or change.
+    /// The lock is held only briefly, and never across an await.
     state: Mutex<State>,
     ceiling_change: Notify,
 }
 
-/// The right to send one piece.
+/// The right to send one chunk.
 pub(crate) struct Turn<'a> {
     throttle: &'a Throttle,
     _first_in_queue: tokio::sync::MutexGuard<'a, ()>,
@@ -73,7 +72,7 @@ struct State {
     bytes_per_s: f64,
     /// The operator's limit in bytes per second.
     ceiling: Option<f64>,
-    /// When the next piece may leave; `None` before the first.
+    /// When the next chunk may be sent; `None` before the first.
     free_at: Option<Duration>,
     committed_at: Option<Duration>,
     adjusted_at: Duration,
@@ -102,7 +101,7 @@ impl Throttle {
         let ceiling = bytes_per_s.map(|bytes| bytes.max(1) as f64);
         let mut state = self.state.lock();
         if state.ceiling != ceiling {
-            // Under a low ceiling the next turn may be days ahead.
+            // The old limit may have scheduled the next chunk days ahead, so that schedule is discarded.
             (state.ceiling, state.free_at) = (ceiling, None);
             self.ceiling_change.notify_waiters();
         }
@@ -119,7 +118,7 @@ impl Throttle {
         self.state.lock().has_producers(now)
     }
 
-    /// Waits until a piece may be sent.
+    /// Waits until a chunk may be sent.
     pub(super) async fn turn(&self) -> Turn<'_> {
         let first_in_queue = self.queue.lock().await;
         loop {
@@ -145,7 +144,7 @@ impl Throttle {
 }
 
 impl Turn<'_> {
-    /// Ends the turn; the next one comes when a piece of this size is paid for.
+    /// Ends the turn, and delays the next one by the time that this many bytes take at the current rate.
     pub(super) fn charge(self, size_bytes: u64) {
         let now = self.throttle.clock.now();
         self.throttle.state.lock().charge(size_bytes, now);
@@ -155,7 +154,7 @@ impl Turn<'_> {
 impl State {
     fn new() -> Self {
         Self {
-            bytes_per_s: RATE_FIRST,
+            bytes_per_s: RATE_MIN,
             ceiling: None,
             free_at: None,
             committed_at: None,
@@ -177,10 +176,10 @@ impl State {
         self.free_at.is_some_and(|at| now < at + ENDED_AFTER)
     }
 
-    /// The time until the next piece may leave.
+    /// The time until the next chunk may be sent.
     fn wait(&self, moment: Moment) -> Duration {
         let paid = self.free_at.unwrap_or_default().saturating_sub(moment.now);
-        // The first piece does not wait for the pause to end, so a short recovery is not delayed.
+        // The first chunk does not wait for the pause to end, so a short recovery is not delayed.
         match self.has_producers(moment.now) && self.is_recovering(moment.now) {
             true => paid.max(PAUSE.saturating_sub(moment.in_period)),
             false => paid,
@@ -189,7 +188,7 @@ impl State {
 
     fn charge(&mut self, size_bytes: u64, now: Duration) {
         if !self.is_recovering(now) {
-            self.bytes_per_s = RATE_FIRST;
+            self.bytes_per_s = RATE_MIN;
             self.begin_sampling(now);
         }
         self.sent_bytes += size_bytes;
@@ -237,9 +236,9 @@ impl State {
             Some(tolerated_s) if self.recovering.p98_s() > tolerated_s => 0.75,
             Some(_) => 1.25,
         };
-        // A rate far above what was really sent would limit nothing, and would take long to come down.
+        // Cap the rate at twice the measured throughput. A higher rate would take too long to reduce.
         let reached = self.sent_bytes as f64 / sampled_for.as_secs_f64();
-        let rate = (self.bytes_per_s * factor).min((2.0 * reached).max(RATE_FIRST));
+        let rate = (self.bytes_per_s * factor).min(2.0 * reached);
         self.bytes_per_s = rate.clamp(RATE_MIN, RATE_MAX);
         tracing::debug!(
             bytes_per_s = self.bytes_per_s,
@@ -270,7 +269,7 @@ mod tests {
         }
     }
 
-    /// Recovers for 30 s beside one commit per millisecond, which takes `latency_ms(rate)` while pieces are
+    /// Recovers for 30 s beside one commit per millisecond, which takes `latency_ms(rate)` while chunks are
     /// being sent and 2 ms otherwise. Returns the final rate in MiB/s.
     fn settled_rate(latency_ms: impl Fn(f64) -> u32) -> f64 {
         let mut state = State::new();

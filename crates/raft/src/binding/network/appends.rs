@@ -28,7 +28,7 @@ use super::commit_delay::CommitDelay;
 use super::{ReplicaClient, RpcResult, unreachable};
 use crate::binding::type_config::{LogEntry, RaftVote, Types, from_raft};
 use crate::liveness::Need;
-use crate::recovery::{CommitStall, LogGrowth, Piece, size_bytes};
+use crate::recovery::{Chunk, CommitStall, LogGrowth, size_bytes};
 
 /// The maximum number of unacknowledged appends from memory, per group and replica. Appends read
 /// from disk are limited in bytes instead, by the peer's recovery window.
@@ -50,7 +50,7 @@ pub(super) struct Append {
 struct AppendRead {
     append: Append,
     last: LogId,
-    piece: BoxFuture<'static, Result<Piece, ReadError>>,
+    chunk: BoxFuture<'static, Result<Chunk, ReadError>>,
     /// The timer for checking whether a throttled read should still be throttled.
     recheck: Option<Pin<Box<Sleep>>>,
 }
@@ -61,14 +61,14 @@ impl AppendRead {
         let next = append.prev.map_or(LogIndex(0), |prev| prev.index.next());
         let (store, recovery) = (client.store.clone(), client.recovery.clone());
         let peer = client.location.node_id;
-        let piece = async move {
+        let chunk = async move {
             let read = |bytes_max| store.read_unread(next..last.index.next(), bytes_max);
-            recovery.next_piece(peer, is_throttled, read).await
+            recovery.next_chunk(peer, is_throttled, read).await
         };
         Self {
             append,
             last,
-            piece: piece.boxed(),
+            chunk: chunk.boxed(),
             recheck: is_throttled.then(|| Box::pin(tokio::time::sleep(RECHECK_THROTTLE))),
         }
     }
@@ -126,8 +126,8 @@ where
                     Some(request) => self.take(client, &link, request),
                     None => self.open = false,
                 },
-                piece = piece_of(&mut self.reading), if self.reading.is_some() => match piece {
-                    Some(Ok(piece)) => self.send_piece(client, &link, piece),
+                chunk = chunk_of(&mut self.reading), if self.reading.is_some() => match chunk {
+                    Some(Ok(chunk)) => self.send_chunk(client, &link, chunk),
                     Some(Err(error)) => return Some(Err(unreachable(&error))),
                     None => self.recheck_throttle(client),
                 },
@@ -188,15 +188,15 @@ where
         }
     }
 
-    fn send_piece(&mut self, client: &ReplicaClient, link: &PeerLink, piece: Piece) {
+    fn send_chunk(&mut self, client: &ReplicaClient, link: &PeerLink, chunk: Chunk) {
         let Some(AppendRead { append, last, .. }) = self.reading.take() else {
             return;
         };
-        let Piece {
+        let Chunk {
             entries,
             is_throttled,
             share,
-        } = piece;
+        } = chunk;
         if !is_throttled {
             self.growth.spend(size_bytes(&entries));
         }
@@ -247,7 +247,7 @@ where
     /// throttled, because they are small and everything else depends on them.
     fn is_throttled(&mut self, client: &ReplicaClient) -> bool {
         let log = client.store.log();
-        if log.kind() != LogKind::Data || self.growth.covers_piece(log.size_bytes()) {
+        if log.kind() != LogKind::Data || self.growth.covers_chunk(log.size_bytes()) {
             return false;
         }
         match (client.need_of)(client.location.node_id) {
@@ -274,15 +274,15 @@ where
 
 /// Waits for the chunk that is being read. Returns `None` when it is time to check the throttle
 /// again.
-async fn piece_of(reading: &mut Option<AppendRead>) -> Option<Result<Piece, ReadError>> {
-    let Some(AppendRead { piece, recheck, .. }) = reading else {
+async fn chunk_of(reading: &mut Option<AppendRead>) -> Option<Result<Chunk, ReadError>> {
+    let Some(AppendRead { chunk, recheck, .. }) = reading else {
         return std::future::pending().await;
     };
     match recheck {
-        None => Some(piece.await),
+        None => Some(chunk.await),
         Some(recheck) => tokio::select! {
             biased;
-            piece = piece => Some(piece),
+            chunk = chunk => Some(chunk),
             () = recheck => None,
         },
     }
