@@ -9,7 +9,7 @@ from typing import NoReturn
 
 from .install import Unavailable, floe_version
 from .report import Report, markdown
-from .workloads import QUICK, WORKLOADS, Workload
+from .workloads import ON_REQUEST, QUICK, WORKLOADS, Workload
 
 NAME = "scripts/compare"
 
@@ -50,17 +50,17 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     )
     what = parser.add_mutually_exclusive_group()
     what.add_argument(
-        "--quick", action="store_true", help=f"only {', '.join(QUICK)}, and no synced Kafka: less than 10 minutes"
+        "--quick", action="store_true", help=f"measure only {', '.join(QUICK)}, without synced Kafka"
     )
-    what.add_argument("--only", nargs="+", metavar="WORKLOAD", choices=keys, help="only these")
+    what.add_argument("--only", nargs="+", metavar="WORKLOAD", choices=keys, help="measure only these workloads")
     what.add_argument(
         "--from",
         dest="saved",
         type=saved_report,
         metavar="FILE",
-        help="measure nothing; show what -o json wrote to FILE",
+        help="show a report that was saved with -o json, without measuring",
     )
-    parser.add_argument("--rounds", type=positive, metavar="N", help="turns of each system (default: 2, of --quick 1)")
+    parser.add_argument("--rounds", type=positive, metavar="N", help="rounds per system (default: 2, or 1 with --quick)")
     parser.add_argument(
         "--floe-bin",
         metavar="FILE",
@@ -70,7 +70,7 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "-o", "--output", choices=("table", "json"), default="table", help="default: table, in Markdown"
     )
-    parser.add_argument("--write", action="store_true", help="also put table and plot into docs/benchmarks.md")
+    parser.add_argument("--write", action="store_true", help="also write the table and the plot to docs/benchmarks.md")
     options = parser.parse_args(arguments)
     if options.floe_bin and not options.saved:
         try:
@@ -82,7 +82,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
 
 
 def chosen(options: argparse.Namespace) -> list[Workload]:
-    keys = set(QUICK if options.quick else options.only or [workload.key for workload in WORKLOADS])
+    usual = [workload.key for workload in WORKLOADS if workload.key not in ON_REQUEST]
+    keys = set(QUICK if options.quick else options.only or usual)
     if "latency-half" in keys:
         # It needs to know Kafka's maximum.
         keys.add("produce-12")

@@ -21,7 +21,7 @@ def svg(rows: Sequence[Row]) -> str:
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" font-family="sans-serif" font-size="13">',
         f'<rect width="{WIDTH}" height="{height}" fill="white"/>',
-        '<text x="10" y="18" font-weight="bold">Floe beside Apache Kafka: how many times better</text>',
+        '<text x="10" y="18" font-weight="bold">Floe relative to Apache Kafka (above 1x, Floe is better)</text>',
     ]
     for power in range(-decades, decades + 1):
         x = middle + power * decade

@@ -171,11 +171,11 @@ def caption(report: Report) -> str:
     ]
     if others := report["others_percent"]:
         sentences.append(
-            f"Other programs took {_number(median(others))} % of the processors, {_number(max(others))} % at most."
+            f"Other programs used {_number(median(others))} % of the CPU time, and at most {_number(max(others))} %."
         )
     wrong = {system: count for system, count in report["records_missing_or_double"].items() if count}
-    sentences += [f"**{count:,} records of {system} were missing or double.**" for system, count in wrong.items()]
+    sentences += [f"**{count:,} records of {system} were missing or duplicated.**" for system, count in wrong.items()]
     if not wrong:
-        sentences.append("No record was missing or double.")
+        sentences.append("No record was missing or duplicated.")
     sentences += [f"Failed: {failure}." for failure in report["failures"]]
     return " ".join(sentences)

@@ -70,10 +70,10 @@ class Output(unittest.TestCase):
     def test_the_caption_tells_what_went_wrong(self) -> None:
         good, bad = report(), report()
         bad["records_missing_or_double"]["kafka"], bad["failures"] = 1234, ["round 1, kafka, idle: no answer"]
-        self.assertIn("No record was missing or double.", markdown(good))
-        self.assertIn("Other programs took 2 % of the processors, 30 % at most.", markdown(good))
+        self.assertIn("No record was missing or duplicated.", markdown(good))
+        self.assertIn("Other programs used 2 % of the CPU time, and at most 30 %.", markdown(good))
         self.assertIn(
-            "**1,234 records of kafka were missing or double.** Failed: round 1, kafka, idle: no answer.", markdown(bad)
+            "**1,234 records of kafka were missing or duplicated.** Failed: round 1, kafka, idle: no answer.", markdown(bad)
         )
 
     def test_a_report_survives_json(self) -> None:

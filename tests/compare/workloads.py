@@ -135,4 +135,6 @@ WORKLOADS = (
     Workload("idle", idle),
     Workload("failover", failover, ends_nodes=True),
 )
+# Kafka is overloaded at this rate on a small machine, so the ratio would mislead. It runs only with --only.
+ON_REQUEST = ("latency-half",)
 QUICK = ("produce-12", "produce-100", "produce-1000")
