@@ -333,7 +333,7 @@ impl ProduceRun {
             let shown = shown
                 .replace(status, what)
                 .at(failure.written(self.acked, self.sent));
-            return Err(match is_keyless {
+            return Err(match is_keyless && self.input == InputForm::Text {
                 true => shown.next(
                     "set one key for all records:  --key KEY,  or read a key from each line:  \
                  --key-separator SEP",
