@@ -5,7 +5,7 @@
 
 pub use floe_group::offsets::CommittedOffset;
 pub use floe_group::{
-    Assignor, Claim, Client, Departure, Description, GroupState, MemberDescription, Refusal,
+    Assignor, Claim, Client, Departure, Description, GroupState, MemberDescription, MemberRefusal,
     classic, consumer,
 };
 pub use floe_metadata::{

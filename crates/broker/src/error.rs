@@ -74,9 +74,9 @@ pub enum Error {
         owner: Option<FencingToken>,
     },
     /// A consumer group refused the request of a member.
-    Group(floe_group::Refusal),
+    Group(floe_group::MemberRefusal),
     /// The state machine of committed offsets refused a command.
-    Offsets(Box<offsets::Refusal>),
+    Offsets(Box<offsets::OffsetsRefusal>),
     /// The metadata state machine refused a command.
     Metadata(Box<floe_metadata::MetadataRefusal>),
     /// The request is invalid. The text, if any, is for the user.
@@ -186,14 +186,14 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-impl From<floe_group::Refusal> for Error {
-    fn from(refusal: floe_group::Refusal) -> Self {
+impl From<floe_group::MemberRefusal> for Error {
+    fn from(refusal: floe_group::MemberRefusal) -> Self {
         Self::Group(refusal)
     }
 }
 
-impl From<offsets::Refusal> for Error {
-    fn from(refusal: offsets::Refusal) -> Self {
+impl From<offsets::OffsetsRefusal> for Error {
+    fn from(refusal: offsets::OffsetsRefusal) -> Self {
         Self::Offsets(Box::new(refusal))
     }
 }

@@ -22,8 +22,8 @@ mod resolver;
 mod rng;
 mod sim;
 mod spawn;
-mod strangers;
 mod tls;
+mod unauthenticated;
 mod vfs;
 
 pub use chaos::{
@@ -37,11 +37,11 @@ pub use resolver::ResolvingNet;
 pub use rng::Rng;
 pub use sim::{CrashPlan, Gate, SimVfs};
 pub use spawn::{IoThread, Spawn};
-pub use strangers::{StrangerPlace, Strangers};
 pub use tls::{
     AcceptedConnection, CertificateFault, CertificateState, Port, SecuredStream, Tls, TlsError,
     node_uri,
 };
+pub use unauthenticated::{UnauthenticatedConnections, UnauthenticatedSlot};
 pub use vfs::{DirEntry, DirLock, OpenMode, RealVfs, Vfs, VfsFile};
 
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use floe_model::limits::GROUP_MEMBERS_MAX;
 use floe_model::{MemberId, MemberRecord};
 
-use crate::{Departure, Refusal};
+use crate::{Departure, MemberRefusal};
 
 /// The limit on the combined size of a Kafka group's member records, in bytes. It ensures that the
 /// group's record fits in one message between nodes.
@@ -84,14 +84,14 @@ pub(crate) fn check_instance<M: Member>(
     members: &Members<M>,
     member_id: Option<&MemberId>,
     instance_id: Option<&str>,
-) -> Result<(), Refusal> {
+) -> Result<(), MemberRefusal> {
     let Some(instance_id) = instance_id else {
         return Ok(());
     };
-    let current = instance(members, instance_id).ok_or(Refusal::UnknownMember)?;
+    let current = instance(members, instance_id).ok_or(MemberRefusal::UnknownMember)?;
     match member_id.is_none_or(|member_id| member_id == current) {
         true => Ok(()),
-        false => Err(Refusal::FencedInstance),
+        false => Err(MemberRefusal::FencedInstance),
     }
 }
 
@@ -99,12 +99,12 @@ pub(crate) fn check_instance<M: Member>(
 pub(crate) fn departing<M: Member>(
     members: &Members<M>,
     departure: &Departure,
-) -> Result<MemberId, Refusal> {
+) -> Result<MemberId, MemberRefusal> {
     let instance_id = departure.instance_id.as_deref();
     check_instance(members, departure.member_id.as_ref(), instance_id)?;
     let of_instance = || instance(members, instance_id?);
     let member_id = departure.member_id.as_ref().or_else(of_instance);
-    member_id.cloned().ok_or(Refusal::UnknownMember)
+    member_id.cloned().ok_or(MemberRefusal::UnknownMember)
 }
 
 /// Returns `GroupFull` if a change would exceed the limit on members or on record size. After the
@@ -115,11 +115,11 @@ pub(crate) fn check_limits<M: Member>(
     known: Option<&MemberId>,
     count: usize,
     size_bytes: usize,
-) -> Result<(), Refusal> {
+) -> Result<(), MemberRefusal> {
     let others = members.iter().filter(|(id, _)| Some(*id) != known);
     let others_bytes: usize = others.map(|(_, other)| other.size_bytes()).sum();
     match count <= GROUP_MEMBERS_MAX && others_bytes + size_bytes <= GROUP_BYTES_MAX {
         true => Ok(()),
-        false => Err(Refusal::GroupFull),
+        false => Err(MemberRefusal::GroupFull),
     }
 }

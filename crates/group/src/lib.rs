@@ -18,18 +18,18 @@ pub mod consumer;
 mod description;
 mod membership;
 pub mod offsets;
-mod question;
 mod refusal;
 mod replication;
+mod request;
 
 pub use assignor::{Assignor, Subscriber, TopicShape, Topics, assign};
 pub use client::Client;
 pub use description::{Description, GroupState, MemberDescription};
 pub use floe_model::versioned::DecodeError;
 pub use membership::{Action, Event, Failure, Membership, StandaloneCommits};
-pub use question::{Answer, Claim, Departure, Question, Ticket};
-pub use refusal::Refusal;
+pub use refusal::MemberRefusal;
 pub use replication::{Proposal, Record, Replication};
+pub use request::{Answer, Claim, Departure, MemberRequest, Ticket};
 
 use floe_model::versioned;
 

@@ -9,15 +9,15 @@ use floe_model::{FencingToken, Generation, TopicIdPartition};
 
 use crate::offsets::Fence;
 use crate::{
-    Answer, CONSUMER, Description, GroupState, Proposal, Question, Record, Refusal, Replication,
-    Ticket, Topics,
+    Answer, CONSUMER, Description, GroupState, MemberRefusal, MemberRequest, Proposal, Record,
+    Replication, Ticket, Topics,
 };
 
 /// An input to a group's state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A request from a member. It is answered exactly once, immediately or later.
-    Question(Ticket, Question),
+    Request(Ticket, MemberRequest),
     /// Topics were created or deleted, or gained partitions.
     TopicsChanged(Arc<Topics>),
     /// A client that is not a member wants to commit offsets. See
@@ -56,7 +56,7 @@ pub enum Failure {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Send the response to a request. Each request gets exactly one.
-    Answer(Ticket, Result<Answer, Refusal>),
+    Answer(Ticket, Result<Answer, MemberRefusal>),
     /// Propose to metadata, then send `ProposalCommitted` or `ProposalFailed`.
     Propose(Proposal),
     /// Propose to the offsets log, then send `FenceApplied` or `FenceFailed`.

@@ -17,5 +17,5 @@ mod tests;
 
 pub use command::{Command, CommittedOffset, Committer, OffsetCommit, decode, encode};
 pub use fence::Fence;
-pub use outcome::{OffsetsEffect, Outcome, Refusal, decode_outcome, encode_outcome};
+pub use outcome::{OffsetsEffect, OffsetsRefusal, Outcome, decode_outcome, encode_outcome};
 pub use state::{OffsetsState, apply};

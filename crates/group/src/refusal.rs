@@ -4,7 +4,7 @@ use floe_model::ErrorCode;
 
 /// The reason why a group refused a member's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum MemberRefusal {
     /// The group does not exist, or its members use a different protocol.
     #[error("no such consumer group")]
     UnknownGroup,
@@ -53,7 +53,7 @@ pub enum Refusal {
     NotCoordinator,
 }
 
-impl Refusal {
+impl MemberRefusal {
     /// The error code for native clients.
     #[must_use]
     pub fn code(self) -> ErrorCode {

@@ -227,7 +227,7 @@ impl Replication {
         actions: &mut Vec<Action>,
     ) -> Option<Milestone> {
         match event {
-            Event::Question(..) | Event::TopicsChanged(_) => {}
+            Event::Request(..) | Event::TopicsChanged(_) => {}
             Event::PrepareStandalone => self.wants_standalone = true,
             Event::Tick => actions.extend(self.retry(now_ms)),
             Event::ProposalCommitted(generation, tokens) => match &self.step {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use floe_access::{Credential, Mechanism, Principal, Protocol, UserName};
 use floe_broker::api::ClientListener;
 use floe_broker::{AuditedChange, Broker, OpenSession, WarningLimit};
-use floe_env::{Env, Strangers};
+use floe_env::{Env, UnauthenticatedConnections};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::fetch::sessions::FetchSessions;
@@ -26,7 +26,7 @@ pub(crate) struct GatewayCore {
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) missing_topics: MissingTopics,
     pub(crate) warnings: WarningLimit,
-    pub(crate) strangers: Strangers,
+    pub(crate) strangers: UnauthenticatedConnections,
     pub(crate) addresses: Addresses,
 }
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use floe_broker::{Broker, WarningLimit};
-use floe_env::{Env, Listener, Strangers};
+use floe_env::{Env, Listener, UnauthenticatedConnections};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -45,7 +45,7 @@ impl Gateway {
             fetch_sessions: FetchSessions::default(),
             missing_topics: MissingTopics::default(),
             warnings: WarningLimit::default(),
-            strangers: Strangers::new(STRANGERS_MAX),
+            strangers: UnauthenticatedConnections::new(STRANGERS_MAX),
             addresses: Addresses::default(),
         });
         let setting = ConnectionSetting {

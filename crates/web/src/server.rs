@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use floe_env::{
-    AcceptedConnection, Connection, Env, Listener, Net, Port, SecuredStream, StrangerPlace,
-    Strangers, Stream, TlsError, Vfs,
+    AcceptedConnection, Connection, Env, Listener, Net, Port, SecuredStream, Stream, TlsError,
+    UnauthenticatedConnections, UnauthenticatedSlot, Vfs,
 };
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::Incoming;
@@ -132,7 +132,7 @@ async fn accept<H: Handler>(
     stop: CancellationToken,
 ) {
     let mut connections = JoinSet::new();
-    let strangers = Strangers::new(UNADMITTED_MAX);
+    let unauthenticated = UnauthenticatedConnections::new(UNADMITTED_MAX);
     loop {
         while connections.try_join_next().is_some() {}
         let full = connections.len() >= CONNECTIONS_MAX;
@@ -142,7 +142,7 @@ async fn accept<H: Handler>(
             accepted = listener.accept(), if !full => match accepted {
                 Ok(connection) => {
                     let end = CancellationToken::new();
-                    let place = strangers.enter(end.clone());
+                    let place = unauthenticated.enter(end.clone());
                     let serving = serve(connection, place, Arc::clone(&site), stop.clone());
                     connections.spawn(end.run_until_cancelled_owned(serving));
                 }
@@ -160,7 +160,7 @@ async fn accept<H: Handler>(
 /// Serves one connection. Errors are not reported, because they affect only that client.
 async fn serve<H: Handler>(
     connection: Connection,
-    place: StrangerPlace,
+    place: UnauthenticatedSlot,
     site: Arc<Site<H>>,
     stop: CancellationToken,
 ) {
@@ -242,7 +242,7 @@ impl<H: Handler> Site<H> {
         &self,
         request: hyper::Request<Incoming>,
         peer: Peer,
-        place: &StrangerPlace,
+        place: &UnauthenticatedSlot,
     ) -> Response<Body> {
         let encodings = request.headers().get(ACCEPT_ENCODING);
         let encodings = encodings.and_then(|value| value.to_str().ok());
@@ -274,7 +274,7 @@ impl<H: Handler> Site<H> {
         &self,
         request: hyper::Request<Incoming>,
         peer: Peer,
-        place: &StrangerPlace,
+        place: &UnauthenticatedSlot,
     ) -> Result<Option<Answer>, Document> {
         let (head, body) = request.into_parts();
         let request = Request::new(head, peer)?;

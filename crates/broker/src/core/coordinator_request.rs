@@ -1,6 +1,6 @@
 //! The messages in the mailbox of a group coordinator, and the results that are not specific to one protocol.
 
-use floe_group::{Answer, Description, GroupState, Question};
+use floe_group::{Answer, Description, GroupState, MemberRequest};
 use floe_model::{Generation, GroupName, MembershipKind};
 use tokio::sync::oneshot;
 
@@ -17,7 +17,7 @@ pub(crate) enum CoordinatorRequest {
     /// A request from a group member.
     Member {
         group: GroupName,
-        request: Box<Question>,
+        request: Box<MemberRequest>,
         reply: MemberReply,
     },
     /// Responds once the group is certainly empty, so that a client that is not a member may commit offsets.

@@ -4,7 +4,7 @@
 //! the two cases that the fence misses: a consumer that is not a member, and a member of a group that is
 //! missing from the surviving disk.
 
-use floe_group::offsets::{CommittedOffset, OffsetsState, Refusal};
+use floe_group::offsets::{CommittedOffset, OffsetsRefusal, OffsetsState};
 use floe_model::{GroupName, LeaderEpoch, MemberId, Offset, TopicIdPartition};
 use floe_raft::survivor::TERMS_AHEAD;
 use floe_rpc::CommitOffsets;
@@ -68,7 +68,7 @@ pub(crate) fn check_token_holder(
     let mut shown = request.offsets.iter();
     match shown.find(|(one, token)| token.is_some() && fence.tokens.get(&one.key) == token.as_ref())
     {
-        Some(&(ref one, given)) => Err(Error::from(Refusal::FencedToken {
+        Some(&(ref one, given)) => Err(Error::from(OffsetsRefusal::FencedToken {
             partition: one.key,
             given,
             owner: None,

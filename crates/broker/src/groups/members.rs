@@ -8,7 +8,7 @@ use floe_group::classic::{Join, JoinReply, Sync, SyncReply};
 use floe_group::consumer::{
     Heartbeat, HeartbeatReply, NativeHeartbeat, NativeHeartbeatReply, NativeJoin, NativeJoinReply,
 };
-use floe_group::{Answer, Claim, Client, Departure, Question, Refusal};
+use floe_group::{Answer, Claim, Client, Departure, MemberRefusal, MemberRequest};
 use floe_model::{FencingToken, GroupName, MemberId, TopicIdPartition};
 use floe_rpc::{
     AssignedPartition, Assignor, GroupHeartbeat, GroupHeartbeatReply, JoinGroup, JoinGroupReply,
@@ -32,7 +32,7 @@ pub enum JoinOutcome {
 pub(crate) async fn ask(
     coordinator: &Coordinator,
     group: GroupName,
-    request: Question,
+    request: MemberRequest,
 ) -> Result<Answer, Error> {
     let request = Box::new(request);
     let asked = coordinator.ask(|reply| CoordinatorRequest::Member {
@@ -53,7 +53,7 @@ impl Broker {
         group: GroupName,
         join: Join,
     ) -> Result<JoinOutcome, Error> {
-        match self.ask_group(group, Question::Join(join)).await? {
+        match self.ask_group(group, MemberRequest::Join(join)).await? {
             Answer::Join(reply) => Ok(JoinOutcome::Joined(reply)),
             Answer::MemberIdRequired(id) => Ok(JoinOutcome::MemberIdRequired(id)),
             answer => Err(unexpected(&answer)),
@@ -69,7 +69,7 @@ impl Broker {
         group: GroupName,
         sync: Sync,
     ) -> Result<SyncReply, Error> {
-        match self.ask_group(group, Question::Sync(sync)).await? {
+        match self.ask_group(group, MemberRequest::Sync(sync)).await? {
             Answer::Sync(reply) => Ok(reply),
             answer => Err(unexpected(&answer)),
         }
@@ -80,7 +80,8 @@ impl Broker {
     /// # Errors
     /// The generation is outdated or the group is rebalancing, or this node is not its coordinator.
     pub async fn classic_heartbeat(&self, group: GroupName, claim: Claim) -> Result<(), Error> {
-        self.ask_group(group, Question::Heartbeat(claim)).await?;
+        self.ask_group(group, MemberRequest::Heartbeat(claim))
+            .await?;
         Ok(())
     }
 
@@ -92,8 +93,11 @@ impl Broker {
         &self,
         group: GroupName,
         departures: Vec<Departure>,
-    ) -> Result<Vec<Result<(), Refusal>>, Error> {
-        match self.ask_group(group, Question::Leave(departures)).await? {
+    ) -> Result<Vec<Result<(), MemberRefusal>>, Error> {
+        match self
+            .ask_group(group, MemberRequest::Leave(departures))
+            .await?
+        {
             Answer::Leave(outcomes) => Ok(outcomes),
             answer => Err(unexpected(&answer)),
         }
@@ -109,7 +113,7 @@ impl Broker {
         group: GroupName,
         beat: Heartbeat,
     ) -> Result<HeartbeatReply, Error> {
-        let request = Question::ConsumerHeartbeat(beat);
+        let request = MemberRequest::ConsumerHeartbeat(beat);
         match self.ask_group(group, request).await? {
             Answer::ConsumerHeartbeat(reply) => Ok(reply),
             answer => Err(unexpected(&answer)),
@@ -136,7 +140,7 @@ impl Broker {
                 Assignor::Members => return Err(Error::InvalidRequest(None)),
             },
         };
-        let native = Question::NativeJoin(join);
+        let native = MemberRequest::NativeJoin(join);
         match self.ask_group(request.group, native).await? {
             Answer::NativeJoin(NativeJoinReply {
                 generation,
@@ -157,7 +161,7 @@ impl Broker {
         &self,
         request: GroupHeartbeat,
     ) -> Result<GroupHeartbeatReply, Error> {
-        let native = Question::NativeHeartbeat(NativeHeartbeat {
+        let native = MemberRequest::NativeHeartbeat(NativeHeartbeat {
             member_id: member_id(request.member_id)?,
             generation: request.generation,
             held: request.held.into_iter().collect(),
@@ -181,12 +185,12 @@ impl Broker {
     /// # Errors
     /// This node is not the group's coordinator, or the group has no such member.
     pub async fn leave_group(&self, request: LeaveGroup) -> Result<(), Error> {
-        let native = Question::NativeLeave(member_id(request.member_id)?);
+        let native = MemberRequest::NativeLeave(member_id(request.member_id)?);
         self.ask_group(request.group, native).await?;
         Ok(())
     }
 
-    async fn ask_group(&self, group: GroupName, request: Question) -> Result<Answer, Error> {
+    async fn ask_group(&self, group: GroupName, request: MemberRequest) -> Result<Answer, Error> {
         self.check_serving()?;
         let (coordinator, _) = self.core.coordinators.of(&group)?;
         ask(&coordinator, group, request).await

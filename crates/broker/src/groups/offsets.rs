@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_group::offsets::{self, CommittedOffset, Committer, OffsetCommit};
-use floe_group::{Answer, Claim, Question, Refusal};
+use floe_group::{Answer, Claim, MemberRefusal, MemberRequest};
 use floe_model::{GroupName, LeaderEpoch, Offset, TopicIdPartition};
 use floe_rpc::{CommitOffsets, FetchOffsets};
 
@@ -163,7 +163,7 @@ impl Broker {
     pub async fn check_offsets_reader(&self, group: GroupName, claim: Claim) -> Result<(), Error> {
         self.check_serving()?;
         let (coordinator, _) = self.core.coordinators.of(&group)?;
-        ask(&coordinator, group, Question::ReadOffsets(claim)).await?;
+        ask(&coordinator, group, MemberRequest::ReadOffsets(claim)).await?;
         Ok(())
     }
 
@@ -227,7 +227,7 @@ async fn committer(
     match claimant {
         Claimant::Standalone => match coordinator.standalone(group).await {
             Ok(()) => Ok(Committer::Standalone),
-            Err(Error::GroupNotEmpty) => Err(Refusal::UnknownMember.into()),
+            Err(Error::GroupNotEmpty) => Err(MemberRefusal::UnknownMember.into()),
             Err(failure) => Err(failure),
         },
         Claimant::Member(claim) => {
@@ -235,7 +235,7 @@ async fn committer(
             match ask(
                 coordinator,
                 group,
-                Question::Commit(claim.clone(), partitions),
+                MemberRequest::Commit(claim.clone(), partitions),
             )
             .await?
             {
@@ -248,7 +248,7 @@ async fn committer(
 
 /// Whether the offsets log refused a command because the group rebalanced after the coordinator had checked it.
 fn is_stale(error: &Error) -> bool {
-    use offsets::Refusal::{StaleGeneration, StaleMemberEpoch};
+    use offsets::OffsetsRefusal::{StaleGeneration, StaleMemberEpoch};
     matches!(error, Error::Offsets(refusal)
         if matches!(**refusal, StaleGeneration { .. } | StaleMemberEpoch { .. }))
 }
@@ -256,9 +256,11 @@ fn is_stale(error: &Error) -> bool {
 /// Translates a refusal of the offsets log into the one that a KIP-848 consumer expects.
 fn consumer_refusal(error: Error) -> Error {
     match &error {
-        _ if is_stale(&error) => Refusal::StaleMemberEpoch.into(),
-        Error::Offsets(refusal) if matches!(**refusal, offsets::Refusal::UnknownMember { .. }) => {
-            Refusal::UnknownMember.into()
+        _ if is_stale(&error) => MemberRefusal::StaleMemberEpoch.into(),
+        Error::Offsets(refusal)
+            if matches!(**refusal, offsets::OffsetsRefusal::UnknownMember { .. }) =>
+        {
+            MemberRefusal::UnknownMember.into()
         }
         _ => error,
     }

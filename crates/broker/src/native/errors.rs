@@ -216,16 +216,16 @@ fn config_detail(error: &ConfigError) -> FailureDetail {
     }
 }
 
-fn offsets_detail(refusal: &offsets::Refusal) -> FailureDetail {
+fn offsets_detail(refusal: &offsets::OffsetsRefusal) -> FailureDetail {
     match refusal {
-        offsets::Refusal::StaleGeneration { current, given } => FailureDetail::Generation {
+        offsets::OffsetsRefusal::StaleGeneration { current, given } => FailureDetail::Generation {
             current: *current,
             given: *given,
         },
-        offsets::Refusal::UnknownMember { member_id } => FailureDetail::Member {
+        offsets::OffsetsRefusal::UnknownMember { member_id } => FailureDetail::Member {
             member_id: Excerpt::new(member_id.as_str()),
         },
-        offsets::Refusal::FencedToken {
+        offsets::OffsetsRefusal::FencedToken {
             given: Some(given),
             owner,
             ..

@@ -7,7 +7,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use floe_env::{Listener, Port, Strangers};
+use floe_env::{Listener, Port, UnauthenticatedConnections};
 use floe_rpc::{
     ClientApi as _, ClientApiRequest, ClientApiResponse, ClientPort, Context, Failure, ReadGate,
     Serve as _, ServerError, ServerLimits, serve_client,
@@ -25,13 +25,13 @@ use crate::native::throttle;
 use crate::{Broker, SESSION_END_GRACE};
 
 /// The limit on connections that have not finished their handshake.
-const STRANGERS_MAX: usize = 1024;
+const UNAUTHENTICATED_MAX: usize = 1024;
 
 /// Accepts connections until the node begins to stop.
 pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
     let draining = core.draining.clone();
     let places = Arc::new(Semaphore::new(core.config.client_connections_max));
-    let strangers = Strangers::new(STRANGERS_MAX);
+    let unauthenticated = UnauthenticatedConnections::new(UNAUTHENTICATED_MAX);
     while let Some(accepted) = draining.run_until_cancelled(listener.accept()).await {
         let connection = match accepted {
             Ok(connection) => connection,
@@ -50,7 +50,7 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
             continue;
         };
         let stop = core.stop.child_token();
-        let stranger = strangers.enter(stop.clone());
+        let slot = unauthenticated.enter(stop.clone());
         let served = Arc::clone(&core);
         core.spawn(async move {
             let _place = place;
@@ -70,7 +70,7 @@ pub(crate) async fn run(core: Arc<Core>, mut listener: Box<dyn Listener>) {
                 read_gate: Some(&read_gate),
             };
             let make_handler = |caller| {
-                drop(stranger);
+                drop(slot);
                 let service = gate.admit(caller, tls.as_ref(), session_ended.clone());
                 let service = service.with_read_gate(read_gate.clone());
                 let (core, hang_up) = (Arc::clone(&served), stop.clone());

@@ -2,14 +2,14 @@
 //! is stale does not pass, and kinds of groups do not mix while there are members.
 
 use floe_broker::Broker;
-use floe_broker::api::{Claim, Claimant, Error, GroupState, Refusal};
+use floe_broker::api::{Claim, Claimant, Error, GroupState, MemberRefusal};
 use floe_model::{ErrorCode, Generation, LeaderEpoch, MembershipKind, Offset};
 use floe_rpc::{Assignor, JoinGroup};
 
 use crate::harness::{Cluster, create_topic, eventually, topic_name};
 use crate::members::{claim, commit, group, join, joined, leave, somewhere, stored, synced};
 
-fn refused(outcome: Result<(), Error>) -> Refusal {
+fn refused(outcome: Result<(), Error>) -> MemberRefusal {
     match outcome {
         Err(Error::Group(why)) => why,
         other => panic!("not refused: {other:?}"),
@@ -78,14 +78,14 @@ async fn a_classic_generation_outlives_its_coordinator_and_stale_commits_do_not_
     let by = |id, generation| Claimant::Member(claim(id, generation));
     assert_eq!(
         refused(commit(&cluster, &topic, by("a", stale), 1).await),
-        Refusal::IllegalGeneration
+        MemberRefusal::IllegalGeneration
     );
     assert_eq!(
         refused(commit(&cluster, &topic, by("z", generation), 1).await),
-        Refusal::UnknownMember
+        MemberRefusal::UnknownMember
     );
     let outsider = commit(&cluster, &topic, Claimant::Standalone, 1).await;
-    assert_eq!(refused(outsider), Refusal::UnknownMember);
+    assert_eq!(refused(outsider), MemberRefusal::UnknownMember);
     commit(&cluster, &topic, by("b", generation), 6)
         .await
         .unwrap();
@@ -120,7 +120,7 @@ async fn a_static_member_returns_to_its_assignment_and_fences_its_former_id_for_
     });
     assert_eq!(
         refused(commit(&cluster, &topic, former.clone(), 1).await),
-        Refusal::FencedInstance
+        MemberRefusal::FencedInstance
     );
     let coordinator = cluster.broker(1).coordinator_of(group()).await.unwrap();
     cluster.stop_node(coordinator).await;
@@ -130,7 +130,7 @@ async fn a_static_member_returns_to_its_assignment_and_fences_its_former_id_for_
     );
     assert_eq!(
         refused(commit(&cluster, &topic, former.clone(), 1).await),
-        Refusal::FencedInstance
+        MemberRefusal::FencedInstance
     );
     let heir = Claimant::Member(claim("b", generation));
     commit(&cluster, &topic, heir, 2).await.unwrap();
@@ -189,6 +189,9 @@ async fn kinds_of_groups_do_not_mix_until_the_group_is_empty_and_share_its_offse
     let classic = broker
         .join_classic_group(group(), join(None, "b", None))
         .await;
-    assert_eq!(classic, Err(Error::Group(Refusal::InconsistentProtocol)));
+    assert_eq!(
+        classic,
+        Err(Error::Group(MemberRefusal::InconsistentProtocol))
+    );
     cluster.stop().await;
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use floe_broker::Broker;
 use floe_broker::api::consumer::{Heartbeat, HeartbeatReply};
-use floe_broker::api::{Claimant, Error, GroupState, JoinOutcome, Refusal};
+use floe_broker::api::{Claimant, Error, GroupState, JoinOutcome, MemberRefusal};
 use floe_model::{ErrorCode, Generation, GroupName, MembershipKind, Offset, TopicIdPartition};
 use floe_rpc::Assignor;
 
@@ -77,7 +77,7 @@ pub(crate) fn as_member(id: &str, epoch: i32) -> Claimant {
     Claimant::Member(claim(id, Generation(epoch)))
 }
 
-fn refused<T: std::fmt::Debug>(outcome: Result<T, Error>) -> Refusal {
+fn refused<T: std::fmt::Debug>(outcome: Result<T, Error>) -> MemberRefusal {
     match outcome {
         Err(Error::Group(why)) => why,
         other => panic!("not refused: {other:?}"),
@@ -104,12 +104,12 @@ async fn epochs_and_partitions_outlive_the_coordinator_and_zombies_cannot_commit
     }
     for stale in [epoch - 1, epoch + 1, 0, -1, -2] {
         let outcome = commit(&cluster, &topic, as_member("a", stale), 1).await;
-        assert_eq!(refused(outcome), Refusal::StaleMemberEpoch, "{stale}");
+        assert_eq!(refused(outcome), MemberRefusal::StaleMemberEpoch, "{stale}");
     }
     let outcome = commit(&cluster, &topic, as_member("z", epoch), 1).await;
-    assert_eq!(refused(outcome), Refusal::UnknownMember);
+    assert_eq!(refused(outcome), MemberRefusal::UnknownMember);
     let outsider = commit(&cluster, &topic, Claimant::Standalone, 1).await;
-    assert_eq!(outsider, Err(Error::Group(Refusal::UnknownMember)));
+    assert_eq!(outsider, Err(Error::Group(MemberRefusal::UnknownMember)));
     commit(&cluster, &topic, as_member("b", epoch), 6)
         .await
         .unwrap();
@@ -121,9 +121,9 @@ async fn epochs_and_partitions_outlive_the_coordinator_and_zombies_cannot_commit
         .unwrap();
     assert!(back.member_epoch > epoch);
     let zombie = commit(&cluster, &topic, as_member("a", epoch), 1).await;
-    assert_eq!(refused(zombie), Refusal::StaleMemberEpoch);
+    assert_eq!(refused(zombie), MemberRefusal::StaleMemberEpoch);
     let zombie = beaten(&cluster, beat("a", epoch, held_by_a)).await;
-    assert_eq!(refused(zombie), Refusal::FencedMemberEpoch);
+    assert_eq!(refused(zombie), MemberRefusal::FencedMemberEpoch);
     commit(&cluster, &topic, as_member("a", back.member_epoch), 7)
         .await
         .unwrap();
@@ -153,11 +153,11 @@ async fn a_silent_member_is_out_and_its_partitions_go_to_the_others() {
     let (of_b, _) = tokio::time::timeout(PATIENCE, all).await.unwrap();
     assert!(of_b > epoch);
     let dead = commit(&cluster, &topic, as_member("a", epoch), 1).await;
-    assert_eq!(refused(dead), Refusal::UnknownMember);
+    assert_eq!(refused(dead), MemberRefusal::UnknownMember);
     let gained = of_a.first().unwrap().partition.0 as usize;
     let at = (&topic, gained);
     let stale = commit_to(&cluster, &group(), at, as_member("b", epoch), 1).await;
-    assert_eq!(refused(stale), Refusal::StaleMemberEpoch);
+    assert_eq!(refused(stale), MemberRefusal::StaleMemberEpoch);
     cluster.stop().await;
 }
 
@@ -179,7 +179,7 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
     };
     // Classic with members: no such consumer group.
     let clash = beaten(&cluster, beat("a", 0, Partitions::new())).await;
-    assert_eq!(refused(clash), Refusal::UnknownGroup);
+    assert_eq!(refused(clash), MemberRefusal::UnknownGroup);
     leave(&cluster, "c").await;
 
     // Until the group is recorded as empty, who comes is told to wait, not to go.
@@ -191,7 +191,7 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
         .await
         .unwrap();
     let clash = classic_joined(&cluster, "c").await;
-    let inconsistent = Error::Group(Refusal::InconsistentProtocol);
+    let inconsistent = Error::Group(MemberRefusal::InconsistentProtocol);
     assert_eq!(clash, Err(inconsistent));
     let described = broker.group_description(group()).await.unwrap();
     assert_eq!(
@@ -210,7 +210,7 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
         .unwrap();
     assert_eq!((left.member_epoch, left.assignment), (-1, None));
     let gone = beaten(&cluster, beat("a", a.member_epoch, Partitions::new())).await;
-    assert_eq!(refused(gone), Refusal::UnknownMember);
+    assert_eq!(refused(gone), MemberRefusal::UnknownMember);
     // Empty: outsiders may commit, and classic members join.
     commit(&cluster, &topic, Claimant::Standalone, 6)
         .await
@@ -221,7 +221,7 @@ async fn an_empty_group_changes_its_kind_and_keeps_its_offsets_and_one_with_memb
     assert!(back.generation.0 > a.member_epoch);
     assert_eq!(stored(&cluster).await[0].1.offset, Offset(6));
     let gone = beaten(&cluster, beat("a", a.member_epoch, Partitions::new())).await;
-    assert_eq!(refused(gone), Refusal::UnknownGroup);
+    assert_eq!(refused(gone), MemberRefusal::UnknownGroup);
     cluster.stop().await;
 }
 
@@ -238,12 +238,12 @@ async fn epochs_go_on_when_a_group_is_deleted_and_made_again() {
     cluster.broker(1).delete_group(group()).await.unwrap();
     // A client that hears of an unknown group ends; this one is to join again.
     let gone = beaten(&cluster, beat("a", first.member_epoch, Partitions::new())).await;
-    assert_eq!(refused(gone), Refusal::UnknownMember);
+    assert_eq!(refused(gone), MemberRefusal::UnknownMember);
     let again = beaten(&cluster, beat("a", 0, Partitions::new()))
         .await
         .unwrap();
     assert!(again.member_epoch > first.member_epoch);
     let zombie = commit(&cluster, &topic, as_member("a", first.member_epoch), 1).await;
-    assert_eq!(refused(zombie), Refusal::StaleMemberEpoch);
+    assert_eq!(refused(zombie), MemberRefusal::StaleMemberEpoch);
     cluster.stop().await;
 }

@@ -14,8 +14,8 @@ use floe_model::{Generation, GroupName, MemberId, MembershipKind, TopicName};
 use super::member::Member;
 use crate::client::Members;
 use crate::{
-    Action, CONSUMER, Description, Event, GroupState, MemberDescription, Membership, Question,
-    Record, Refusal, Replication, Ticket,
+    Action, CONSUMER, Description, Event, GroupState, MemberDescription, MemberRefusal,
+    MemberRequest, Membership, Record, Replication, Ticket,
 };
 
 /// The maximum number of requests that wait for replication. Further requests are refused with
@@ -88,7 +88,7 @@ pub struct ClassicGroup {
     /// `Completing`).
     pub(super) deadline_ms: u64,
     pub(super) gathering: Option<GatheringWindow>,
-    pub(super) deferred: VecDeque<(Ticket, Question)>,
+    pub(super) deferred: VecDeque<(Ticket, MemberRequest)>,
     /// The pending join of a static member that is replacing its old member id, and whether the
     /// client supports skipping the assignment.
     pub(super) returning: Option<(Ticket, bool)>,
@@ -122,38 +122,46 @@ impl ClassicGroup {
         &mut self,
         now_ms: u64,
         ticket: Ticket,
-        question: Question,
+        request: MemberRequest,
         actions: &mut Vec<Action>,
     ) {
         let is_change = matches!(
-            question,
-            Question::Join(_) | Question::Sync(_) | Question::Leave(_)
+            request,
+            MemberRequest::Join(_) | MemberRequest::Sync(_) | MemberRequest::Leave(_)
         );
-        let is_commit = matches!(question, Question::Commit(..));
+        let is_commit = matches!(request, MemberRequest::Commit(..));
         let is_loading = self.replication.is_loading();
         let waits = is_loading || (is_change && !self.replication.is_idle());
         match () {
-            () if self.replication.is_closed() => refuse(actions, ticket, Refusal::NotCoordinator),
-            () if !waits => self.ask(now_ms, ticket, question, actions),
-            () if is_commit || self.deferred.len() >= DEFERRED_MAX => {
-                refuse(actions, ticket, Refusal::Loading);
+            () if self.replication.is_closed() => {
+                refuse(actions, ticket, MemberRefusal::NotCoordinator)
             }
-            () => self.deferred.push_back((ticket, question)),
+            () if !waits => self.ask(now_ms, ticket, request, actions),
+            () if is_commit || self.deferred.len() >= DEFERRED_MAX => {
+                refuse(actions, ticket, MemberRefusal::Loading);
+            }
+            () => self.deferred.push_back((ticket, request)),
         }
     }
 
-    fn ask(&mut self, now_ms: u64, ticket: Ticket, question: Question, actions: &mut Vec<Action>) {
-        let answer = match question {
-            Question::Join(join) => self.join(now_ms, ticket, join, actions),
-            Question::Sync(sync) => self.sync(now_ms, ticket, sync, actions),
-            Question::Heartbeat(claim) => self.heartbeat(now_ms, &claim).map(Some),
-            Question::Leave(departures) => Ok(Some(self.leave(now_ms, &departures, actions))),
-            Question::Commit(claim, _) => self.commit(now_ms, claim).map(Some),
-            Question::ReadOffsets(_)
-            | Question::ConsumerHeartbeat(_)
-            | Question::NativeJoin(_)
-            | Question::NativeHeartbeat(_)
-            | Question::NativeLeave(_) => Err(Refusal::Invalid),
+    fn ask(
+        &mut self,
+        now_ms: u64,
+        ticket: Ticket,
+        request: MemberRequest,
+        actions: &mut Vec<Action>,
+    ) {
+        let answer = match request {
+            MemberRequest::Join(join) => self.join(now_ms, ticket, join, actions),
+            MemberRequest::Sync(sync) => self.sync(now_ms, ticket, sync, actions),
+            MemberRequest::Heartbeat(claim) => self.heartbeat(now_ms, &claim).map(Some),
+            MemberRequest::Leave(departures) => Ok(Some(self.leave(now_ms, &departures, actions))),
+            MemberRequest::Commit(claim, _) => self.commit(now_ms, claim).map(Some),
+            MemberRequest::ReadOffsets(_)
+            | MemberRequest::ConsumerHeartbeat(_)
+            | MemberRequest::NativeJoin(_)
+            | MemberRequest::NativeHeartbeat(_)
+            | MemberRequest::NativeLeave(_) => Err(MemberRefusal::Invalid),
         };
         // A request without an answer is answered later, when the generation or assignment is
         // ready.
@@ -196,8 +204,8 @@ impl Membership for ClassicGroup {
     fn on_event(&mut self, now_ms: u64, event: Event) -> Vec<Action> {
         let mut actions = Vec::new();
         let is_tick = matches!(event, Event::Tick);
-        if let Event::Question(ticket, question) = event {
-            self.arrive(now_ms, ticket, question, &mut actions);
+        if let Event::Request(ticket, request) = event {
+            self.arrive(now_ms, ticket, request, &mut actions);
         } else if let Some(milestone) = self.replication.on_event(now_ms, event, &mut actions) {
             self.reach(now_ms, milestone, &mut actions);
         }
@@ -209,10 +217,10 @@ impl Membership for ClassicGroup {
             if !self.replication.is_idle() {
                 break;
             }
-            let Some((ticket, question)) = self.deferred.pop_front() else {
+            let Some((ticket, request)) = self.deferred.pop_front() else {
                 break;
             };
-            self.ask(now_ms, ticket, question, &mut actions);
+            self.ask(now_ms, ticket, request, &mut actions);
         }
         actions
     }
@@ -307,7 +315,7 @@ impl Membership for ClassicGroup {
     }
 }
 
-pub(super) fn refuse(actions: &mut Vec<Action>, ticket: Ticket, why: Refusal) {
+pub(super) fn refuse(actions: &mut Vec<Action>, ticket: Ticket, why: MemberRefusal) {
     actions.push(Action::Answer(ticket, Err(why)));
 }
 

@@ -10,7 +10,7 @@ use super::member::Member;
 use super::milestones::fence_former;
 use super::{Join, JoinReply, Protocol, vote};
 use crate::client::{self, Member as _};
-use crate::{Action, Answer, CONSUMER, Proposal, Refusal, Ticket};
+use crate::{Action, Answer, CONSUMER, MemberRefusal, Proposal, Ticket};
 
 /// The maximum number of protocols that one member may list.
 const PROTOCOLS_MAX: usize = 64;
@@ -24,10 +24,10 @@ impl ClassicGroup {
         ticket: Ticket,
         join: Join,
         actions: &mut Vec<Action>,
-    ) -> Result<Option<Answer>, Refusal> {
+    ) -> Result<Option<Answer>, MemberRefusal> {
         let allowed = self.limits.session_timeout_ms_min..=self.limits.session_timeout_ms_max;
         if !allowed.contains(&join.client.session_timeout_ms) {
-            return Err(Refusal::InvalidSessionTimeout);
+            return Err(MemberRefusal::InvalidSessionTimeout);
         }
         let member = Member::new(join.client, join.protocols, now_ms);
         let instance_id = member.client.instance_id.as_deref();
@@ -40,7 +40,7 @@ impl ClassicGroup {
                 let (id, _) = self
                     .members
                     .get_key_value(id)
-                    .ok_or(Refusal::UnknownMember)?;
+                    .ok_or(MemberRefusal::UnknownMember)?;
                 Some(id.clone())
             }
         };
@@ -102,7 +102,7 @@ impl ClassicGroup {
         }
         member.update(now);
         if let Some(former) = member.joining.replace(ticket) {
-            refuse(actions, former, Refusal::RebalanceInProgress);
+            refuse(actions, former, MemberRefusal::RebalanceInProgress);
         }
         self.prepare_with(now_ms, actions);
         None
@@ -163,7 +163,7 @@ impl ClassicGroup {
         known: Option<&MemberId>,
         protocol_type: &str,
         protocols: &[Protocol],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), MemberRefusal> {
         let is_sane = !protocol_type.is_empty()
             && (1..=PROTOCOLS_MAX).contains(&protocols.len())
             && protocols.iter().all(|one| !one.name.is_empty());
@@ -176,7 +176,7 @@ impl ClassicGroup {
         };
         match is_sane && agrees {
             true => Ok(()),
-            false => Err(Refusal::InconsistentProtocol),
+            false => Err(MemberRefusal::InconsistentProtocol),
         }
     }
 

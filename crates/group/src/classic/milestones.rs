@@ -11,7 +11,7 @@ use floe_model::{MemberId, MemberRecord};
 use super::group::{ClassicGroup, Phase, refuse};
 use super::member::Member;
 use crate::replication::Milestone;
-use crate::{Action, Answer, Proposal, Refusal, Ticket};
+use crate::{Action, Answer, MemberRefusal, Proposal, Ticket};
 
 impl ClassicGroup {
     pub(super) fn reach(&mut self, now_ms: u64, milestone: Milestone, actions: &mut Vec<Action>) {
@@ -124,7 +124,7 @@ impl ClassicGroup {
         waiting.extend(self.returning.take().map(|(ticket, _)| ticket));
         waiting.extend(self.deferred.drain(..).map(|(ticket, _)| ticket));
         for ticket in waiting {
-            refuse(actions, ticket, Refusal::NotCoordinator);
+            refuse(actions, ticket, MemberRefusal::NotCoordinator);
         }
         actions.push(Action::Close);
     }
@@ -134,6 +134,6 @@ impl ClassicGroup {
 pub(super) fn fence_former(member: &mut Member, actions: &mut Vec<Action>) {
     let waiting = [member.joining.take(), member.syncing.take()];
     for ticket in waiting.into_iter().flatten() {
-        refuse(actions, ticket, Refusal::FencedInstance);
+        refuse(actions, ticket, MemberRefusal::FencedInstance);
     }
 }

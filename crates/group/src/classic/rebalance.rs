@@ -12,14 +12,14 @@ use floe_model::{MemberId, MembershipKind};
 use super::group::{ClassicGroup, GatheringWindow, Phase, refuse};
 use super::member::Member;
 use super::vote;
-use crate::{Action, Proposal, Refusal};
+use crate::{Action, MemberRefusal, Proposal};
 
 impl ClassicGroup {
     /// Starts a rebalance, which requires all members to rejoin.
     pub(super) fn prepare(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         for member in self.members.values_mut() {
             if let Some(ticket) = member.syncing.take() {
-                refuse(actions, ticket, Refusal::RebalanceInProgress);
+                refuse(actions, ticket, MemberRefusal::RebalanceInProgress);
             }
         }
         let timeout_ms = self.rebalance_timeout_ms();

@@ -8,7 +8,7 @@ use super::group::{ClassicGroup, Phase, refuse};
 use super::{Sync, SyncReply};
 use crate::client::{self, GROUP_BYTES_MAX};
 use crate::offsets::Committer;
-use crate::{Action, Answer, Claim, Departure, Proposal, Refusal, Ticket};
+use crate::{Action, Answer, Claim, Departure, MemberRefusal, Proposal, Ticket};
 
 impl ClassicGroup {
     /// Handles a SyncGroup request. Returns `None` if the response must wait for the leader's
@@ -19,20 +19,20 @@ impl ClassicGroup {
         ticket: Ticket,
         sync: Sync,
         actions: &mut Vec<Action>,
-    ) -> Result<Option<Answer>, Refusal> {
+    ) -> Result<Option<Answer>, MemberRefusal> {
         self.check_generation(&sync.claim)?;
         let member_id = sync.claim.member_id;
         let differs = |given: Option<String>, own: &str| given.is_some_and(|given| given != own);
         if differs(sync.protocol_type, &self.protocol_type) {
-            return Err(Refusal::InconsistentProtocol);
+            return Err(MemberRefusal::InconsistentProtocol);
         }
         match self.phase {
-            Phase::Empty => return Err(Refusal::UnknownMember),
-            Phase::Preparing => return Err(Refusal::RebalanceInProgress),
+            Phase::Empty => return Err(MemberRefusal::UnknownMember),
+            Phase::Preparing => return Err(MemberRefusal::RebalanceInProgress),
             Phase::Completing | Phase::Stable => {}
         }
         if differs(sync.protocol, &self.protocol) {
-            return Err(Refusal::InconsistentProtocol);
+            return Err(MemberRefusal::InconsistentProtocol);
         }
         let is_stable = self.phase == Phase::Stable;
         let is_leader = self.leader.as_ref() == Some(&member_id);
@@ -41,13 +41,13 @@ impl ClassicGroup {
             false => None,
         };
         let member = self.members.get_mut(&member_id);
-        let member = member.ok_or(Refusal::UnknownMember)?;
+        let member = member.ok_or(MemberRefusal::UnknownMember)?;
         member.last_seen_ms = now_ms;
         if is_stable {
             return Ok(Some(Answer::Sync(self.sync_reply(&member_id))));
         }
         if let Some(former) = member.syncing.replace(ticket) {
-            refuse(actions, former, Refusal::RebalanceInProgress);
+            refuse(actions, former, MemberRefusal::RebalanceInProgress);
         }
         if let Some(assignments) = assignments {
             let generation = self.replication.generation();
@@ -64,7 +64,7 @@ impl ClassicGroup {
     fn assignments(
         &self,
         given: Vec<(MemberId, Vec<u8>)>,
-    ) -> Result<BTreeMap<MemberId, Vec<u8>>, Refusal> {
+    ) -> Result<BTreeMap<MemberId, Vec<u8>>, MemberRefusal> {
         let mut given: BTreeMap<_, _> = given.into_iter().collect();
         let members = self.members.keys();
         let assignments: BTreeMap<_, _> = members
@@ -73,7 +73,7 @@ impl ClassicGroup {
         let bytes: usize = assignments.values().map(Vec::len).sum();
         match bytes <= GROUP_BYTES_MAX {
             true => Ok(assignments),
-            false => Err(Refusal::Invalid),
+            false => Err(MemberRefusal::Invalid),
         }
     }
 
@@ -86,9 +86,13 @@ impl ClassicGroup {
         }
     }
 
-    pub(super) fn heartbeat(&mut self, now_ms: u64, claim: &Claim) -> Result<Answer, Refusal> {
+    pub(super) fn heartbeat(
+        &mut self,
+        now_ms: u64,
+        claim: &Claim,
+    ) -> Result<Answer, MemberRefusal> {
         match self.see(now_ms, claim)? {
-            Phase::Preparing => Err(Refusal::RebalanceInProgress),
+            Phase::Preparing => Err(MemberRefusal::RebalanceInProgress),
             Phase::Empty | Phase::Completing | Phase::Stable => Ok(Answer::Done),
         }
     }
@@ -96,9 +100,9 @@ impl ClassicGroup {
     /// Validates an offset commit. While the group is preparing a rebalance, members may still
     /// commit for the old generation. Once the new generation has started, commits are refused
     /// until the assignment is complete.
-    pub(super) fn commit(&mut self, now_ms: u64, claim: Claim) -> Result<Answer, Refusal> {
+    pub(super) fn commit(&mut self, now_ms: u64, claim: Claim) -> Result<Answer, MemberRefusal> {
         match self.see(now_ms, &claim)? {
-            Phase::Completing => Err(Refusal::RebalanceInProgress),
+            Phase::Completing => Err(MemberRefusal::RebalanceInProgress),
             Phase::Empty | Phase::Preparing | Phase::Stable => {
                 Ok(Answer::Commit(Committer::Classic {
                     member_id: claim.member_id,
@@ -110,7 +114,7 @@ impl ClassicGroup {
 
     /// Validates the member and its generation, refreshes its session, and returns the group's
     /// phase.
-    fn see(&mut self, now_ms: u64, claim: &Claim) -> Result<Phase, Refusal> {
+    fn see(&mut self, now_ms: u64, claim: &Claim) -> Result<Phase, MemberRefusal> {
         self.check_generation(claim)?;
         if let Some(member) = self.members.get_mut(&claim.member_id) {
             member.last_seen_ms = now_ms;
@@ -119,14 +123,14 @@ impl ClassicGroup {
     }
 
     /// Returns an error if the sender is not a member or does not have the current generation.
-    fn check_generation(&self, claim: &Claim) -> Result<(), Refusal> {
+    fn check_generation(&self, claim: &Claim) -> Result<(), MemberRefusal> {
         let (id, instance_id) = (&claim.member_id, claim.instance_id.as_deref());
         client::check_instance(&self.members, Some(id), instance_id)?;
         let is_current = claim.generation == self.replication.generation();
         match self.members.contains_key(id) {
             true if is_current => Ok(()),
-            true => Err(Refusal::IllegalGeneration),
-            false => Err(Refusal::UnknownMember),
+            true => Err(MemberRefusal::IllegalGeneration),
+            false => Err(MemberRefusal::UnknownMember),
         }
     }
 
@@ -142,7 +146,7 @@ impl ClassicGroup {
             let was_promised = self.promised.remove(&member_id).is_some();
             match was_promised || self.remove(&member_id, actions) {
                 true => Ok(()),
-                false => Err(Refusal::UnknownMember),
+                false => Err(MemberRefusal::UnknownMember),
             }
         });
         let outcomes = outcomes.collect();
@@ -158,7 +162,7 @@ impl ClassicGroup {
             return false;
         };
         for ticket in [member.joining, member.syncing].into_iter().flatten() {
-            refuse(actions, ticket, Refusal::UnknownMember);
+            refuse(actions, ticket, MemberRefusal::UnknownMember);
         }
         if self.leader.as_ref() == Some(member_id) {
             self.leader = None;

@@ -10,7 +10,7 @@ use super::group::ConsumerGroup;
 use super::member::{Member, ProfileChange};
 use super::{Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::client::{self, Member as _};
-use crate::{Client, Refusal};
+use crate::{Client, MemberRefusal};
 
 /// The membership status that results from an accepted heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,23 +24,23 @@ pub(super) enum Stay {
 
 impl ConsumerGroup {
     /// Applies a heartbeat to the group's members and their subscriptions.
-    pub(super) fn admit(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refusal> {
+    pub(super) fn admit(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, MemberRefusal> {
         match beat.member_epoch {
             JOIN_EPOCH => self.join(now_ms, beat),
             LEAVE_EPOCH | STATIC_LEAVE_EPOCH => self.leave(now_ms, beat),
             epoch if epoch > 0 => self.go_on(now_ms, beat),
-            _ => Err(Refusal::Invalid),
+            _ => Err(MemberRefusal::Invalid),
         }
     }
 
-    fn join(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refusal> {
+    fn join(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, MemberRefusal> {
         let instance_id = beat.instance_id.as_deref();
         let namesake = instance_id.and_then(|one| client::instance(&self.members, one).cloned());
         let former = namesake.filter(|id| *id != beat.member_id);
         let known = former.as_ref().unwrap_or(&beat.member_id);
         let mut member = match self.members.get(known) {
             Some(other) if former.is_some() && !other.is_away() => {
-                return Err(Refusal::UnreleasedInstance);
+                return Err(MemberRefusal::UnreleasedInstance);
             }
             Some(member) => member.clone(),
             None => Member {
@@ -52,7 +52,9 @@ impl ConsumerGroup {
             },
         };
         let is_new = !self.members.contains_key(known);
-        let changed = member.update(beat).map_err(|_| Refusal::InvalidPattern)?;
+        let changed = member
+            .update(beat)
+            .map_err(|_| MemberRefusal::InvalidPattern)?;
         self.check_limits(known, is_new, &member)?;
         member.last_seen_ms = now_ms;
         // Detect a retried join: the member has its first epoch but did not receive the response.
@@ -85,10 +87,10 @@ impl ConsumerGroup {
         Ok(Stay::Member { must_tell: true })
     }
 
-    fn go_on(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refusal> {
+    fn go_on(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, MemberRefusal> {
         self.check_instance(beat)?;
         let known = self.members.get(&beat.member_id);
-        let known = known.ok_or(Refusal::UnknownMember)?;
+        let known = known.ok_or(MemberRefusal::UnknownMember)?;
         let mut must_tell = beat.is_full();
         if beat.member_epoch != known.epoch {
             // Accept the previous epoch if the member missed a response and owns only partitions
@@ -97,12 +99,14 @@ impl ConsumerGroup {
             let is_late = beat.member_epoch == known.previous_epoch
                 && owned.is_some_and(|owned| owned.is_subset(&known.assigned));
             if !is_late {
-                return Err(Refusal::FencedMemberEpoch);
+                return Err(MemberRefusal::FencedMemberEpoch);
             }
             must_tell = true;
         }
         let mut member = known.clone();
-        let changed = member.update(beat).map_err(|_| Refusal::InvalidPattern)?;
+        let changed = member
+            .update(beat)
+            .map_err(|_| MemberRefusal::InvalidPattern)?;
         if changed != ProfileChange::Nothing {
             self.check_limits(&beat.member_id, false, &member)?;
         }
@@ -113,13 +117,13 @@ impl ConsumerGroup {
         Ok(Stay::Member { must_tell })
     }
 
-    fn leave(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, Refusal> {
+    fn leave(&mut self, now_ms: u64, beat: &Heartbeat) -> Result<Stay, MemberRefusal> {
         self.check_instance(beat)?;
         let known = self.members.get_mut(&beat.member_id);
-        let member = known.ok_or(Refusal::UnknownMember)?;
+        let member = known.ok_or(MemberRefusal::UnknownMember)?;
         if beat.member_epoch == STATIC_LEAVE_EPOCH {
             if member.client.instance_id.is_none() {
-                return Err(Refusal::Invalid);
+                return Err(MemberRefusal::Invalid);
             }
             member.epoch = STATIC_LEAVE_EPOCH;
             member.revoking.clear();
@@ -132,13 +136,18 @@ impl ConsumerGroup {
         Ok(Stay::Left(beat.member_epoch))
     }
 
-    fn check_instance(&self, beat: &Heartbeat) -> Result<(), Refusal> {
+    fn check_instance(&self, beat: &Heartbeat) -> Result<(), MemberRefusal> {
         let instance_id = beat.instance_id.as_deref();
         client::check_instance(&self.members, Some(&beat.member_id), instance_id)
     }
 
     /// Returns `GroupFull` if the change would exceed the limit on members or on record size.
-    fn check_limits(&self, id: &MemberId, is_new: bool, member: &Member) -> Result<(), Refusal> {
+    fn check_limits(
+        &self,
+        id: &MemberId,
+        is_new: bool,
+        member: &Member,
+    ) -> Result<(), MemberRefusal> {
         let count = self.members.len() + usize::from(is_new);
         client::check_limits(&self.members, Some(id), count, member.size_bytes())
     }

@@ -22,7 +22,7 @@ use crate::offsets::Committer;
 use crate::replication::Milestone;
 use crate::{
     Action, Answer, Claim, Departure, Description, Event, GroupState, MemberDescription,
-    Membership, Proposal, Question, Record, Refusal, Replication, Ticket, Topics,
+    MemberRefusal, MemberRequest, Membership, Proposal, Record, Replication, Ticket, Topics,
 };
 
 /// The maximum number of requests that wait for replication. Further requests are refused with
@@ -50,7 +50,7 @@ impl Default for Limits {
 
 /// A request that waits until the current proposal has been replicated.
 #[derive(Clone, Debug)]
-pub(super) enum Request {
+pub(super) enum DeferredRequest {
     Heartbeat(Heartbeat),
     Leave(Vec<Departure>),
 }
@@ -65,10 +65,10 @@ pub struct ConsumerGroup {
     /// The epoch in which the current target assignment was computed.
     pub(super) epoch: i32,
     pub(super) members: Members<Member>,
-    pub(super) deferred: VecDeque<(Ticket, Request)>,
+    pub(super) deferred: VecDeque<(Ticket, DeferredRequest)>,
     /// Responses that are held back until the current proposal has been replicated, with the member
     /// that each is for.
-    pub(super) held: Vec<(Ticket, Option<MemberId>, Result<Answer, Refusal>)>,
+    pub(super) held: Vec<(Ticket, Option<MemberId>, Result<Answer, MemberRefusal>)>,
     /// Whether membership or subscriptions changed, so that the targets must be recomputed.
     pub(super) is_stale: bool,
     /// Whether the topics changed, so that the targets may need to be recomputed.
@@ -114,31 +114,35 @@ impl ConsumerGroup {
         &mut self,
         now_ms: u64,
         ticket: Ticket,
-        question: Question,
+        request: MemberRequest,
         actions: &mut Vec<Action>,
-    ) -> Option<Result<Answer, Refusal>> {
-        let deferred = match question {
-            Question::ConsumerHeartbeat(beat) => Request::Heartbeat(beat),
-            Question::Leave(departures) => Request::Leave(departures),
-            Question::Commit(claim, partitions) => return Some(self.commit(claim, &partitions)),
-            Question::ReadOffsets(claim) => {
+    ) -> Option<Result<Answer, MemberRefusal>> {
+        let deferred = match request {
+            MemberRequest::ConsumerHeartbeat(beat) => DeferredRequest::Heartbeat(beat),
+            MemberRequest::Leave(departures) => DeferredRequest::Leave(departures),
+            MemberRequest::Commit(claim, partitions) => {
+                return Some(self.commit(claim, &partitions));
+            }
+            MemberRequest::ReadOffsets(claim) => {
                 let checked = self.check_epoch(&claim.member_id, claim.generation.0);
                 return Some(checked.map(|()| Answer::Done));
             }
-            Question::NativeJoin(join) => return Some(self.native_join(now_ms, join, actions)),
-            Question::NativeHeartbeat(beat) => {
+            MemberRequest::NativeJoin(join) => {
+                return Some(self.native_join(now_ms, join, actions));
+            }
+            MemberRequest::NativeHeartbeat(beat) => {
                 return Some(self.native_heartbeat(now_ms, &beat, actions));
             }
-            Question::NativeLeave(member_id) => {
+            MemberRequest::NativeLeave(member_id) => {
                 return Some(self.native_leave(now_ms, &member_id, actions));
             }
-            Question::Join(_) | Question::Sync(_) | Question::Heartbeat(_) => {
-                return Some(Err(Refusal::Invalid));
+            MemberRequest::Join(_) | MemberRequest::Sync(_) | MemberRequest::Heartbeat(_) => {
+                return Some(Err(MemberRefusal::Invalid));
             }
         };
         match () {
-            () if self.replication.is_closed() => Some(Err(Refusal::NotCoordinator)),
-            () if self.deferred.len() >= DEFERRED_MAX => Some(Err(Refusal::Loading)),
+            () if self.replication.is_closed() => Some(Err(MemberRefusal::NotCoordinator)),
+            () if self.deferred.len() >= DEFERRED_MAX => Some(Err(MemberRefusal::Loading)),
             () => {
                 self.deferred.push_back((ticket, deferred));
                 None
@@ -153,7 +157,7 @@ impl ConsumerGroup {
             return;
         }
         for (_, deferred) in &self.deferred {
-            if let Request::Heartbeat(beat) = deferred {
+            if let DeferredRequest::Heartbeat(beat) = deferred {
                 let member = self.members.entry(beat.member_id.clone());
                 member.and_modify(|one| one.live(now_ms));
             }
@@ -162,12 +166,12 @@ impl ConsumerGroup {
         let mut admitted = Vec::new();
         for (ticket, deferred) in std::mem::take(&mut self.deferred) {
             match deferred {
-                Request::Heartbeat(beat) => match self.admit(now_ms, &beat) {
+                DeferredRequest::Heartbeat(beat) => match self.admit(now_ms, &beat) {
                     Ok(stay) => admitted.push((ticket, beat, stay)),
                     // A refusal changes nothing, so it need not wait for replication.
                     Err(refusal) => actions.push(Action::Answer(ticket, Err(refusal))),
                 },
-                Request::Leave(departures) => {
+                DeferredRequest::Leave(departures) => {
                     let answer = self.dismiss(&departures);
                     self.held.push((ticket, None, Ok(answer)));
                 }
@@ -230,7 +234,7 @@ impl ConsumerGroup {
             Milestone::Closed => {
                 let held = self.held.drain(..).map(|(ticket, ..)| ticket);
                 let deferred = self.deferred.drain(..).map(|(ticket, _)| ticket);
-                let refuse = |ticket| Action::Answer(ticket, Err(Refusal::NotCoordinator));
+                let refuse = |ticket| Action::Answer(ticket, Err(MemberRefusal::NotCoordinator));
                 actions.extend(held.chain(deferred).map(refuse));
                 actions.push(Action::Close);
             }
@@ -262,7 +266,7 @@ impl ConsumerGroup {
         let outcomes = departures.iter().map(|one| {
             let member_id = client::departing(&self.members, one)?;
             let member = self.members.remove(&member_id);
-            member.ok_or(Refusal::UnknownMember)?;
+            member.ok_or(MemberRefusal::UnknownMember)?;
             self.is_stale = true;
             Ok(())
         });
@@ -272,18 +276,25 @@ impl ConsumerGroup {
     /// Checks whether a member may commit and read offsets in `epoch`. While its next epoch is
     /// being replicated, the previous epoch is still valid, because the fence in the offsets log
     /// validates each commit again.
-    pub(super) fn check_epoch(&self, member_id: &MemberId, epoch: i32) -> Result<(), Refusal> {
+    pub(super) fn check_epoch(
+        &self,
+        member_id: &MemberId,
+        epoch: i32,
+    ) -> Result<(), MemberRefusal> {
         match () {
-            () if self.replication.is_closed() => return Err(Refusal::NotCoordinator),
-            () if self.replication.is_loading() => return Err(Refusal::Loading),
+            () if self.replication.is_closed() => return Err(MemberRefusal::NotCoordinator),
+            () if self.replication.is_loading() => return Err(MemberRefusal::Loading),
             () => {}
         }
-        let member = self.members.get(member_id).ok_or(Refusal::UnknownMember)?;
+        let member = self
+            .members
+            .get(member_id)
+            .ok_or(MemberRefusal::UnknownMember)?;
         let is_fenced = self.replication.epoch_of(member_id) == Some(epoch);
         let is_current = epoch == member.epoch || is_fenced;
         match epoch >= 0 && is_current {
             true => Ok(()),
-            false => Err(Refusal::StaleMemberEpoch),
+            false => Err(MemberRefusal::StaleMemberEpoch),
         }
     }
 
@@ -294,7 +305,7 @@ impl ConsumerGroup {
         member_id: &MemberId,
         epoch: i32,
         partitions: &[TopicIdPartition],
-    ) -> Result<i32, Refusal> {
+    ) -> Result<i32, MemberRefusal> {
         let refusal = match self.check_epoch(member_id, epoch) {
             Ok(()) => return Ok(epoch),
             Err(refusal) => refusal,
@@ -304,11 +315,15 @@ impl ConsumerGroup {
         };
         let member = self.members.get(member_id).filter(is_late);
         let fenced = member.and_then(|_| self.replication.epoch_of(member_id));
-        let fenced = fenced.filter(|_| refusal == Refusal::StaleMemberEpoch);
+        let fenced = fenced.filter(|_| refusal == MemberRefusal::StaleMemberEpoch);
         fenced.ok_or(refusal)
     }
 
-    fn commit(&self, claim: Claim, partitions: &[TopicIdPartition]) -> Result<Answer, Refusal> {
+    fn commit(
+        &self,
+        claim: Claim,
+        partitions: &[TopicIdPartition],
+    ) -> Result<Answer, MemberRefusal> {
         let epoch = self.commit_epoch(&claim.member_id, claim.generation.0, partitions)?;
         Ok(Answer::Commit(Committer::Consumer {
             member_id: claim.member_id,
@@ -350,8 +365,8 @@ impl Membership for ConsumerGroup {
     fn on_event(&mut self, now_ms: u64, event: Event) -> Vec<Action> {
         let mut actions = Vec::new();
         match event {
-            Event::Question(ticket, question) => {
-                if let Some(answer) = self.ask(now_ms, ticket, question, &mut actions) {
+            Event::Request(ticket, request) => {
+                if let Some(answer) = self.ask(now_ms, ticket, request, &mut actions) {
                     actions.insert(0, Action::Answer(ticket, answer));
                     return actions;
                 }

@@ -20,7 +20,7 @@ use super::group::ConsumerGroup;
 use super::member::Member;
 use super::targets::Targets;
 use crate::versioned::{self, DecodeError};
-use crate::{Action, Answer, Assignor, Client, Refusal, client};
+use crate::{Action, Answer, Assignor, Client, MemberRefusal, client};
 
 /// How long a join delays the rebalance, so that members that start together share one rebalance.
 const GATHER_MS: u64 = 200;
@@ -150,9 +150,9 @@ impl ConsumerGroup {
         now_ms: u64,
         join: NativeJoin,
         actions: &mut Vec<Action>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<Answer, MemberRefusal> {
         if self.replication.is_closed() {
-            return Err(Refusal::NotCoordinator);
+            return Err(MemberRefusal::NotCoordinator);
         }
         let NativeJoin {
             member_id,
@@ -184,7 +184,7 @@ impl ConsumerGroup {
         // Enforce the size limit for decoding, so that the next coordinator can restore the member.
         let fits = member.native_record().subscription.len() <= SUBSCRIPTION_BYTES_MAX;
         if member.client.session_timeout_ms == 0 || !(fits && agrees && is_below_member_limit) {
-            return Err(Refusal::Invalid);
+            return Err(MemberRefusal::Invalid);
         }
         self.members.remove(&member_id);
         let instance_id = member.client.instance_id.as_deref();
@@ -213,9 +213,9 @@ impl ConsumerGroup {
         now_ms: u64,
         beat: &NativeHeartbeat,
         actions: &mut Vec<Action>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<Answer, MemberRefusal> {
         if self.replication.is_closed() || beat.generation > self.replication.generation() {
-            return Err(Refusal::NotCoordinator);
+            return Err(MemberRefusal::NotCoordinator);
         }
         let unknown_member = self.unknown_member();
         let member = self
@@ -224,7 +224,7 @@ impl ConsumerGroup {
             .ok_or(unknown_member)?;
         member.last_seen_ms = now_ms;
         if self.replication.is_loading() {
-            return Err(Refusal::Loading);
+            return Err(MemberRefusal::Loading);
         }
         // A partition that is absent from the heartbeat counts as released only if the member has
         // seen the generation that assigned it. Otherwise the assignment may still be in transit.
@@ -246,9 +246,9 @@ impl ConsumerGroup {
         now_ms: u64,
         member_id: &MemberId,
         actions: &mut Vec<Action>,
-    ) -> Result<Answer, Refusal> {
+    ) -> Result<Answer, MemberRefusal> {
         if self.replication.is_closed() {
-            return Err(Refusal::NotCoordinator);
+            return Err(MemberRefusal::NotCoordinator);
         }
         self.members
             .remove(member_id)
@@ -259,17 +259,17 @@ impl ConsumerGroup {
     }
 
     /// The error for a request from a client that is not a known member.
-    fn unknown_member(&self) -> Refusal {
+    fn unknown_member(&self) -> MemberRefusal {
         match self.replication.is_loading() {
-            true => Refusal::Loading,
-            false => Refusal::UnknownMember,
+            true => MemberRefusal::Loading,
+            false => MemberRefusal::UnknownMember,
         }
     }
 
     /// Builds a heartbeat response with the partitions that the member owns and is to keep.
-    fn assignment(&self, member_id: &MemberId) -> Result<Answer, Refusal> {
+    fn assignment(&self, member_id: &MemberId) -> Result<Answer, MemberRefusal> {
         let member = self.members.get(member_id);
-        let member = member.ok_or(Refusal::UnknownMember)?;
+        let member = member.ok_or(MemberRefusal::UnknownMember)?;
         let tokens = self.replication.tokens();
         let is_theirs = |id: &&TopicIdPartition| {
             member.assigned.contains(*id) && !member.revoking.contains(*id)

@@ -15,7 +15,7 @@ use super::admission::Stay;
 use super::group::ConsumerGroup;
 use super::member::Member;
 use super::{Heartbeat, HeartbeatReply};
-use crate::Refusal;
+use crate::MemberRefusal;
 
 impl ConsumerGroup {
     /// Reconciles the sender of an accepted heartbeat and builds the response.
@@ -24,7 +24,7 @@ impl ConsumerGroup {
         now_ms: u64,
         beat: &Heartbeat,
         stay: Stay,
-    ) -> Result<HeartbeatReply, Refusal> {
+    ) -> Result<HeartbeatReply, MemberRefusal> {
         let must_tell = match stay {
             Stay::Member { must_tell } => must_tell,
             Stay::Left(member_epoch) => {
@@ -36,7 +36,7 @@ impl ConsumerGroup {
         };
         // Another request in the same batch may have removed the member.
         let member = self.members.remove(&beat.member_id);
-        let mut member = member.ok_or(Refusal::UnknownMember)?;
+        let mut member = member.ok_or(MemberRefusal::UnknownMember)?;
         let before = (member.epoch, member.assigned.clone(), member.revoking.len());
         if !member.is_away() {
             self.reconcile(now_ms, &mut member, beat.owned.as_ref());

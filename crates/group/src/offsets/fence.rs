@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use floe_model::{FencingToken, Generation, GroupName, MemberId, MembershipKind, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 
-use super::{Committer, OffsetCommit, Refusal};
+use super::{Committer, OffsetCommit, OffsetsRefusal};
 
 /// The members and partition tokens of one generation, copied from the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,16 +25,16 @@ pub struct Fence {
 impl Fence {
     /// Checks whether the committer may commit for this group. Native commits are also checked per
     /// partition by [`Fence::owned`].
-    pub(super) fn admits(&self, committer: &Committer) -> Result<(), Refusal> {
+    pub(super) fn admits(&self, committer: &Committer) -> Result<(), OffsetsRefusal> {
         let listed = |member_id: &MemberId| {
-            let unknown = || Refusal::UnknownMember {
+            let unknown = || OffsetsRefusal::UnknownMember {
                 member_id: member_id.clone(),
             };
             self.members.get(member_id).copied().ok_or_else(unknown)
         };
         match (committer, self.kind) {
             (Committer::Standalone, _) if self.members.is_empty() => Ok(()),
-            (Committer::Standalone, _) => Err(Refusal::HasMembers),
+            (Committer::Standalone, _) => Err(OffsetsRefusal::HasMembers),
             (
                 Committer::Classic {
                     member_id,
@@ -47,7 +47,7 @@ impl Fence {
                 if current == given {
                     Ok(())
                 } else {
-                    Err(Refusal::StaleGeneration { current, given })
+                    Err(OffsetsRefusal::StaleGeneration { current, given })
                 }
             }
             (
@@ -62,7 +62,7 @@ impl Fence {
                 if current == given && given > 0 {
                     Ok(())
                 } else {
-                    Err(Refusal::StaleMemberEpoch { current, given })
+                    Err(OffsetsRefusal::StaleMemberEpoch { current, given })
                 }
             }
             (Committer::Native | Committer::Owner { .. }, MembershipKind::Native) => Ok(()),
@@ -72,7 +72,7 @@ impl Fence {
                 | Committer::Native
                 | Committer::Owner { .. },
                 kind,
-            ) => Err(Refusal::WrongKind { kind }),
+            ) => Err(OffsetsRefusal::WrongKind { kind }),
         }
     }
 
@@ -88,13 +88,13 @@ impl Fence {
     }
 
     /// Checks that a native commit carries the current fencing token of its partition.
-    pub(super) fn owned(&self, commit: &OffsetCommit) -> Result<(), Refusal> {
+    pub(super) fn owned(&self, commit: &OffsetCommit) -> Result<(), OffsetsRefusal> {
         let (partition, given) = (commit.partition, commit.token);
         let owner = self.tokens.get(&partition).copied();
         if owner.is_some() && owner == given {
             return Ok(());
         }
-        Err(Refusal::FencedToken {
+        Err(OffsetsRefusal::FencedToken {
             partition,
             given,
             owner,

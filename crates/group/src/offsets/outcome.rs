@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::versioned::{self, DecodeError};
 
 /// The result of one applied command. A refused command leaves the state unchanged.
-pub type Outcome = Result<OffsetsEffect, Refusal>;
+pub type Outcome = Result<OffsetsEffect, OffsetsRefusal>;
 
 /// What an accepted command did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub enum OffsetsEffect {
 
 /// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum OffsetsRefusal {
     /// The coordinator has not fenced the group yet.
     #[error("the coordinator is still loading the group")]
     NotFenced,
@@ -86,7 +86,7 @@ pub enum Refusal {
     HasOffsets,
 }
 
-impl Refusal {
+impl OffsetsRefusal {
     /// The error code for native clients.
     #[must_use]
     pub fn code(&self) -> ErrorCode {

@@ -11,7 +11,8 @@ use floe_model::{Generation, GroupName, TopicIdPartition};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Command, CommittedOffset, Committer, Fence, OffsetCommit, OffsetsEffect, Outcome, Refusal,
+    Command, CommittedOffset, Committer, Fence, OffsetCommit, OffsetsEffect, OffsetsRefusal,
+    Outcome,
 };
 use crate::versioned::{self, DecodeError};
 
@@ -87,7 +88,7 @@ pub fn apply(state: &mut OffsetsState, at_ms: i64, command: Command) -> Outcome 
         Command::DeleteUnused { group, generation } => {
             let has_offsets = state.committed_by(&group).next().is_some();
             match has_offsets {
-                true => Err(Refusal::HasOffsets),
+                true => Err(OffsetsRefusal::HasOffsets),
                 false => state.delete_group(&group, generation),
             }
         }
@@ -201,15 +202,18 @@ impl OffsetsState {
         at_ms: i64,
         mut offsets: Vec<OffsetCommit>,
     ) -> Outcome {
-        let known = self.groups.get_mut(group).ok_or(Refusal::NotFenced)?;
-        let fence = known.fence.clone().ok_or(Refusal::NotFenced)?;
+        let known = self
+            .groups
+            .get_mut(group)
+            .ok_or(OffsetsRefusal::NotFenced)?;
+        let fence = known.fence.clone().ok_or(OffsetsRefusal::NotFenced)?;
         fence.admits(committer)?;
         let too_long =
             |commit: &&OffsetCommit| commit.committed.metadata.len() > OFFSET_METADATA_BYTES_MAX;
         if let Some(commit) = offsets.iter().find(too_long) {
             let length = u32::try_from(commit.committed.metadata.len()).unwrap_or(u32::MAX);
             let limit = OFFSET_METADATA_BYTES_MAX as u32;
-            return Err(Refusal::MetadataTooLong { length, limit });
+            return Err(OffsetsRefusal::MetadataTooLong { length, limit });
         }
         // Refuse the whole commit if any token is outdated, so that the member learns that its
         // assignment is stale.
@@ -244,11 +248,11 @@ impl OffsetsState {
         let current = known.map_or(Generation(0), |group| group.generation);
         let given = fence.generation;
         if given < current {
-            return Err(Refusal::StaleGeneration { current, given });
+            return Err(OffsetsRefusal::StaleGeneration { current, given });
         }
         let in_force = known.and_then(|group| group.fence.as_ref());
         if given == current && in_force.is_some_and(|in_force| !in_force.may_become(&fence)) {
-            return Err(Refusal::FenceConflict { generation: given });
+            return Err(OffsetsRefusal::FenceConflict { generation: given });
         }
         if let Some(newest) = self.newest.get_mut(&fence.group) {
             // A new owner numbers its commits independently, so discard the commit numbers of
@@ -280,8 +284,11 @@ impl OffsetsState {
         group: &GroupName,
         is_gone: impl Fn(&TopicIdPartition, &StoredOffset) -> bool,
     ) -> Outcome {
-        let known = self.groups.get_mut(group).ok_or(Refusal::NotFenced)?;
-        let fence = known.fence.as_ref().ok_or(Refusal::NotFenced)?;
+        let known = self
+            .groups
+            .get_mut(group)
+            .ok_or(OffsetsRefusal::NotFenced)?;
+        let fence = known.fence.as_ref().ok_or(OffsetsRefusal::NotFenced)?;
         fence.admits(&Committer::Standalone)?;
         let committed = &mut Arc::make_mut(known).committed;
         committed.retain(|partition, stored| !is_gone(partition, stored));
@@ -296,11 +303,14 @@ impl OffsetsState {
         given: Generation,
         partitions: &BTreeSet<TopicIdPartition>,
     ) -> Outcome {
-        let known = self.groups.get_mut(group).ok_or(Refusal::NotFenced)?;
-        let fence = known.fence.as_ref().ok_or(Refusal::NotFenced)?;
+        let known = self
+            .groups
+            .get_mut(group)
+            .ok_or(OffsetsRefusal::NotFenced)?;
+        let fence = known.fence.as_ref().ok_or(OffsetsRefusal::NotFenced)?;
         let current = fence.generation;
         if current != given {
-            return Err(Refusal::StaleGeneration { current, given });
+            return Err(OffsetsRefusal::StaleGeneration { current, given });
         }
         let committed = &mut Arc::make_mut(known).committed;
         committed.retain(|partition, _| !partitions.contains(partition));
@@ -313,7 +323,7 @@ impl OffsetsState {
         let known = self.groups.get(group);
         let current = known.map_or(Generation(0), |known| known.generation);
         if given < current {
-            return Err(Refusal::StaleGeneration { current, given });
+            return Err(OffsetsRefusal::StaleGeneration { current, given });
         }
         // Check for members only if the generations match. A higher generation means that the group
         // became empty after the current fence was written.

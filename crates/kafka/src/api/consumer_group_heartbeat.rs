@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_broker::api::consumer::{Heartbeat, HeartbeatReply, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
-use floe_broker::api::{Assignor, Error, Refusal};
+use floe_broker::api::{Assignor, Error, MemberRefusal};
 use floe_kafka_codec::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, MemberAssignment,
     TopicIdPartitions,
@@ -189,19 +189,19 @@ fn interval_ms(cx: &RequestContext) -> i32 {
 }
 
 /// What a person who reads the client's log is told.
-fn words(refusal: Refusal) -> Option<&'static str> {
+fn words(refusal: MemberRefusal) -> Option<&'static str> {
     match refusal {
-        Refusal::UnknownGroup => Some("The group is not a consumer group."),
-        Refusal::UnknownMember => Some("The group has no such member."),
-        Refusal::FencedMemberEpoch => {
+        MemberRefusal::UnknownGroup => Some("The group is not a consumer group."),
+        MemberRefusal::UnknownMember => Some("The group has no such member."),
+        MemberRefusal::FencedMemberEpoch => {
             Some("The member epoch is not the current one; the member must rejoin.")
         }
-        Refusal::UnreleasedInstance => Some("Another member has this instance id."),
-        Refusal::FencedInstance => Some("Another member took this instance id over."),
-        Refusal::InvalidPattern => {
+        MemberRefusal::UnreleasedInstance => Some("Another member has this instance id."),
+        MemberRefusal::FencedInstance => Some("Another member took this instance id over."),
+        MemberRefusal::InvalidPattern => {
             Some("SubscribedTopicRegex is not a valid regular expression, or too large.")
         }
-        Refusal::GroupFull => Some("The group has reached its maximum size."),
+        MemberRefusal::GroupFull => Some("The group has reached its maximum size."),
         _ => None,
     }
 }

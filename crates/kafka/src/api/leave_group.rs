@@ -2,7 +2,7 @@
 //! own outcome, and static ones by their instance id.
 
 use floe_access::Resource;
-use floe_broker::api::{Departure, Error, Refusal};
+use floe_broker::api::{Departure, Error, MemberRefusal};
 use floe_kafka_codec::messages::{
     LeaveGroupMember, LeaveGroupMemberResponse, LeaveGroupRequest, LeaveGroupResponse,
 };
@@ -89,7 +89,7 @@ async fn leave(
             .map(|outcome| outcome.err().map_or(KafkaError::NONE, refusal_error))
             .collect()),
         // No such group has none of them.
-        Err(Error::Group(Refusal::UnknownMember)) => {
+        Err(Error::Group(MemberRefusal::UnknownMember)) => {
             Ok(vec![KafkaError::UNKNOWN_MEMBER_ID; members.len()])
         }
         Err(failure) => Err(group_error(&failure)),

@@ -1,6 +1,6 @@
 //! What goes wrong in groups, in Kafka's codes, and the names that requests of groups carry.
 
-use floe_broker::api::{Error, Refusal};
+use floe_broker::api::{Error, MemberRefusal};
 use floe_kafka_codec::KafkaError;
 use floe_model::{GroupName, MemberId};
 
@@ -12,23 +12,23 @@ pub(crate) fn group_error(failure: &Error) -> KafkaError {
 }
 
 /// Kafka's code for what a group refuses.
-pub(crate) fn refusal_error(refusal: Refusal) -> KafkaError {
+pub(crate) fn refusal_error(refusal: MemberRefusal) -> KafkaError {
     match refusal {
-        Refusal::UnknownGroup => KafkaError::GROUP_ID_NOT_FOUND,
-        Refusal::UnknownMember => KafkaError::UNKNOWN_MEMBER_ID,
-        Refusal::FencedInstance => KafkaError::FENCED_INSTANCE_ID,
-        Refusal::UnreleasedInstance => KafkaError::UNRELEASED_INSTANCE_ID,
-        Refusal::IllegalGeneration => KafkaError::ILLEGAL_GENERATION,
-        Refusal::FencedMemberEpoch => KafkaError::FENCED_MEMBER_EPOCH,
-        Refusal::StaleMemberEpoch => KafkaError::STALE_MEMBER_EPOCH,
-        Refusal::RebalanceInProgress => KafkaError::REBALANCE_IN_PROGRESS,
-        Refusal::InconsistentProtocol => KafkaError::INCONSISTENT_GROUP_PROTOCOL,
-        Refusal::InvalidPattern => KafkaError::INVALID_REGULAR_EXPRESSION,
-        Refusal::GroupFull => KafkaError::GROUP_MAX_SIZE_REACHED,
-        Refusal::InvalidSessionTimeout => KafkaError::INVALID_SESSION_TIMEOUT,
-        Refusal::Invalid => KafkaError::INVALID_REQUEST,
-        Refusal::Loading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
-        Refusal::NotCoordinator => KafkaError::NOT_COORDINATOR,
+        MemberRefusal::UnknownGroup => KafkaError::GROUP_ID_NOT_FOUND,
+        MemberRefusal::UnknownMember => KafkaError::UNKNOWN_MEMBER_ID,
+        MemberRefusal::FencedInstance => KafkaError::FENCED_INSTANCE_ID,
+        MemberRefusal::UnreleasedInstance => KafkaError::UNRELEASED_INSTANCE_ID,
+        MemberRefusal::IllegalGeneration => KafkaError::ILLEGAL_GENERATION,
+        MemberRefusal::FencedMemberEpoch => KafkaError::FENCED_MEMBER_EPOCH,
+        MemberRefusal::StaleMemberEpoch => KafkaError::STALE_MEMBER_EPOCH,
+        MemberRefusal::RebalanceInProgress => KafkaError::REBALANCE_IN_PROGRESS,
+        MemberRefusal::InconsistentProtocol => KafkaError::INCONSISTENT_GROUP_PROTOCOL,
+        MemberRefusal::InvalidPattern => KafkaError::INVALID_REGULAR_EXPRESSION,
+        MemberRefusal::GroupFull => KafkaError::GROUP_MAX_SIZE_REACHED,
+        MemberRefusal::InvalidSessionTimeout => KafkaError::INVALID_SESSION_TIMEOUT,
+        MemberRefusal::Invalid => KafkaError::INVALID_REQUEST,
+        MemberRefusal::Loading => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
+        MemberRefusal::NotCoordinator => KafkaError::NOT_COORDINATOR,
     }
 }
 
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn members_live_on_while_their_coordinator_loads() {
         let loading = [
-            Error::Group(Refusal::Loading),
+            Error::Group(MemberRefusal::Loading),
             Error::CoordinatorLoading,
             Error::Busy,
         ];
@@ -85,7 +85,7 @@ mod tests {
             assert_eq!(heartbeat_error(&failure), KafkaError::NONE);
             assert_eq!(sync_error(&failure), KafkaError::REBALANCE_IN_PROGRESS);
         }
-        let unknown = Error::Group(Refusal::UnknownMember);
+        let unknown = Error::Group(MemberRefusal::UnknownMember);
         assert_eq!(heartbeat_error(&unknown), KafkaError::UNKNOWN_MEMBER_ID);
         assert_eq!(sync_error(&unknown), KafkaError::UNKNOWN_MEMBER_ID);
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use floe_access::{Access, Credential, Mechanism, Phase, ScramServer, Secret, UserName};
 use floe_broker::{LoginRefusal, SESSION_ENDED};
-use floe_env::{Port, StrangerPlace, Tls};
+use floe_env::{Port, Tls, UnauthenticatedSlot};
 use floe_kafka_codec::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
@@ -107,7 +107,7 @@ pub(crate) struct Login {
     session: Option<Session>,
     is_encrypted: bool,
     /// While the cluster is closed, until the connection logs in.
-    place: Option<StrangerPlace>,
+    place: Option<UnauthenticatedSlot>,
     /// When a stranger's time is up.
     deadline: Duration,
     /// The TLS of the port, if a user authenticated without it.
@@ -117,7 +117,7 @@ pub(crate) struct Login {
 impl Login {
     pub(crate) fn new(
         is_encrypted: bool,
-        place: Option<StrangerPlace>,
+        place: Option<UnauthenticatedSlot>,
         deadline: Duration,
     ) -> Self {
         Self {
@@ -155,7 +155,7 @@ impl Login {
     /// Looks at a frame before anything is done with it.
     pub(crate) async fn admit(&mut self, cx: &mut RequestContext, frame: &Bytes) -> Admission {
         if let Some(place) = &mut self.place {
-            place.heard();
+            place.mark_active();
         }
         if let Some(exchange) = self.unframed() {
             return Admission::Answered(self.take_token(cx, exchange, frame).await);

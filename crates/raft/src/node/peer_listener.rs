@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use floe_env::{Connection, Listener, Port, StrangerPlace, Strangers};
+use floe_env::{Connection, Listener, Port, UnauthenticatedConnections, UnauthenticatedSlot};
 use floe_model::{Level, NodeId};
 use floe_rpc::{
     Channel, ConnectionError, HandshakeError, PeerIdentity, Refusal, ServerLimits, serve_peer,
@@ -34,7 +34,7 @@ const CONNECTIONS_MAX: usize = 1024;
 
 /// The accepted connections.
 pub(crate) struct PeerConnections {
-    unidentified: Strangers,
+    unidentified: UnauthenticatedConnections,
     all: Arc<Semaphore>,
     /// The newest connection of each peer on each channel.
     newest: Mutex<BTreeMap<(NodeId, Channel), PeerConnection>>,
@@ -51,14 +51,17 @@ struct PeerConnection {
 impl PeerConnections {
     pub(crate) fn new() -> Self {
         Self {
-            unidentified: Strangers::new(UNIDENTIFIED_MAX),
+            unidentified: UnauthenticatedConnections::new(UNIDENTIFIED_MAX),
             all: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             newest: Mutex::default(),
         }
     }
 
     /// Admits a new connection if the connection limit allows it, and registers it as unidentified.
-    fn admit(&self, stop: CancellationToken) -> Option<(OwnedSemaphorePermit, StrangerPlace)> {
+    fn admit(
+        &self,
+        stop: CancellationToken,
+    ) -> Option<(OwnedSemaphorePermit, UnauthenticatedSlot)> {
         let permit = self.all.clone().try_acquire_owned().ok()?;
         Some((permit, self.unidentified.enter(stop)))
     }
@@ -118,7 +121,7 @@ pub(crate) async fn accept_peers(core: Arc<NodeCore>, mut listener: Box<dyn List
 async fn serve(
     core: Arc<NodeCore>,
     connection: Connection,
-    unidentified: StrangerPlace,
+    unidentified: UnauthenticatedSlot,
     stop: CancellationToken,
 ) {
     let (me, peer_addr) = (core.links.me(), connection.peer_addr);

@@ -6,7 +6,7 @@
 
 use floe_group::classic::ClassicGroup;
 use floe_group::consumer::ConsumerGroup;
-use floe_group::{Answer, Event, Membership, Question, Refusal, Ticket};
+use floe_group::{Answer, Event, MemberRefusal, MemberRequest, Membership, Ticket};
 use floe_metadata::State;
 use floe_model::{GroupName, MembershipKind};
 
@@ -29,10 +29,10 @@ impl ActiveCoordinator {
     pub(super) fn handle_member_request(
         &mut self,
         name: &GroupName,
-        request: Question,
+        request: MemberRequest,
         reply: MemberReply,
     ) {
-        if matches!(request, Question::ReadOffsets(_)) && !self.is_consumer(name) {
+        if matches!(request, MemberRequest::ReadOffsets(_)) && !self.is_consumer(name) {
             return drop(reply.send(Ok(Answer::Done)));
         }
         if let Err(refusal) = self.find_for(name, &request) {
@@ -41,14 +41,14 @@ impl ActiveCoordinator {
         self.next_ticket += 1;
         let ticket = Ticket(self.next_ticket);
         self.waiting.insert(ticket, reply);
-        self.dispatch(name, Event::Question(ticket, request));
+        self.dispatch(name, Event::Request(ticket, request));
         self.unload_if_unused(name);
     }
 
     /// Ensures that the group is loaded with the kind that the request is for.
-    fn find_for(&mut self, name: &GroupName, request: &Question) -> Result<(), Refusal> {
-        if matches!(request, Question::Commit(..)) && !self.is_known(name) {
-            return Err(Refusal::IllegalGeneration);
+    fn find_for(&mut self, name: &GroupName, request: &MemberRequest) -> Result<(), MemberRefusal> {
+        if matches!(request, MemberRequest::Commit(..)) && !self.is_known(name) {
+            return Err(MemberRefusal::IllegalGeneration);
         }
         let kind = request
             .kind()
@@ -65,7 +65,7 @@ impl ActiveCoordinator {
     }
 
     /// Refuses a member's request if the group cannot have that member.
-    fn check_members(&self, name: &GroupName, kind: MembershipKind) -> Result<(), Refusal> {
+    fn check_members(&self, name: &GroupName, kind: MembershipKind) -> Result<(), MemberRefusal> {
         let state = self.core.metadata.state();
         let record = state.group(name);
         if kind == MembershipKind::Consumer {
@@ -74,8 +74,8 @@ impl ActiveCoordinator {
             let is_deleted = record.is_none() && state.generation_of(name).0 > 0;
             return match self.is_consumer(name) {
                 true => Ok(()),
-                false if is_deleted => Err(Refusal::UnknownMember),
-                false => Err(Refusal::UnknownGroup),
+                false if is_deleted => Err(MemberRefusal::UnknownMember),
+                false => Err(MemberRefusal::UnknownGroup),
             };
         }
         let held = self.groups.get(name);
@@ -83,7 +83,7 @@ impl ActiveCoordinator {
         let has_members = record.is_some_and(|record| !record.members.is_empty());
         match is_here || has_members {
             true => Ok(()),
-            false => Err(Refusal::UnknownMember),
+            false => Err(MemberRefusal::UnknownMember),
         }
     }
 

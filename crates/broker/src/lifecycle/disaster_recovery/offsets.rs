@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use floe_group::offsets::{
-    Command, CommittedOffset, Committer, Fence, OffsetCommit, OffsetsState, Refusal, apply,
+    Command, CommittedOffset, Committer, Fence, OffsetCommit, OffsetsRefusal, OffsetsState, apply,
 };
 use floe_metadata::State;
 use floe_model::{Offset, RaftGroupId};
@@ -21,7 +21,7 @@ pub(super) fn reconcile(
     metadata: &State,
     end_of: impl Fn(RaftGroupId) -> Offset,
     at_ms: i64,
-) -> Result<Vec<ResetOffset>, Refusal> {
+) -> Result<Vec<ResetOffset>, OffsetsRefusal> {
     let fences = stored.groups().filter_map(|group| stored.fenced(group));
     let groups: Vec<_> = fences.map(|one| (one.group.clone(), one.kind)).collect();
     let mut reset = Vec::new();

@@ -75,11 +75,11 @@ pub(super) fn sync(name: &str, generation: i32, assignments: &[(&str, u8)]) -> S
     }
 }
 
-fn asked(ticket: u64, question: Question) -> Event {
-    Event::Question(Ticket(ticket), question)
+fn asked(ticket: u64, request: MemberRequest) -> Event {
+    Event::Request(Ticket(ticket), request)
 }
 
-type Reply = Result<Answer, Refusal>;
+type Reply = Result<Answer, MemberRefusal>;
 
 /// Handles `event`, completes all resulting proposals and fences, and returns the responses.
 fn settle(group: &mut ClassicGroup, now_ms: u64, event: Event) -> Vec<(u64, Reply)> {
@@ -112,42 +112,54 @@ fn joined(answer: &Reply) -> &JoinReply {
 }
 
 fn heartbeat(group: &mut ClassicGroup, now_ms: u64, claim: Claim) -> Reply {
-    let answers = settle(group, now_ms, asked(99, Question::Heartbeat(claim)));
+    let answers = settle(group, now_ms, asked(99, MemberRequest::Heartbeat(claim)));
     answers[0].1.clone()
 }
 
-fn refused(why: Refusal) -> Vec<(u64, Reply)> {
+fn refused(why: MemberRefusal) -> Vec<(u64, Reply)> {
     vec![(1, Err(why))]
 }
 
 /// A stable group of `a` and `b`, in generation 2; `a` leads.
 fn group_of_two() -> ClassicGroup {
     let mut group = group(0);
-    settle(&mut group, 0, asked(1, Question::Join(join(None, "a"))));
     settle(
         &mut group,
         0,
-        asked(2, Question::Sync(sync("a", 1, &[("a", 1)]))),
+        asked(1, MemberRequest::Join(join(None, "a"))),
+    );
+    settle(
+        &mut group,
+        0,
+        asked(2, MemberRequest::Sync(sync("a", 1, &[("a", 1)]))),
     );
     assert_eq!(
-        settle(&mut group, 0, asked(3, Question::Join(join(None, "b")))),
+        settle(
+            &mut group,
+            0,
+            asked(3, MemberRequest::Join(join(None, "b")))
+        ),
         []
     );
     let answers = settle(
         &mut group,
         0,
-        asked(4, Question::Join(join(Some("a"), "x"))),
+        asked(4, MemberRequest::Join(join(Some("a"), "x"))),
     );
     assert_eq!(answers.len(), 2);
     assert_eq!(
-        settle(&mut group, 0, asked(5, Question::Sync(sync("b", 2, &[])))),
+        settle(
+            &mut group,
+            0,
+            asked(5, MemberRequest::Sync(sync("b", 2, &[])))
+        ),
         []
     );
     let assignments = [("a", 7), ("b", 8)];
     let answers = settle(
         &mut group,
         0,
-        asked(6, Question::Sync(sync("a", 2, &assignments))),
+        asked(6, MemberRequest::Sync(sync("a", 2, &assignments))),
     );
     assert_eq!(answers.len(), 2);
     assert_eq!(group.phase, Phase::Stable);
@@ -160,12 +172,16 @@ fn the_leader_alone_sees_the_members_and_everybody_gets_its_assignment() {
     let answers = settle(
         &mut group,
         0,
-        asked(1, Question::Join(join(Some("b"), "x"))),
+        asked(1, MemberRequest::Join(join(Some("b"), "x"))),
     );
     let b = joined(&answers[0].1);
     assert_eq!((b.generation, b.members.len()), (Generation(2), 0));
     assert_eq!((&b.leader, b.protocol.as_str()), (&member("a"), "range"));
-    let answers = settle(&mut group, 0, asked(1, Question::Sync(sync("b", 2, &[]))));
+    let answers = settle(
+        &mut group,
+        0,
+        asked(1, MemberRequest::Sync(sync("b", 2, &[]))),
+    );
     let Ok(Answer::Sync(SyncReply { assignment, .. })) = &answers[0].1 else {
         panic!("{answers:?}");
     };
@@ -176,16 +192,16 @@ fn the_leader_alone_sees_the_members_and_everybody_gets_its_assignment() {
         settle(
             &mut group,
             0,
-            asked(1, Question::Join(join(Some("a"), "x")))
+            asked(1, MemberRequest::Join(join(Some("a"), "x")))
         ),
         []
     );
-    let again = Err(Refusal::RebalanceInProgress);
+    let again = Err(MemberRefusal::RebalanceInProgress);
     assert_eq!(heartbeat(&mut group, 0, claim("b", 2)), again);
     let answers = settle(
         &mut group,
         0,
-        asked(2, Question::Join(join(Some("b"), "x"))),
+        asked(2, MemberRequest::Join(join(Some("b"), "x"))),
     );
     let a = answers.iter().find(|(ticket, _)| *ticket == 1).unwrap();
     assert_eq!(joined(&a.1).members.len(), 2);
@@ -199,7 +215,7 @@ fn a_new_member_of_version_4_gets_an_id_first_and_an_older_one_joins_at_once() {
         is_id_required: true,
         ..join(None, "a")
     };
-    let answers = settle(&mut group, 0, asked(1, Question::Join(first.clone())));
+    let answers = settle(&mut group, 0, asked(1, MemberRequest::Join(first.clone())));
     assert_eq!(answers, [(1, Ok(Answer::MemberIdRequired(member("a"))))]);
     assert_eq!(group.member_count(), 0);
     let second = Join {
@@ -207,14 +223,14 @@ fn a_new_member_of_version_4_gets_an_id_first_and_an_older_one_joins_at_once() {
         new_member_id: member("b"),
         ..first
     };
-    let answers = settle(&mut group, 0, asked(2, Question::Join(second.clone())));
+    let answers = settle(&mut group, 0, asked(2, MemberRequest::Join(second.clone())));
     assert_eq!(joined(&answers[0].1).member_id, member("a"));
     let stranger = Join {
         member_id: Some(member("z")),
         ..second
     };
-    let answers = settle(&mut group, 0, asked(1, Question::Join(stranger)));
-    assert_eq!(answers, refused(Refusal::UnknownMember));
+    let answers = settle(&mut group, 0, asked(1, MemberRequest::Join(stranger)));
+    assert_eq!(answers, refused(MemberRefusal::UnknownMember));
 }
 
 #[test]
@@ -224,9 +240,13 @@ fn a_promised_id_holds_the_rebalance_up_until_it_expires() {
         is_id_required: true,
         ..join(None, "slow")
     };
-    settle(&mut group, 0, asked(1, Question::Join(promised)));
+    settle(&mut group, 0, asked(1, MemberRequest::Join(promised)));
     assert_eq!(
-        settle(&mut group, 0, asked(2, Question::Join(join(None, "a")))),
+        settle(
+            &mut group,
+            0,
+            asked(2, MemberRequest::Join(join(None, "a")))
+        ),
         []
     );
     assert_eq!(settle(&mut group, 9_999, Event::Tick), []);
@@ -239,12 +259,20 @@ fn a_promised_id_holds_the_rebalance_up_until_it_expires() {
 fn an_empty_group_gathers_members_as_long_as_more_come() {
     let mut group = group(3_000);
     assert_eq!(
-        settle(&mut group, 0, asked(1, Question::Join(join(None, "a")))),
+        settle(
+            &mut group,
+            0,
+            asked(1, MemberRequest::Join(join(None, "a")))
+        ),
         []
     );
     assert_eq!(group.next_deadline_ms(), Some(3_000));
     assert_eq!(
-        settle(&mut group, 2_000, asked(2, Question::Join(join(None, "b")))),
+        settle(
+            &mut group,
+            2_000,
+            asked(2, MemberRequest::Join(join(None, "b")))
+        ),
         []
     );
     assert_eq!(settle(&mut group, 3_000, Event::Tick), []);
@@ -260,12 +288,12 @@ fn who_does_not_rejoin_or_sync_in_time_is_out() {
         settle(
             &mut group,
             0,
-            asked(1, Question::Join(join(Some("a"), "x")))
+            asked(1, MemberRequest::Join(join(Some("a"), "x")))
         ),
         []
     );
     for now_ms in [9_000, 18_000, 27_000] {
-        let again = Err(Refusal::RebalanceInProgress);
+        let again = Err(MemberRefusal::RebalanceInProgress);
         assert_eq!(heartbeat(&mut group, now_ms, claim("b", 2)), again);
         settle(&mut group, now_ms, Event::Tick);
     }
@@ -273,7 +301,7 @@ fn who_does_not_rejoin_or_sync_in_time_is_out() {
     assert_eq!(joined(&answers[0].1).members.len(), 1);
     assert_eq!(
         heartbeat(&mut group, 30_000, claim("b", 2)),
-        Err(Refusal::UnknownMember)
+        Err(MemberRefusal::UnknownMember)
     );
     for now_ms in [39_000, 48_000, 57_000] {
         assert_eq!(
@@ -300,7 +328,7 @@ fn a_silent_member_is_out_after_its_session() {
 fn commits_pass_while_members_join_and_not_before_they_synced() {
     let mut group = group_of_two();
     let commit = |group: &mut ClassicGroup, claim| {
-        settle(group, 0, asked(1, Question::Commit(claim, Vec::new())))
+        settle(group, 0, asked(1, MemberRequest::Commit(claim, Vec::new())))
     };
     let may_commit = |name| {
         let Claim {
@@ -317,30 +345,30 @@ fn commits_pass_while_members_join_and_not_before_they_synced() {
     assert_eq!(commit(&mut group, claim("a", 2)), may_commit("a"));
     assert_eq!(
         commit(&mut group, claim("a", 1)),
-        refused(Refusal::IllegalGeneration)
+        refused(MemberRefusal::IllegalGeneration)
     );
     assert_eq!(
         commit(&mut group, claim("z", 2)),
-        refused(Refusal::UnknownMember)
+        refused(MemberRefusal::UnknownMember)
     );
     settle(
         &mut group,
         0,
-        asked(2, Question::Join(join(Some("a"), "x"))),
+        asked(2, MemberRequest::Join(join(Some("a"), "x"))),
     );
     assert_eq!(commit(&mut group, claim("b", 2)), may_commit("b"));
     settle(
         &mut group,
         0,
-        asked(3, Question::Join(join(Some("b"), "x"))),
+        asked(3, MemberRequest::Join(join(Some("b"), "x"))),
     );
     assert_eq!(
         commit(&mut group, claim("b", 3)),
-        refused(Refusal::RebalanceInProgress)
+        refused(MemberRefusal::RebalanceInProgress)
     );
     assert_eq!(
         commit(&mut group, claim("b", 2)),
-        refused(Refusal::IllegalGeneration)
+        refused(MemberRefusal::IllegalGeneration)
     );
 }
 
@@ -359,36 +387,40 @@ fn protocols_must_agree_and_session_timeouts_be_allowed() {
         ..join(None, "c")
     };
     for odd in [connect, stranger] {
-        let answers = settle(&mut group, 0, asked(1, Question::Join(odd)));
-        assert_eq!(answers, refused(Refusal::InconsistentProtocol));
+        let answers = settle(&mut group, 0, asked(1, MemberRequest::Join(odd)));
+        assert_eq!(answers, refused(MemberRefusal::InconsistentProtocol));
     }
     for session_timeout_ms in [5_999, 1_800_001] {
         let mut odd = join(None, "c");
         odd.client.session_timeout_ms = session_timeout_ms;
-        let answers = settle(&mut group, 0, asked(1, Question::Join(odd)));
-        assert_eq!(answers, refused(Refusal::InvalidSessionTimeout));
+        let answers = settle(&mut group, 0, asked(1, MemberRequest::Join(odd)));
+        assert_eq!(answers, refused(MemberRefusal::InvalidSessionTimeout));
     }
     let mut huge = join(None, "c");
     huge.client.client_id = "x".repeat(600_000);
-    let answers = settle(&mut group, 0, asked(1, Question::Join(huge)));
-    assert_eq!(answers, refused(Refusal::GroupFull));
+    let answers = settle(&mut group, 0, asked(1, MemberRequest::Join(huge)));
+    assert_eq!(answers, refused(MemberRefusal::GroupFull));
     let other = Sync {
         protocol: Some("roundrobin".to_owned()),
         ..sync("b", 2, &[])
     };
-    let answers = settle(&mut group, 0, asked(1, Question::Sync(other)));
-    assert_eq!(answers, refused(Refusal::InconsistentProtocol));
+    let answers = settle(&mut group, 0, asked(1, MemberRequest::Sync(other)));
+    assert_eq!(answers, refused(MemberRefusal::InconsistentProtocol));
     assert_eq!(group.phase, Phase::Stable);
 }
 
 /// A stable group of the static member `i` as `a`, in generation 1.
 fn group_of_i() -> ClassicGroup {
     let mut group = group(0);
-    settle(&mut group, 0, asked(1, Question::Join(instance("a", "i"))));
     settle(
         &mut group,
         0,
-        asked(2, Question::Sync(sync("a", 1, &[("a", 7)]))),
+        asked(1, MemberRequest::Join(instance("a", "i"))),
+    );
+    settle(
+        &mut group,
+        0,
+        asked(2, MemberRequest::Sync(sync("a", 1, &[("a", 7)]))),
     );
     group
 }
@@ -400,7 +432,7 @@ fn a_static_member_that_returns_unchanged_keeps_generation_and_assignment() {
         may_skip_assignment: true,
         ..instance("b", "i")
     };
-    let answers = settle(&mut group, 0, asked(1, Question::Join(returned)));
+    let answers = settle(&mut group, 0, asked(1, MemberRequest::Join(returned)));
     let back = joined(&answers[0].1);
     assert_eq!(
         (back.generation, &back.member_id),
@@ -413,18 +445,26 @@ fn a_static_member_that_returns_unchanged_keeps_generation_and_assignment() {
     };
     assert_eq!(
         heartbeat(&mut group, 0, former.clone()),
-        Err(Refusal::FencedInstance)
+        Err(MemberRefusal::FencedInstance)
     );
     let answers = settle(
         &mut group,
         0,
-        asked(1, Question::Commit(former, Vec::new())),
+        asked(1, MemberRequest::Commit(former, Vec::new())),
     );
-    assert_eq!(answers, refused(Refusal::FencedInstance));
-    let answers = settle(&mut group, 0, asked(1, Question::Sync(sync("b", 1, &[]))));
+    assert_eq!(answers, refused(MemberRefusal::FencedInstance));
+    let answers = settle(
+        &mut group,
+        0,
+        asked(1, MemberRequest::Sync(sync("b", 1, &[]))),
+    );
     assert!(matches!(&answers[0].1, Ok(Answer::Sync(synced)) if synced.assignment == [7]));
     // A client that cannot skip the assignment is told that its old member id is the leader.
-    let answers = settle(&mut group, 0, asked(1, Question::Join(instance("c", "i"))));
+    let answers = settle(
+        &mut group,
+        0,
+        asked(1, MemberRequest::Join(instance("c", "i"))),
+    );
     assert_eq!(joined(&answers[0].1).leader, member("b"));
 }
 
@@ -435,7 +475,7 @@ fn a_static_member_that_returns_with_other_topics_rebalances() {
     for protocol in &mut changed.protocols {
         protocol.metadata = b"\0\0\0\0\0\x01\0\x01u".to_vec();
     }
-    let answers = settle(&mut group, 0, asked(1, Question::Join(changed)));
+    let answers = settle(&mut group, 0, asked(1, MemberRequest::Join(changed)));
     assert_eq!(joined(&answers[0].1).generation, Generation(2));
     assert_eq!(group.member_count(), 1);
 }
@@ -453,11 +493,11 @@ fn members_leave_by_id_or_by_instance_each_with_its_own_answer() {
         leaving(None, Some("j")),
         leaving(None, Some("i")),
     ];
-    let answers = settle(&mut group, 0, asked(1, Question::Leave(all)));
+    let answers = settle(&mut group, 0, asked(1, MemberRequest::Leave(all)));
     let outcomes = vec![
-        Err(Refusal::UnknownMember),
-        Err(Refusal::FencedInstance),
-        Err(Refusal::UnknownMember),
+        Err(MemberRefusal::UnknownMember),
+        Err(MemberRefusal::FencedInstance),
+        Err(MemberRefusal::UnknownMember),
         Ok(()),
     ];
     assert_eq!(answers[0].1, Ok(Answer::Leave(outcomes)));
@@ -471,13 +511,13 @@ fn members_leave_by_id_or_by_instance_each_with_its_own_answer() {
 #[test]
 fn joins_are_answered_only_when_metadata_and_the_fence_have_the_generation() {
     let mut group = group(0);
-    let actions = group.on_event(0, asked(1, Question::Join(join(None, "a"))));
+    let actions = group.on_event(0, asked(1, MemberRequest::Join(join(None, "a"))));
     assert!(matches!(
         &actions[..],
         [Action::Propose(Proposal::Rebalance { .. })]
     ));
     assert_eq!(
-        group.on_event(0, asked(2, Question::Join(join(None, "b")))),
+        group.on_event(0, asked(2, MemberRequest::Join(join(None, "b")))),
         []
     );
     let actions = group.on_event(0, Event::ProposalFailed(Failure::Unknown));

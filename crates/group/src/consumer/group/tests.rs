@@ -96,9 +96,9 @@ fn holding(name: &str, member_epoch: i32, indexes: &[u32]) -> Heartbeat {
     }
 }
 
-pub(super) type Reply = Result<HeartbeatReply, Refusal>;
+pub(super) type Reply = Result<HeartbeatReply, MemberRefusal>;
 
-pub(super) fn reply(answer: Result<Answer, Refusal>) -> Reply {
+pub(super) fn reply(answer: Result<Answer, MemberRefusal>) -> Reply {
     match answer? {
         Answer::ConsumerHeartbeat(reply) => Ok(reply),
         other => panic!("not to a heartbeat: {other:?}"),
@@ -126,7 +126,7 @@ fn recorded(proposal: &Proposal) -> Record {
 }
 
 pub(super) fn asked(ticket: u64, beat: Heartbeat) -> Event {
-    Event::Question(Ticket(ticket), Question::ConsumerHeartbeat(beat))
+    Event::Request(Ticket(ticket), MemberRequest::ConsumerHeartbeat(beat))
 }
 
 fn committed(generation: i32) -> Event {
@@ -272,7 +272,7 @@ fn an_epoch_that_is_not_the_current_one_is_fenced_except_for_one_lost_answer() {
     let mut group = group_of_two();
     let kept = held_by(&group, "a");
     let ahead = said(&mut group, 0, beat("a", 9));
-    assert_eq!(ahead, Err(Refusal::FencedMemberEpoch));
+    assert_eq!(ahead, Err(MemberRefusal::FencedMemberEpoch));
     let late = Heartbeat {
         owned: Some(kept.clone()),
         ..beat("a", 1)
@@ -285,13 +285,13 @@ fn an_epoch_that_is_not_the_current_one_is_fenced_except_for_one_lost_answer() {
     // The previous epoch is refused if the member reports extra partitions or omits its owned
     // partitions.
     let zombie = said(&mut group, 0, holding("a", 1, &[0, 1, 2, 3]));
-    assert_eq!(zombie, Err(Refusal::FencedMemberEpoch));
+    assert_eq!(zombie, Err(MemberRefusal::FencedMemberEpoch));
     let silent = said(&mut group, 0, beat("a", 1));
-    assert_eq!(silent, Err(Refusal::FencedMemberEpoch));
+    assert_eq!(silent, Err(MemberRefusal::FencedMemberEpoch));
     let stranger = said(&mut group, 0, beat("z", 2));
-    assert_eq!(stranger, Err(Refusal::UnknownMember));
+    assert_eq!(stranger, Err(MemberRefusal::UnknownMember));
     let nonsense = said(&mut group, 0, beat("a", -3));
-    assert_eq!(nonsense, Err(Refusal::Invalid));
+    assert_eq!(nonsense, Err(MemberRefusal::Invalid));
 }
 
 #[test]
@@ -311,7 +311,7 @@ fn a_join_that_is_repeated_changes_nothing_and_one_of_a_fenced_member_gives_a_ne
     };
     assert!(back.member_epoch > 2, "{back:?}");
     let old = group.check_epoch(&member("a"), 2);
-    assert_eq!(old, Err(Refusal::StaleMemberEpoch));
+    assert_eq!(old, Err(MemberRefusal::StaleMemberEpoch));
     assert_eq!(group.check_epoch(&member("a"), back.member_epoch), Ok(()));
 }
 
@@ -329,7 +329,7 @@ fn a_member_commits_in_a_former_epoch_what_it_has_had_since_then_and_nothing_els
     let freed = holding("a", 1, &[kept[0].partition.0]);
     assert_eq!(said(&mut group, 0, freed), unchanged(2));
     assert_eq!(group.commit_epoch(&member("a"), 1, &kept), Ok(2));
-    let stale = Err(Refusal::StaleMemberEpoch);
+    let stale = Err(MemberRefusal::StaleMemberEpoch);
     assert_eq!(group.commit_epoch(&member("a"), 1, &given_up), stale);
     let both = [kept[0], given_up[0]];
     assert_eq!(group.commit_epoch(&member("a"), 1, &both), stale);
@@ -368,7 +368,7 @@ fn a_silent_member_is_out_after_its_session_and_one_that_gives_nothing_up_after_
     }
     assert_eq!(settle(&mut group, 30_000, Event::Tick), []);
     let out = said(&mut group, 30_000, holding("a", 1, &[0, 1]));
-    assert_eq!(out, Err(Refusal::UnknownMember));
+    assert_eq!(out, Err(MemberRefusal::UnknownMember));
     assert_eq!(said(&mut group, 30_000, beat("b", 2)), told(4, &[0, 1]));
     assert_eq!(group.next_deadline_ms(), Some(75_000));
     settle(&mut group, 75_000, Event::Tick);
@@ -388,10 +388,10 @@ fn a_static_member_that_left_to_come_back_is_replaced_and_finds_what_it_left() {
     };
     assert_eq!(said(&mut group, 0, fixed("a", 0)), told(1, &[0, 1, 2, 3]));
     let unreleased = said(&mut group, 0, fixed("b", 0));
-    assert_eq!(unreleased, Err(Refusal::UnreleasedInstance));
+    assert_eq!(unreleased, Err(MemberRefusal::UnreleasedInstance));
     assert_eq!(said(&mut group, 0, fixed("a", -2)), unchanged(-2));
     let away = group.check_epoch(&member("a"), -2);
-    assert_eq!(away, Err(Refusal::StaleMemberEpoch));
+    assert_eq!(away, Err(MemberRefusal::StaleMemberEpoch));
     // Others get nothing of it meanwhile.
     assert_eq!(said(&mut group, 0, join("c")), told(3, &[]));
     assert_eq!(said(&mut group, 0, beat("c", 3)), unchanged(3));
@@ -401,10 +401,13 @@ fn a_static_member_that_left_to_come_back_is_replaced_and_finds_what_it_left() {
     assert_eq!(back.assignment.unwrap(), held_by(&group, "b"));
     assert_eq!(held_by(&group, "b").len(), 2);
     let former = said(&mut group, 0, fixed("a", 1));
-    assert_eq!(former, Err(Refusal::FencedInstance));
+    assert_eq!(former, Err(MemberRefusal::FencedInstance));
     let unknown = group.check_epoch(&member("a"), 1);
-    assert_eq!(unknown, Err(Refusal::UnknownMember));
-    assert_eq!(said(&mut group, 0, beat("c", -2)), Err(Refusal::Invalid));
+    assert_eq!(unknown, Err(MemberRefusal::UnknownMember));
+    assert_eq!(
+        said(&mut group, 0, beat("c", -2)),
+        Err(MemberRefusal::Invalid)
+    );
 }
 
 #[test]
@@ -452,7 +455,7 @@ fn a_pattern_takes_in_topics_that_come_later() {
         pattern: Some("(".to_owned()),
         ..beat("a", 2)
     };
-    assert_eq!(said(&mut group, 0, bad), Err(Refusal::InvalidPattern));
+    assert_eq!(said(&mut group, 0, bad), Err(MemberRefusal::InvalidPattern));
     assert!(group.is_subscribed("t7") && !group.is_subscribed("orders"));
 }
 
@@ -522,7 +525,7 @@ fn a_proposal_of_unknown_outcome_is_found_out_before_anybody_hears_of_it() {
         ..there
     };
     let closed = group.on_event(300, Event::RecordRead(foreign));
-    let refused = answer(2, Err(Refusal::NotCoordinator));
+    let refused = answer(2, Err(MemberRefusal::NotCoordinator));
     assert_eq!(closed, [refused, Action::Close]);
 }
 
@@ -547,7 +550,7 @@ fn a_restored_group_goes_on_where_it_was() {
     let early = restored.on_event(50_000, asked(1, beat("a", 2)));
     assert_eq!(early, []);
     let loading = restored.check_epoch(&member("a"), 2);
-    assert_eq!(loading, Err(Refusal::Loading));
+    assert_eq!(loading, Err(MemberRefusal::Loading));
     let ready = restored.on_event(60_000, Event::FenceApplied(Generation(7)));
     assert_eq!(ready, [answer(1, unchanged(2))]);
     assert_eq!(restored.state(), GroupState::Stable);
@@ -564,7 +567,7 @@ fn a_group_takes_no_more_of_its_members_words_than_its_record_has_room_for() {
         topics: Some(names.collect()),
         ..join("b")
     };
-    assert_eq!(said(&mut group, 0, talker), Err(Refusal::GroupFull));
+    assert_eq!(said(&mut group, 0, talker), Err(MemberRefusal::GroupFull));
     assert_eq!(group.member_count(), 1);
 }
 

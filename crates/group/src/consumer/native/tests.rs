@@ -11,8 +11,8 @@ use world::{Act, World};
 use super::super::Limits;
 use super::*;
 use crate::{
-    Event, Failure, GroupState, Membership, Proposal, Question, Record, StandaloneCommits, Ticket,
-    TopicShape, Topics,
+    Event, Failure, GroupState, MemberRequest, Membership, Proposal, Record, StandaloneCommits,
+    Ticket, TopicShape, Topics,
 };
 
 pub(super) fn topics(partitions: u32) -> Topics {
@@ -47,17 +47,17 @@ pub(super) fn join(name: &str, assignor: Assignor) -> NativeJoin {
     }
 }
 
-pub(super) fn asked(question: Question) -> Event {
-    Event::Question(Ticket(1), question)
+pub(super) fn asked(request: MemberRequest) -> Event {
+    Event::Request(Ticket(1), request)
 }
 
 fn sticky(name: &str) -> Event {
     let join = join(name, Assignor::StickyCooperative);
-    asked(Question::NativeJoin(join))
+    asked(MemberRequest::NativeJoin(join))
 }
 
 fn heartbeat(name: &str, generation: i32, held: &[u32]) -> Event {
-    asked(Question::NativeHeartbeat(NativeHeartbeat {
+    asked(MemberRequest::NativeHeartbeat(NativeHeartbeat {
         member_id: member(name),
         generation: Generation(generation),
         held: held.iter().copied().map(id).collect(),
@@ -65,10 +65,10 @@ fn heartbeat(name: &str, generation: i32, held: &[u32]) -> Event {
 }
 
 fn leave(name: &str) -> Event {
-    asked(Question::NativeLeave(member(name)))
+    asked(MemberRequest::NativeLeave(member(name)))
 }
 
-fn refused(why: Refusal) -> Action {
+fn refused(why: MemberRefusal) -> Action {
     Action::Answer(Ticket(1), Err(why))
 }
 
@@ -319,7 +319,7 @@ fn a_slow_holder_delays_the_others_only_shortly_and_is_out_after_its_rebalance_t
         proposal(&actions).members.keys().collect::<Vec<_>>(),
         [&member("b")]
     );
-    let out = refused(Refusal::UnknownMember);
+    let out = refused(MemberRefusal::UnknownMember);
     assert_eq!(group.on_event(31_001, heartbeat("a", 2, &[0, 1])), [out]);
 }
 
@@ -385,7 +385,7 @@ fn another_coordinator_closes_the_group() {
         group.on_event(0, sticky("a"));
         group.on_event(200, Event::Tick);
         assert_eq!(group.on_event(300, event), [Action::Close]);
-        let gone = || vec![refused(Refusal::NotCoordinator)];
+        let gone = || vec![refused(MemberRefusal::NotCoordinator)];
         assert_eq!(group.on_event(301, heartbeat("a", 0, &[])), gone());
         assert_eq!(group.on_event(301, sticky("b")), gone());
         assert_eq!(group.next_deadline_ms(), None);
@@ -411,7 +411,7 @@ fn a_new_coordinator_fences_first_and_grants_a_full_session() {
     let mut group = group_at(1, 2);
     let actions = group.restore(50_000, record);
     assert!(matches!(&actions[..], [Action::Fence(f)] if f.generation == Generation(1)));
-    let loading = refused(Refusal::Loading);
+    let loading = refused(MemberRefusal::Loading);
     assert_eq!(
         group.on_event(50_100, heartbeat("a", 1, &[0, 1])),
         [loading]
@@ -448,7 +448,7 @@ fn a_static_member_that_comes_back_takes_its_partitions_over() {
     let named = |name: &str, instance: &str| {
         let mut join = join(name, Assignor::StickyCooperative);
         join.client.instance_id = Some(instance.to_owned());
-        asked(Question::NativeJoin(join))
+        asked(MemberRequest::NativeJoin(join))
     };
     group.on_event(0, named("a1", "a"));
     group.on_event(0, named("b1", "b"));
@@ -456,7 +456,7 @@ fn a_static_member_that_comes_back_takes_its_partitions_over() {
     complete(&mut group, 200, &proposal(&actions));
     // The id sorts after "b1", so only its instance id can give it the previous partition.
     group.on_event(300, named("x2", "a"));
-    let out = refused(Refusal::UnknownMember);
+    let out = refused(MemberRefusal::UnknownMember);
     assert_eq!(group.on_event(301, heartbeat("a1", 1, &[0])), [out]);
     let actions = group.on_event(500, Event::Tick);
     assert_eq!(proposal(&actions).owners[&id(0)], member("x2"));
@@ -479,13 +479,13 @@ fn commits_from_outside_wait_for_an_empty_fence() {
 #[test]
 fn joins_that_make_no_sense_are_refused() {
     let mut group = group_of_a();
-    let refused = refused(Refusal::Invalid);
-    let range = asked(Question::NativeJoin(join("b", Assignor::Range)));
+    let refused = refused(MemberRefusal::Invalid);
+    let range = asked(MemberRequest::NativeJoin(join("b", Assignor::Range)));
     let actions = group.on_event(300, range);
     assert_eq!(actions[0], refused);
     let mut zero = join("b", Assignor::StickyCooperative);
     zero.client.session_timeout_ms = 0;
-    let zero = asked(Question::NativeJoin(zero));
+    let zero = asked(MemberRequest::NativeJoin(zero));
     assert_eq!(group.on_event(300, zero), [refused]);
     // A retry of a join changes nothing.
     assert_eq!(group.on_event(300, sticky("a")).len(), 1);

@@ -6,14 +6,14 @@ use super::*;
 fn classic_commits_need_the_generation_and_a_listed_member() {
     let mut state = OffsetsState::new();
     let stale = |current, given| {
-        Err(Refusal::StaleGeneration {
+        Err(OffsetsRefusal::StaleGeneration {
             current: Generation(current),
             given: Generation(given),
         })
     };
     assert_eq!(
         apply(&mut state, commit(classic("a", 4), &[(0, 9, None)])),
-        Err(Refusal::NotFenced)
+        Err(OffsetsRefusal::NotFenced)
     );
     apply(
         &mut state,
@@ -29,14 +29,14 @@ fn classic_commits_need_the_generation_and_a_listed_member() {
         apply(&mut state, commit(classic("a", 3), &[(0, 1, None)])),
         stale(4, 3)
     );
-    let unknown = Err(Refusal::UnknownMember {
+    let unknown = Err(OffsetsRefusal::UnknownMember {
         member_id: member("b"),
     });
     assert_eq!(
         apply(&mut state, commit(classic("b", 4), &[(0, 1, None)])),
         unknown
     );
-    let wrong = Err(Refusal::WrongKind {
+    let wrong = Err(OffsetsRefusal::WrongKind {
         kind: MembershipKind::Classic,
     });
     assert_eq!(
@@ -70,7 +70,7 @@ fn consumer_commits_need_the_listed_member_epoch() {
         PASSED
     );
     for stale in [4, 6, 9] {
-        let refused = Err(Refusal::StaleMemberEpoch {
+        let refused = Err(OffsetsRefusal::StaleMemberEpoch {
             current: 5,
             given: stale,
         });
@@ -91,7 +91,7 @@ fn a_native_commit_with_one_stale_token_stores_nothing() {
     .unwrap();
     let native = |offsets: &[_]| commit(Committer::Owner { number: 1 }, offsets);
     let fenced = |partition, given: Option<u64>, owner: Option<u64>| {
-        Err(Refusal::FencedToken {
+        Err(OffsetsRefusal::FencedToken {
             partition: id(partition),
             given: given.map(FencingToken),
             owner: owner.map(FencingToken),
@@ -145,18 +145,24 @@ fn a_commit_that_arrives_behind_a_later_one_of_the_same_owner_changes_nothing_th
 fn commits_from_outside_need_an_empty_fence() {
     let mut state = OffsetsState::new();
     let outside = || commit(Committer::Standalone, &[(0, 3, None)]);
-    assert_eq!(apply(&mut state, outside()), Err(Refusal::NotFenced));
+    assert_eq!(apply(&mut state, outside()), Err(OffsetsRefusal::NotFenced));
     apply(
         &mut state,
         fence(1, MembershipKind::Native, &[("a", 0)], &[(0, 1)]),
     )
     .unwrap();
-    assert_eq!(apply(&mut state, outside()), Err(Refusal::HasMembers));
+    assert_eq!(
+        apply(&mut state, outside()),
+        Err(OffsetsRefusal::HasMembers)
+    );
     let delete = Command::DeleteOffsets {
         group: group(),
         partitions: BTreeSet::from([id(0)]),
     };
-    assert_eq!(apply(&mut state, delete.clone()), Err(Refusal::HasMembers));
+    assert_eq!(
+        apply(&mut state, delete.clone()),
+        Err(OffsetsRefusal::HasMembers)
+    );
     apply(&mut state, fence(2, MembershipKind::Native, &[], &[])).unwrap();
     assert_eq!(apply(&mut state, outside()), PASSED);
     apply(&mut state, delete).unwrap();

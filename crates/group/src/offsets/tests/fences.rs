@@ -16,7 +16,7 @@ fn a_repeated_fence_is_no_change_and_a_different_one_a_conflict() {
         fence(1, MembershipKind::Native, &[("a", 0)], &[(0, 1)]),
     )
     .unwrap();
-    let conflict = Err(Refusal::FenceConflict {
+    let conflict = Err(OffsetsRefusal::FenceConflict {
         generation: Generation(1),
     });
     assert_eq!(
@@ -49,7 +49,7 @@ fn a_returned_static_member_commits_in_its_generation_and_its_former_id_does_not
     .unwrap();
     assert_eq!(apply(&mut state, commit(by("b"), &[(0, 4, None)])), PASSED);
     let stale = apply(&mut state, commit(by("a"), &[(0, 3, None)]));
-    assert!(matches!(stale, Err(Refusal::UnknownMember { .. })));
+    assert!(matches!(stale, Err(OffsetsRefusal::UnknownMember { .. })));
 }
 
 #[test]
@@ -78,7 +78,10 @@ fn a_deleted_group_keeps_its_generation() {
         fence(7, MembershipKind::Native, &[("a", 0)], &[]),
     )
     .unwrap();
-    assert_eq!(apply(&mut state, delete(7)), Err(Refusal::HasMembers));
+    assert_eq!(
+        apply(&mut state, delete(7)),
+        Err(OffsetsRefusal::HasMembers)
+    );
     apply(&mut state, fence(8, MembershipKind::Native, &[], &[])).unwrap();
     apply(&mut state, commit(Committer::Standalone, &[(0, 3, None)])).unwrap();
     apply(&mut state, delete(8)).unwrap();
@@ -87,7 +90,7 @@ fn a_deleted_group_keeps_its_generation() {
         (0, 0)
     );
     let outside = commit(Committer::Standalone, &[(0, 3, None)]);
-    assert_eq!(apply(&mut state, outside), Err(Refusal::NotFenced));
+    assert_eq!(apply(&mut state, outside), Err(OffsetsRefusal::NotFenced));
     assert!(apply(&mut state, fence(7, MembershipKind::Native, &[], &[])).is_err());
     apply(&mut state, fence(9, MembershipKind::Native, &[], &[])).unwrap();
 }
@@ -102,7 +105,7 @@ fn a_repeated_fence_does_not_bring_a_deleted_group_back() {
         generation: Generation(9),
     };
     apply(&mut state, delete.clone()).unwrap();
-    let stale = Refusal::StaleGeneration {
+    let stale = OffsetsRefusal::StaleGeneration {
         current: Generation(9),
         given: Generation(8),
     };

@@ -41,7 +41,7 @@ fn offsets_of_a_deleted_topic_go_and_long_texts_are_refused() {
         at_ms,
         offsets,
     };
-    let refused = Err(Refusal::MetadataTooLong {
+    let refused = Err(OffsetsRefusal::MetadataTooLong {
         length: 4097,
         limit: 4096,
     });
@@ -70,7 +70,7 @@ fn what_no_member_reads_goes_only_in_the_generation_that_does_not_read_it() {
         partitions: BTreeSet::from([id(1)]),
     };
     for stale in [3, 5] {
-        let refused = Err(Refusal::StaleGeneration {
+        let refused = Err(OffsetsRefusal::StaleGeneration {
             current: Generation(4),
             given: Generation(stale),
         });
@@ -81,7 +81,10 @@ fn what_no_member_reads_goes_only_in_the_generation_that_does_not_read_it() {
     assert_eq!(state.committed(&group(), &id(1)), None);
     assert!(state.committed(&group(), &id(0)).is_some());
     let mut unknown = OffsetsState::new();
-    assert_eq!(apply(&mut unknown, delete(4)), Err(Refusal::NotFenced));
+    assert_eq!(
+        apply(&mut unknown, delete(4)),
+        Err(OffsetsRefusal::NotFenced)
+    );
 }
 
 fn expire(before_ms: i64) -> Command {
@@ -99,7 +102,7 @@ fn offsets_of_a_group_age_from_when_its_last_member_left() {
     assert!(!aged(&state, i64::MAX), "it has a member");
     assert_eq!(
         apply(&mut state, expire(i64::MAX)),
-        Err(Refusal::HasMembers)
+        Err(OffsetsRefusal::HasMembers)
     );
     let empty = |generation| fence(generation, MembershipKind::Classic, &[], &[]);
     super::super::apply(&mut state, 1_000, empty(5)).unwrap();
@@ -161,7 +164,10 @@ fn a_group_goes_once_it_has_neither_members_nor_offsets() {
     assert!(!is_unused(&state), "it has a member");
     apply(&mut state, fence(5, MembershipKind::Classic, &[], &[])).unwrap();
     assert!(!is_unused(&state), "it has offsets");
-    assert_eq!(apply(&mut state, delete(6)), Err(Refusal::HasOffsets));
+    assert_eq!(
+        apply(&mut state, delete(6)),
+        Err(OffsetsRefusal::HasOffsets)
+    );
     assert_eq!(state.committed_by(&group()).count(), 2);
 
     apply(&mut state, expire(i64::MAX)).unwrap();
@@ -177,7 +183,10 @@ fn a_group_goes_once_it_has_neither_members_nor_offsets() {
     )
     .unwrap();
     assert!(apply(&mut state, delete(6)).is_err());
-    assert_eq!(apply(&mut state, delete(7)), Err(Refusal::HasMembers));
+    assert_eq!(
+        apply(&mut state, delete(7)),
+        Err(OffsetsRefusal::HasMembers)
+    );
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -156,15 +156,15 @@ impl World {
         let Some(claim) = self.claim(client) else {
             return;
         };
-        let question = match intent {
-            Intent::Heartbeat => Question::Heartbeat(claim),
-            Intent::Commit => Question::Commit(claim, Vec::new()),
-            Intent::Leave | Intent::Join | Intent::Sync => Question::Leave(vec![Departure {
+        let request = match intent {
+            Intent::Heartbeat => MemberRequest::Heartbeat(claim),
+            Intent::Commit => MemberRequest::Commit(claim, Vec::new()),
+            Intent::Leave | Intent::Join | Intent::Sync => MemberRequest::Leave(vec![Departure {
                 member_id: Some(claim.member_id),
                 instance_id: claim.instance_id,
             }]),
         };
-        self.ask(client, intent, question);
+        self.ask(client, intent, request);
     }
 
     fn is_busy(&self, client: usize) -> bool {
@@ -181,7 +181,7 @@ impl World {
         let mut join = super::join(known, &format!("c{client}-{}", self.next_id));
         join.client.instance_id = instance_of(client);
         join.is_id_required = client == 2;
-        self.ask(client, Intent::Join, Question::Join(join));
+        self.ask(client, Intent::Join, MemberRequest::Join(join));
     }
 
     fn sync(&mut self, client: usize) {
@@ -201,13 +201,13 @@ impl World {
                 false => Vec::new(),
             },
         };
-        self.ask(client, Intent::Sync, Question::Sync(sync));
+        self.ask(client, Intent::Sync, MemberRequest::Sync(sync));
     }
 
-    fn ask(&mut self, client: usize, intent: Intent, question: Question) {
+    fn ask(&mut self, client: usize, intent: Intent, request: MemberRequest) {
         self.next_id += 1;
         self.asked.insert(Ticket(self.next_id), (client, intent));
-        self.event(asked(self.next_id, question));
+        self.event(asked(self.next_id, request));
     }
 
     fn event(&mut self, event: Event) {
@@ -244,7 +244,7 @@ impl World {
                 }
             }
             (Intent::Heartbeat, Ok(Answer::Done)) | (Intent::Leave, Ok(Answer::Leave(_))) => {}
-            (_, Err(Refusal::UnknownMember | Refusal::FencedInstance)) => {
+            (_, Err(MemberRefusal::UnknownMember | MemberRefusal::FencedInstance)) => {
                 known.member_id = None;
                 known.generation = 0;
             }

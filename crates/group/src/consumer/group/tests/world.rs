@@ -221,7 +221,7 @@ impl World {
                     client.told = assignment;
                 }
             }
-            Err(Refusal::FencedMemberEpoch | Refusal::UnknownMember) => {
+            Err(MemberRefusal::FencedMemberEpoch | MemberRefusal::UnknownMember) => {
                 client.epoch = 0;
                 client.holds.clear();
                 client.told.clear();

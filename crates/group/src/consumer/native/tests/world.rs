@@ -128,11 +128,8 @@ impl World {
     }
 
     /// Asks the group, which answers at once.
-    fn ask(&mut self, question: Question) -> Result<Answer, Refusal> {
-        let mut actions = self
-            .group
-            .on_event(self.now_ms, asked(question))
-            .into_iter();
+    fn ask(&mut self, request: MemberRequest) -> Result<Answer, MemberRefusal> {
+        let mut actions = self.group.on_event(self.now_ms, asked(request)).into_iter();
         let Some(Action::Answer(Ticket(1), answer)) = actions.next() else {
             panic!("no answer");
         };
@@ -145,7 +142,7 @@ impl World {
             self.clients[client].life += 1;
         }
         let join = super::join(self.member_id(client).as_str(), self.assignor);
-        match self.ask(Question::NativeJoin(join)) {
+        match self.ask(MemberRequest::NativeJoin(join)) {
             Ok(Answer::NativeJoin(_)) => self.clients[client].is_member = true,
             other => panic!("join answered {other:?}"),
         }
@@ -160,7 +157,7 @@ impl World {
         } = &self.clients[client];
         let (generation, held) = (*generation, held.keys().copied().collect());
         let member_id = self.member_id(client);
-        let answer = self.ask(Question::NativeHeartbeat(NativeHeartbeat {
+        let answer = self.ask(MemberRequest::NativeHeartbeat(NativeHeartbeat {
             member_id,
             generation,
             held,
@@ -183,8 +180,8 @@ impl World {
                 }
                 (known.generation, known.held) = (generation, partitions);
             }
-            Err(Refusal::UnknownMember) => known.is_member = false,
-            Err(Refusal::Loading) => {}
+            Err(MemberRefusal::UnknownMember) => known.is_member = false,
+            Err(MemberRefusal::Loading) => {}
             other => panic!("heartbeat answered {other:?}"),
         }
     }
@@ -192,7 +189,7 @@ impl World {
     fn leave(&mut self, client: usize) {
         if self.clients[client].is_member {
             let member_id = self.member_id(client);
-            let _left_or_unknown = self.ask(Question::NativeLeave(member_id));
+            let _left_or_unknown = self.ask(MemberRequest::NativeLeave(member_id));
             self.clients[client].is_member = false;
         }
     }

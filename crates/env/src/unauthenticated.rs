@@ -11,14 +11,14 @@ use tokio_util::sync::CancellationToken;
 
 /// The unauthenticated connections of one port. Clones share the same set.
 #[derive(Clone, Debug)]
-pub struct Strangers {
+pub struct UnauthenticatedConnections {
     max: usize,
     /// Locked only briefly, never across an await.
-    line: Arc<Mutex<StrangerLine>>,
+    queue: Arc<Mutex<EvictionQueue>>,
 }
 
 #[derive(Debug, Default)]
-struct StrangerLine {
+struct EvictionQueue {
     last_number: u64,
     /// The cancellation token of each connection, ordered from longest idle to most recently
     /// active.
@@ -27,12 +27,12 @@ struct StrangerLine {
 
 /// The slot of one unauthenticated connection, held until it authenticates or closes.
 #[derive(Debug)]
-pub struct StrangerPlace {
-    line: Arc<Mutex<StrangerLine>>,
+pub struct UnauthenticatedSlot {
+    queue: Arc<Mutex<EvictionQueue>>,
     number: u64,
 }
 
-impl StrangerLine {
+impl EvictionQueue {
     fn push(&mut self, end: CancellationToken) -> u64 {
         self.last_number += 1;
         self.ends.insert(self.last_number, end);
@@ -40,46 +40,46 @@ impl StrangerLine {
     }
 }
 
-impl Strangers {
+impl UnauthenticatedConnections {
     /// Creates a limiter that allows `max` unauthenticated connections at a time.
     #[must_use]
     pub fn new(max: usize) -> Self {
-        let line = Arc::default();
-        Self { max, line }
+        let queue = Arc::default();
+        Self { max, queue }
     }
 
     /// Registers a new connection. `end` is cancelled if the connection is evicted.
     #[must_use]
-    pub fn enter(&self, end: CancellationToken) -> StrangerPlace {
-        let mut line = self.line.lock();
-        if line.ends.len() >= self.max
-            && let Some((_, end)) = line.ends.pop_first()
+    pub fn enter(&self, end: CancellationToken) -> UnauthenticatedSlot {
+        let mut queue = self.queue.lock();
+        if queue.ends.len() >= self.max
+            && let Some((_, end)) = queue.ends.pop_first()
         {
             end.cancel();
         }
-        StrangerPlace {
-            line: Arc::clone(&self.line),
-            number: line.push(end),
+        UnauthenticatedSlot {
+            queue: Arc::clone(&self.queue),
+            number: queue.push(end),
         }
     }
 }
 
-impl StrangerPlace {
+impl UnauthenticatedSlot {
     /// Records activity on the connection, which makes it the last to be evicted.
-    pub fn heard(&mut self) {
-        let mut line = self.line.lock();
-        if let Some(end) = line.ends.remove(&self.number) {
-            self.number = line.push(end);
+    pub fn mark_active(&mut self) {
+        let mut queue = self.queue.lock();
+        if let Some(end) = queue.ends.remove(&self.number) {
+            self.number = queue.push(end);
         }
     }
 
     /// Marks the connection as authenticated, so that it can no longer be evicted.
     pub fn leave(&self) {
-        self.line.lock().ends.remove(&self.number);
+        self.queue.lock().ends.remove(&self.number);
     }
 }
 
-impl Drop for StrangerPlace {
+impl Drop for UnauthenticatedSlot {
     fn drop(&mut self) {
         self.leave();
     }
@@ -90,18 +90,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_stranger_who_was_silent_longest_makes_way() {
-        let strangers = Strangers::new(2);
+    fn the_connection_that_was_idle_longest_is_evicted() {
+        let connections = UnauthenticatedConnections::new(2);
         let enter = || {
             let end = CancellationToken::new();
-            (strangers.enter(end.clone()), end)
+            (connections.enter(end.clone()), end)
         };
         let known = enter();
         known.0.leave();
         let (mut first, second) = (enter(), enter());
-        first.0.heard();
+        first.0.mark_active();
         drop(enter());
         assert!(second.1.is_cancelled() && !first.1.is_cancelled() && !known.1.is_cancelled());
-        assert_eq!(strangers.line.lock().ends.len(), 1);
+        assert_eq!(connections.queue.lock().ends.len(), 1);
     }
 }

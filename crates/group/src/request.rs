@@ -3,7 +3,7 @@
 use floe_model::{Generation, MemberId, MembershipKind, TopicIdPartition};
 
 use crate::offsets::Committer;
-use crate::{Refusal, classic, consumer};
+use crate::{MemberRefusal, classic, consumer};
 
 /// Identifies a request until it is answered. A ticket is never reused within a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +31,7 @@ pub struct Departure {
 
 /// A request from a group member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum MemberRequest {
     /// Classic: join the next generation.
     Join(classic::Join),
     /// Classic: fetch the member's assignment. The leader also submits all assignments.
@@ -54,7 +54,7 @@ pub enum Question {
     NativeLeave(MemberId),
 }
 
-impl Question {
+impl MemberRequest {
     /// The kind of group that the request is for. `None` if classic and KIP-848 groups both accept it.
     #[must_use]
     pub fn kind(&self) -> Option<MembershipKind> {
@@ -87,13 +87,13 @@ impl Question {
     /// The refusal for this request if the group is not of the `wanted` kind. A group without members is
     /// about to become free, so most clients are told to retry.
     #[must_use]
-    pub fn wrong_kind_refusal(&self, wanted: MembershipKind, has_members: bool) -> Refusal {
+    pub fn wrong_kind_refusal(&self, wanted: MembershipKind, has_members: bool) -> MemberRefusal {
         match wanted {
-            MembershipKind::Classic if !self.is_join() => Refusal::UnknownMember,
-            _ if !has_members => Refusal::Loading,
-            MembershipKind::Classic => Refusal::InconsistentProtocol,
-            MembershipKind::Consumer => Refusal::UnknownGroup,
-            MembershipKind::Native => Refusal::Invalid,
+            MembershipKind::Classic if !self.is_join() => MemberRefusal::UnknownMember,
+            _ if !has_members => MemberRefusal::Loading,
+            MembershipKind::Classic => MemberRefusal::InconsistentProtocol,
+            MembershipKind::Consumer => MemberRefusal::UnknownGroup,
+            MembershipKind::Native => MemberRefusal::Invalid,
         }
     }
 }
@@ -108,7 +108,7 @@ pub enum Answer {
     /// The member's assignment.
     Sync(classic::SyncReply),
     /// The result for each departing member.
-    Leave(Vec<Result<(), Refusal>>),
+    Leave(Vec<Result<(), MemberRefusal>>),
     /// Propose the commit with this identity. The offsets log validates it again.
     Commit(Committer),
     /// The member's epoch and assignment.
