@@ -1,5 +1,5 @@
-//! One file per API. Each has `handle`, which turns a request into its response and does not
-//! fail: what goes wrong is an error code in the response.
+//! One module per Kafka API. Each has a `handle` function that turns a request into a response. It
+//! cannot fail: errors are reported as error codes in the response.
 
 pub(crate) mod alter_client_quotas;
 pub(crate) mod alter_configs;

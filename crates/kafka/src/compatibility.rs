@@ -1,8 +1,8 @@
-//! The table of `docs/kafka-compatibility.md`, generated from what is advertised.
+//! Generates the table of supported APIs in `docs/kafka-compatibility.md`.
 
 use crate::dispatch::SERVED;
 
-/// One row per API that is served: its key, its name and the versions advertised.
+/// Returns a Markdown table with the key, name and advertised versions of each supported API.
 #[must_use]
 pub fn api_table() -> String {
     let mut table = "| key | API | versions |\n|---|---|---|\n".to_owned();

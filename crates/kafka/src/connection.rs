@@ -1,9 +1,12 @@
-//! One connection: requests in, answers out in the same order.
+//! Serves one Kafka connection, and sends responses in the order of the requests.
 //!
-//! A reader takes frames and queues what will answer them; a writer takes the answers in order.
-//! Produce begins when it is read, so that pipelined batches are appended in the order sent and
-//! share a journal write. Every other request begins when all before it on its connection are
-//! answered, as on a Kafka broker: a client may rely on the effects of the one before.
+//! The reader queues a future for each request, and the writer awaits these futures in order.
+//!
+//! Invariants:
+//! - A Produce request starts as soon as it is read, so that pipelined batches are appended in
+//!   order and can share a journal write.
+//! - Any other request starts only after all earlier requests on the connection are answered, as on
+//!   a Kafka broker. A client may therefore rely on the effects of its earlier requests.
 
 pub(crate) mod addresses;
 pub(crate) mod frame_reader;
@@ -38,21 +41,21 @@ use crate::security::authentication::{Admission, Login};
 /// The longest time that a connection above `connection_creation_rate` is held before it is closed, as in Kafka.
 const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// What a connection needs of its gateway.
+/// The gateway state that each connection uses.
 #[derive(Clone)]
 pub(crate) struct ConnectionSetting {
     pub(crate) shared: Arc<GatewayCore>,
     pub(crate) limits: GatewayLimits,
-    /// For requests in progress on all connections.
+    /// The memory budget for the requests in progress on all connections.
     pub(crate) room: RequestRoom,
-    /// Cancelled when no more requests are taken.
+    /// Cancelled when the gateway stops accepting requests.
     pub(crate) draining: CancellationToken,
 }
 
-/// A request whose answer leaves when its turn comes.
+/// A request whose response is sent after all earlier responses.
 struct PendingAnswer {
     answer: BoxFuture<'static, Answer>,
-    /// Its room in memory, and its place in the pipeline.
+    /// The request's share of the memory budget, and its slot in the pipeline.
     _room: OwnedSemaphorePermit,
     _place: OwnedSemaphorePermit,
 }
@@ -65,7 +68,7 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     let Some(_places) = Places::take(&shared, peer_addr) else {
         return;
     };
-    // Also when another stranger takes the place of this one.
+    // Also cancelled when this unauthenticated connection is evicted in favour of a newer one.
     let end = setting.draining.child_token();
     let now = shared.env.clock.now();
     let is_closed = shared.broker.seems_closed();
@@ -75,7 +78,7 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
         return;
     };
     let mut cx = RequestContext::new(Arc::clone(&shared), peer_addr);
-    // Until it logs in, the connection acts as the user of its certificate.
+    // Until it authenticates with SASL, the connection acts as the user of its client certificate.
     let user = secured.user.and_then(|name| UserName::new(name).ok());
     if let Some(user) = user {
         cx.open_session(user, None, None);
@@ -98,7 +101,7 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
         () = &mut writing => {}
         end = &mut reading => {
             log_end(&shared, peer_addr, end);
-            // The reader let go of the queue: the writer ends behind what is in it.
+            // The reader has closed the queue, so the writer ends after the queued responses.
             if timeout(limits.drain_limit, select(session_end, writing)).await.is_err() {
                 tracing::debug!(%peer_addr, "answers left behind");
             }
@@ -106,8 +109,8 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     }
 }
 
-/// Takes a connection through TLS, where the port has it. Nothing is left of one that fails, and the log says
-/// why: most clients only tell that they were cut off.
+/// Runs the TLS handshake if the port uses TLS. Returns `None` on failure and logs the reason,
+/// because most clients only report that they were disconnected.
 async fn secure(
     shared: &GatewayCore,
     connection: Connection,
@@ -134,7 +137,8 @@ async fn secure(
     let accepted = timeout(limits.first_request_limit, tls.accept(stream)).await;
     let error = match accepted.unwrap_or(Err(TlsError::Timeout)) {
         Ok(AcceptedConnection::Ready(secured)) => return Some(secured),
-        // Not a byte: a client would take it for the length of an answer.
+        // Send nothing, because a plaintext client would read any bytes as the length of a
+        // response.
         Ok(AcceptedConnection::Plain(_)) => {
             audit(
                 "a Kafka client without TLS was turned away: set its security.protocol to SSL or SASL_SSL",
@@ -158,7 +162,7 @@ async fn secure(
     None
 }
 
-/// One open connection in the node's metrics, and among those of its address.
+/// Counts one open connection in the node's metrics and towards the limit of its address.
 struct Places<'a> {
     shared: &'a GatewayCore,
     _address: Option<AddressPlace>,
@@ -243,13 +247,14 @@ async fn read_requests<R: AsyncRead + Unpin>(
             Err(end) => return end,
             Ok(frame) => frame,
         };
-        // The connection of a client above its quota is not read for a while.
+        // A client that exceeds its quota is throttled by not reading from its connection.
         let pause = cx.connection.pause.left(cx.env().clock.now());
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
         let answer = match login.admit(&mut cx, &frame.bytes).await {
-            // A produce may wait here for the node's memory. What its client sends meanwhile stays in the socket.
+            // A Produce request may wait here for memory. Later requests stay in the socket
+            // meanwhile.
             Admission::Request(received) => dispatch::begin(cx.clone(), received, &producer).await,
             Admission::Answered(answer) => Box::pin(std::future::ready(answer)),
         };

@@ -1,4 +1,4 @@
-//! What a request handler may use: the node, its machine, and who asks.
+//! The context of a request handler: the broker, the environment and the client's identity.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -31,33 +31,33 @@ pub(crate) struct GatewayCore {
 }
 
 impl GatewayCore {
-    /// Whether there may be a warning of what a client did, and if so how many were left out
-    /// before it.
+    /// Rate-limits warnings about clients. If a warning may be logged now, returns how many were
+    /// suppressed before it.
     pub(crate) fn may_warn(&self) -> Option<u64> {
         self.warnings.allow(self.env.clock.now())
     }
 }
 
-/// One request's surroundings. Handlers keep no state between requests but in [`GatewayCore`] and
+/// The context of one request. State that outlives a request belongs in [`GatewayCore`] or
 /// [`ConnectionMemory`].
 #[derive(Clone)]
 pub(crate) struct RequestContext {
     pub(crate) shared: Arc<GatewayCore>,
-    /// How the client calls itself.
+    /// The client id from the request header.
     pub(crate) client_id: Option<Arc<str>>,
-    /// Where it connects from.
+    /// The client's address.
     pub(crate) peer_addr: SocketAddr,
-    /// Who it is.
+    /// The principal that the request is authorized as.
     pub(crate) principal: Arc<Principal>,
     pub(crate) connection: Arc<ConnectionMemory>,
-    /// Keeps the session tracked for as long as any request of it is in progress.
+    /// Keeps the session registered for as long as any of its requests is in progress.
     session: Option<Arc<OpenSession>>,
 }
 
-/// What is remembered from one request of a connection to the next.
+/// The state that is kept between the requests of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionMemory {
-    /// When it is read again.
+    /// The quota throttle of the connection.
     pub(crate) pause: Pause,
     pub(crate) pattern: PatternSubscription,
     /// Cancelled when the connection's user is deleted.
@@ -66,7 +66,7 @@ pub(crate) struct ConnectionMemory {
 }
 
 impl RequestContext {
-    /// A connection of a stranger.
+    /// Creates the context of a new, unauthenticated connection.
     pub(crate) fn new(shared: Arc<GatewayCore>, peer_addr: SocketAddr) -> Self {
         Self {
             shared,
@@ -115,7 +115,7 @@ impl RequestContext {
         broker.audit_failed_authentication(Protocol::Kafka, address, user, reason);
     }
 
-    /// Notes how the client calls itself in a request.
+    /// Records the client id of the current request.
     pub(crate) fn note_client_id(&mut self, client_id: Option<&str>) {
         if self.client_id.as_deref() != client_id {
             self.client_id = client_id.map(Arc::from);
@@ -127,12 +127,12 @@ impl RequestContext {
         &self.shared.broker
     }
 
-    /// The machine.
+    /// The environment: clock, network and randomness.
     pub(crate) fn env(&self) -> &Env {
         &self.shared.env
     }
 
-    /// Where Kafka clients reach each node now.
+    /// Returns the current Kafka endpoints of the live nodes.
     pub(crate) fn endpoints(&self) -> Endpoints {
         Endpoints::of(&self.shared.broker.nodes(ClientListener::Kafka))
     }

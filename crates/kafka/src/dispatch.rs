@@ -1,7 +1,7 @@
-//! The one table of what is served, and the way from a request's bytes to its answer's.
+//! Decodes each request, calls its handler and encodes the response.
 //!
-//! An API that stands in [`SERVED`] is advertised in all versions that the codec has. One that
-//! does not is unknown here, whatever the codec can decode.
+//! [`SERVED`] lists the supported APIs. Each is advertised in all versions that the codec
+//! implements. Any other API is rejected, even if the codec could decode it.
 
 use bytes::Bytes;
 use floe_kafka_codec::messages::{
@@ -34,22 +34,22 @@ pub(crate) struct RawRequest {
     pub(crate) body: Bytes,
 }
 
-/// What follows from a request.
+/// What the connection does in response to a request.
 pub(crate) enum Answer {
-    /// A response.
+    /// Sends a response.
     Frame(Frame),
-    /// A response, behind which the connection ends.
+    /// Sends a response and then closes the connection.
     Last(Frame),
-    /// No response, as to a produce that wants none.
+    /// Sends nothing, as for a Produce request with `acks=0`.
     Nothing,
-    /// The connection ends: there is no answer that the peer could understand.
+    /// Closes the connection, because there is no response that the client could understand.
     Close,
 }
 
 macro_rules! served {
     ($($key:ident $request:ident $module:ident;)*) => {
-        /// The APIs that are served and advertised, by ascending key. Produce does not begin like
-        /// the others: see [`begin`].
+        /// The supported APIs, in ascending key order. Produce is dispatched separately; see
+        /// [`begin`].
         pub(crate) const SERVED: &[ApiKey] = &[ApiKey::Produce, $(ApiKey::$key,)*];
 
         fn name_of(api: ApiKey) -> &'static str {
@@ -67,7 +67,8 @@ macro_rules! served {
                         None => return Answer::Close,
                     };
                     let version = received.header.api_version;
-                    // Boxed: one request's state must not make every answer as large as it.
+                    // Box the handler, so that the largest handler does not determine the size of
+                    // every future.
                     let handling = Box::pin(api::$module::handle(&cx, version, request));
                     let response = cx.timed(handling).await;
                     encode::<$request>(&response, &received.header)
@@ -134,7 +135,7 @@ pub(crate) fn count(cx: &RequestContext, api: ApiKey, received: &RawRequest) {
     metrics.request(name_of(api), received.body.len());
 }
 
-/// Begins with a request. What must happen in the order of arrival has happened when this returns; the rest
+/// Starts a request. Work that must happen in arrival order is done when this returns. The rest
 /// happens when the returned future is polled.
 pub(crate) async fn begin(
     cx: RequestContext,
@@ -163,7 +164,7 @@ pub(crate) async fn begin(
     answer(api, cx, received).boxed()
 }
 
-/// Offers the batches in this call, so that they are appended in the order of their requests.
+/// Queues the batches before returning, so that they are appended in request order.
 async fn begin_produce(
     cx: &RequestContext,
     received: RawRequest,
@@ -190,7 +191,7 @@ async fn begin_produce(
     .boxed()
 }
 
-/// There is no typed answer to a request of an unknown version.
+/// Logs a request for an unsupported API or version, for which no response can be encoded.
 fn refuse(cx: &RequestContext, api_key: i16, version: i16) {
     let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref().unwrap_or(""));
     if let Some(left_out) = cx.shared.may_warn() {

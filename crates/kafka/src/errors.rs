@@ -14,7 +14,8 @@ use floe_broker::api::{BatchFault, Error, RecordFault};
 use floe_kafka_codec::KafkaError;
 use floe_model::ErrorCode;
 
-/// Which family of requests failed. Clients know what to do with a code only within its family.
+/// The family of the failed request. Clients handle a code correctly only in the APIs where they
+/// expect it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestFamily {
     /// Writing records.
@@ -134,17 +135,18 @@ fn of_code(code: ErrorCode, asked: RequestFamily) -> KafkaError {
 fn timed_out(asked: RequestFamily) -> KafkaError {
     match asked {
         RequestFamily::Produce | RequestFamily::Admin => KafkaError::REQUEST_TIMED_OUT,
-        // Fetchers know no time-out of a broker, but do try again and look for the leader.
+        // Consumers do not expect a timeout in a fetch. On this code they refresh their metadata
+        // and retry.
         RequestFamily::Read => KafkaError::NOT_LEADER_OR_FOLLOWER,
         // The one code that all group clients retry.
         RequestFamily::Group => KafkaError::COORDINATOR_NOT_AVAILABLE,
     }
 }
 
-/// Nothing was written for lack of room; the client may try again.
+/// The node is overloaded and wrote nothing. The client may retry.
 fn busy(asked: RequestFamily) -> KafkaError {
     match asked {
-        // Kafka's word for "not written, try again"; a time-out would leave doubt.
+        // This code means "not written, retry". A timeout would leave the outcome unknown.
         RequestFamily::Produce => KafkaError::NOT_ENOUGH_REPLICAS,
         RequestFamily::Read => KafkaError::NOT_LEADER_OR_FOLLOWER,
         RequestFamily::Group => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,
@@ -165,12 +167,12 @@ fn no_controller(asked: RequestFamily) -> KafkaError {
     match asked {
         RequestFamily::Produce | RequestFamily::Read => KafkaError::LEADER_NOT_AVAILABLE,
         RequestFamily::Group => KafkaError::COORDINATOR_NOT_AVAILABLE,
-        // Clients that are told NOT_CONTROLLER look for another one, which takes them long.
+        // Avoid NOT_CONTROLLER, because clients are slow to find another controller.
         RequestFamily::Admin => KafkaError::REQUEST_TIMED_OUT,
     }
 }
 
-/// Others lead and coordinate what this node did.
+/// The node is shutting down, so the client must find the new leader or coordinator.
 fn shutting_down(asked: RequestFamily) -> KafkaError {
     match asked {
         RequestFamily::Produce | RequestFamily::Read => KafkaError::NOT_LEADER_OR_FOLLOWER,
@@ -179,19 +181,19 @@ fn shutting_down(asked: RequestFamily) -> KafkaError {
     }
 }
 
-/// What a client is told about transactions, which are not there. Of all codes this one makes the
-/// Java client and librdkafka fail at once, in FindCoordinator and in InitProducerId alike.
+/// The error for transactional requests, which Floe does not support. This code makes both the Java
+/// client and librdkafka fail immediately, in FindCoordinator and in InitProducerId.
 pub(crate) const NO_TRANSACTIONS: KafkaError = KafkaError::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
 
-/// Says so to people.
+/// The message for [`NO_TRANSACTIONS`].
 pub(crate) const NO_TRANSACTIONS_TEXT: &str =
     "transactions are not supported; producers without a transactional id are";
 
-/// The answer to ACL requests while the cluster is open. Kafka gives it for a broker without an authorizer,
-/// so tools know to go on without ACLs.
+/// The error for ACL requests while access control is disabled. Kafka returns it when no authorizer
+/// is configured, so tools continue without ACLs.
 pub(crate) const NO_ACLS: KafkaError = KafkaError::SECURITY_DISABLED;
 
-/// Says so to people, as Kafka does.
+/// Kafka's message for [`NO_ACLS`].
 pub(crate) const NO_ACLS_TEXT: &str = "No Authorizer is configured on the broker";
 
 #[cfg(test)]

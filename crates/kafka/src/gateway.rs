@@ -1,4 +1,4 @@
-//! The listener of a node for Kafka clients: one acceptor task that owns all its connections.
+//! The Kafka listener of a node: one acceptor task, which owns all Kafka connections.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use crate::connection::{ConnectionSetting, serve};
 use crate::context::GatewayCore;
 use crate::lookup::missing_topics::MissingTopics;
 
-/// Connections that have not logged in to a closed cluster.
+/// The maximum number of unauthenticated connections when the cluster requires authentication.
 const STRANGERS_MAX: usize = 1024;
-/// Pause after a failed accept, so that running out of descriptors does not spin.
+/// The pause after a failed accept, which avoids a busy loop when file descriptors run out.
 const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// A running gateway.
@@ -68,8 +68,8 @@ impl Gateway {
         self.local_addr
     }
 
-    /// Takes no more connections and requests, answers what was read, and closes. Ends within
-    /// `GatewayLimits::drain_limit` and a moment.
+    /// Stops accepting connections and requests, answers the pending requests, and closes all
+    /// connections. This takes about `GatewayLimits::drain_limit` at most.
     pub async fn shutdown(self) {
         self.draining.cancel();
         if let Err(error) = self.acceptor.await {

@@ -1,11 +1,13 @@
-//! The Kafka gateway: unmodified Kafka clients on the topics, records, groups and offsets of Floe.
+//! The Kafka gateway, which lets unmodified Kafka clients use Floe's topics, groups and offsets.
 //!
-//! Invariant: what a peer sends can end only its own connection. Frames, pipelines, connections
-//! and bytes in progress are bounded; every connection belongs to one acceptor task and ends with
-//! it; answers leave a connection in the order of its requests.
+//! [`api`] has one file per Kafka API, [`dispatch`] lists the supported APIs, and [`errors`] maps
+//! the broker's errors to Kafka's codes. The supported versions are defined in the codec crate.
 //!
-//! One file per API in [`api`], one table of what is served in [`dispatch`], one error map in
-//! [`errors`]. Versions stand in the codec's table, the only other place that knows them.
+//! Invariants:
+//! - Malformed input can close only the connection on which it arrived.
+//! - Frame sizes, pipeline depth, the number of connections and request memory are all bounded.
+//! - The acceptor task owns every connection, and all connections end with it.
+//! - A connection sends responses in the order of its requests.
 
 mod api;
 mod compatibility;

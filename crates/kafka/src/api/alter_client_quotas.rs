@@ -1,4 +1,4 @@
-//! AlterClientQuotas: limits what clients take of a node, and takes limits away.
+//! AlterClientQuotas: sets and removes client quotas.
 
 use floe_access::AccessEdit;
 use floe_kafka_codec::ApiKey;
@@ -12,8 +12,8 @@ use crate::errors::admin::{AdminError, code_and_text, repeated};
 use crate::security::permissions::denied;
 use crate::security::quota_entity;
 
-/// A Kafka quota that cannot be set here. Removing it succeeds, because tools such as Strimzi's user operator
-/// remove every quota that they do not set.
+/// A Kafka quota that Floe does not support. Removing it succeeds, because tools such as Strimzi's
+/// user operator remove every quota that they do not set.
 const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
 
 pub(crate) async fn handle(
@@ -33,7 +33,7 @@ pub(crate) async fn handle(
         }
         Err(error) => vec![Err(denied(error)); request.entries.len()],
     };
-    // The valid entries are applied all or none; each invalid entry gets its own error.
+    // The valid entries are applied atomically. Each invalid entry gets its own error.
     let good: Vec<_> = edits.iter().flatten().flatten().cloned().collect();
     let altered = match good.is_empty() || request.validate_only {
         true => Ok(()),

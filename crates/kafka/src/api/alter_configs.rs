@@ -1,5 +1,5 @@
-//! AlterConfigs: replaces all settings of topics. What the request does not name returns to its
-//! default, as Kafka does.
+//! AlterConfigs: replaces all settings of a topic. As in Kafka, settings that the request omits
+//! return to their defaults.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::configs::resource::{ConfigResourceKind, audit_refusal, refuse_change}
 use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, intent, repeated, topic_name};
 
-/// Neither this request nor the incremental one says how long the client waits.
+/// The timeout for AlterConfigs and IncrementalAlterConfigs, whose requests do not specify one.
 pub(super) const TIMEOUT_MS: i32 = 30_000;
 
 pub(crate) async fn handle(

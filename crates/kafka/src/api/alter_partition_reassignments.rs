@@ -1,5 +1,5 @@
-//! AlterPartitionReassignments: moves replicas between nodes, partition by partition. Answers when a
-//! move is decided; ListPartitionReassignments tells until when it lasts.
+//! AlterPartitionReassignments: starts or cancels the reassignment of partitions. It responds once
+//! the reassignment is recorded; ListPartitionReassignments reports the progress.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, partition_index, topic_name};
 use crate::security::permissions::denied;
 
-/// Moves decided at once.
+/// The number of partitions processed concurrently.
 const CONCURRENT: usize = 64;
 
 pub(crate) async fn handle(
@@ -96,7 +96,8 @@ async fn reassign(
     }
 }
 
-/// Refuses another number of replicas than the partition has, or will have after the move under way.
+/// Rejects a change of the replication factor. During a reassignment, the target replicas are
+/// counted.
 fn check_count(
     cx: &RequestContext,
     topic: &TopicName,

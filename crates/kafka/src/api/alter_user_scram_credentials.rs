@@ -1,7 +1,7 @@
-//! AlterUserScramCredentials: gives users passwords and takes them away.
+//! AlterUserScramCredentials: sets and deletes the passwords of users.
 //!
-//! Clients salt and hash the password themselves, and whoever has that could log in with it: this node derives
-//! the keys that only check a login, and nothing else leaves it.
+//! The client sends a salted password, which would be enough to authenticate as the user. This node
+//! derives the verification keys from it, and replicates only those keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text};
 use crate::security::permissions::denied;
 
-/// By user: what is to be changed, or why it is not.
+/// For each user, the edits to apply or the error.
 type Outcomes = BTreeMap<String, Result<Vec<AccessEdit>, AdminError>>;
 
 pub(crate) async fn handle(
@@ -49,7 +49,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// Applies the valid changes all or none; each invalid change gets its own error.
+/// Applies the valid changes atomically. Each invalid change gets its own error.
 async fn alter(
     cx: &RequestContext,
     request: AlterUserScramCredentialsRequest,

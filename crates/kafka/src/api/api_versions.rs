@@ -1,5 +1,5 @@
-//! ApiVersions: what is served, and which release of Kafka that is like. The first request of nearly every
-//! connection.
+//! ApiVersions: reports the supported APIs and the equivalent Kafka release. Nearly every
+//! connection starts with this request.
 
 use floe_kafka_codec::messages::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
 use floe_kafka_codec::{ApiKey, KafkaError};
@@ -8,7 +8,7 @@ use crate::configs::features;
 use crate::context::RequestContext;
 use crate::dispatch::SERVED;
 
-/// From this version on clients say what they are.
+/// From this version on, the request contains the name and version of the client software.
 const NAMED_FROM: i16 = 3;
 
 pub(crate) async fn handle(
@@ -36,7 +36,7 @@ pub(crate) async fn handle(
     })
 }
 
-/// The answer to a version that is not served: it names the ones to ask in.
+/// The response to an unsupported version of ApiVersions, which lists the supported versions.
 pub(crate) fn downgrade() -> ApiVersionsResponse {
     ApiVersionsResponse {
         error_code: KafkaError::UNSUPPORTED_VERSION,
@@ -54,7 +54,7 @@ fn advertised(api: ApiKey) -> ApiVersion {
     }
 }
 
-/// Kafka's rule: letters and digits, and between them dashes and dots too.
+/// Applies Kafka's rule: letters and digits, with dashes and dots allowed in the middle.
 fn is_software_name(name: &str) -> bool {
     let ends = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     let inner = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';

@@ -1,5 +1,5 @@
-//! ConsumerGroupDescribe: groups whose partitions the broker assigns, in full. Groups of other
-//! kinds are not found here, so that clients ask DescribeGroups.
+//! ConsumerGroupDescribe: describes groups that use the consumer protocol (KIP-848). Other groups
+//! are reported as not found, so that clients fall back to DescribeGroups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::errors::group::joined_group;
 use crate::errors::{RequestFamily, kafka_error};
 use crate::security::authorized_operations;
 
-/// Member type: speaks the protocol of consumer groups.
+/// The member type for the consumer protocol.
 const CONSUMER_MEMBER: i8 = 1;
 
 pub(crate) async fn handle(
@@ -49,7 +49,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// Hides the members unless the client may describe all the topics that they name.
+/// Hides the members unless the client may describe all of their topics.
 async fn hide_members(
     cx: &RequestContext,
     group: DescribedConsumerGroup,
@@ -72,7 +72,7 @@ async fn hide_members(
     }
 }
 
-/// The group, or why not and in which words: the tools of Kafka show them.
+/// Describes a group. An error includes a message, which Kafka's tools display.
 async fn describe(
     cx: &RequestContext,
     group_id: &str,
@@ -102,10 +102,11 @@ fn group_of(cx: &RequestContext, group: Description) -> DescribedConsumerGroup {
     DescribedConsumerGroup {
         group_state: state_name(group.state).to_owned(),
         group_epoch: group.epoch,
-        // Targets are computed with the epoch.
+        // The target assignment is computed whenever the group epoch changes, so both epochs are
+        // equal.
         assignment_epoch: group.epoch,
         assignor_name: match group.protocol {
-            // Without members.
+            // A group without members has no assignor, so report the default.
             none if none.is_empty() => UNIFORM.to_owned(),
             name => name,
         },
@@ -134,7 +135,7 @@ fn member_of(cx: &RequestContext, member: MemberDescription) -> DescribedConsume
     }
 }
 
-/// A topic that was deleted meanwhile is about to go from the group, too.
+/// Converts an assignment. It omits deleted topics, which the group is about to revoke.
 fn assignment(cx: &RequestContext, partitions: &BTreeSet<TopicIdPartition>) -> DescribedAssignment {
     let mut topics: BTreeMap<_, Vec<i32>> = BTreeMap::new();
     for id in partitions {

@@ -1,7 +1,7 @@
-//! ConsumerGroupHeartbeat: a membership in a group whose partitions the broker assigns. Joins,
-//! stays in and leaves it.
+//! ConsumerGroupHeartbeat: joins, stays in or leaves a group that uses the consumer protocol
+//! (KIP-848).
 //!
-//! In the request null means unchanged; in the answer no assignment means the same.
+//! A null field in the request means "unchanged", and so does a missing assignment in the response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,19 +17,19 @@ use floe_model::{PartitionIndex, TopicIdPartition, TopicName};
 use crate::context::RequestContext;
 use crate::errors::group::{group_error, joined_group, member_id};
 
-/// From here on members make their own ids.
+/// From this version on, members generate their own ids.
 const OWN_IDS_FROM: i16 = 1;
-/// Kafka's names of the ways to assign.
+/// Kafka's names for the assignors.
 const ASSIGNORS: [(&str, Assignor); 2] = [
     (UNIFORM, Assignor::StickyCooperative),
     (RANGE, Assignor::Range),
 ];
-/// Even over all topics, with as few moves as possible.
+/// The assignor that balances all topics evenly and moves as few partitions as possible.
 pub(super) const UNIFORM: &str = "uniform";
-/// Neighbouring partitions of each topic to one member.
+/// The assignor that gives each member a contiguous range of each topic's partitions.
 const RANGE: &str = "range";
 
-/// What is answered instead, and why in words.
+/// An error code and its optional message.
 type ErrorReply = (KafkaError, Option<&'static str>);
 
 pub(crate) async fn handle(
@@ -88,7 +88,8 @@ async fn beat(
     })
 }
 
-/// What is wrong with a request whatever the group, by Kafka's rules.
+/// Validates a request by Kafka's rules, independently of the group. Returns the error message, if
+/// any.
 fn nonsense(request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
     let is_empty = |text: &Option<String>| text.as_deref() == Some("");
     let epoch = request.member_epoch;
@@ -188,7 +189,7 @@ fn interval_ms(cx: &RequestContext) -> i32 {
     i32::try_from(limits.heartbeat_interval_ms).unwrap_or(i32::MAX)
 }
 
-/// What a person who reads the client's log is told.
+/// Returns the error message for a refusal, which clients write to their log.
 fn words(refusal: MemberRefusal) -> Option<&'static str> {
     match refusal {
         MemberRefusal::UnknownGroup => Some("The group is not a consumer group."),

@@ -1,4 +1,5 @@
-//! CreateAcls: adds rules. An open cluster refuses them, since nobody would keep to them.
+//! CreateAcls: adds ACLs. It fails while access control is disabled, because they would not be
+//! enforced.
 
 use floe_access::AclEdit;
 use floe_kafka_codec::ApiKey;
@@ -32,7 +33,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// Whether the client may touch rules at all.
+/// Checks that access control is enabled and that the client may change ACLs.
 pub(super) async fn may_change_rules(cx: &RequestContext, api: ApiKey) -> Result<(), AdminError> {
     if cx.is_open() {
         let error = AdminError::new(NO_ACLS, NO_ACLS_TEXT);
@@ -47,7 +48,7 @@ pub(super) async fn may_change_rules(cx: &RequestContext, api: ApiKey) -> Result
     cx.may_use(api).await.map_err(denied)
 }
 
-/// All that make sense, or none of them.
+/// Creates all valid ACLs atomically.
 async fn create(cx: &RequestContext, request: &CreateAclsRequest) -> Vec<Result<(), AdminError>> {
     let rules: Vec<_> = request.creations.iter().map(acl::rule).collect();
     for (creation, rule) in request.creations.iter().zip(&rules) {

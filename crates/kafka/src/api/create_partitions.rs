@@ -1,4 +1,4 @@
-//! CreatePartitions: adds partitions to topics. They are never taken away.
+//! CreatePartitions: adds partitions to topics. Partitions cannot be removed.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub(crate) async fn handle(
         let outcome = match named.remove(topic.name.as_str()) {
             Some(_) if may.is_err() => may,
             Some(mentions) => add(cx, topic, mentions > 1, intent).await,
-            // Answered with the first of its name.
+            // The first entry with this name already has the result.
             None => continue,
         };
         let (error_code, error_message) = code_and_text(&outcome);

@@ -1,7 +1,7 @@
-//! CreateTopics: makes topics, or says whether it could.
+//! CreateTopics: creates topics, or only validates the request.
 //!
-//! Any node serves it. A topic that was made is answered as made also when a partition of it has
-//! no leader yet: a client that was told of a failure would make it again.
+//! Any node serves it. A created topic is reported as a success even if a partition has no leader
+//! yet, because a client would otherwise try to create it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::context::RequestContext;
 use crate::errors::admin::{AdminError, code_and_text, intent, repeated, topic_name};
 use crate::security::permissions::denied;
 
-/// Topics made at once: each waits for the metadata log, which they share.
+/// The number of topics created concurrently, so that they can share writes to the metadata log.
 const CONCURRENT: usize = 32;
 /// Stands for "the broker's default".
 const DEFAULT: i32 = -1;
@@ -118,7 +118,7 @@ fn plan(topic: &CreatableTopic) -> Result<TopicPlan, AdminError> {
     })
 }
 
-/// A count, where -1 leaves it to the broker.
+/// Validates a count. The value -1 selects the broker's default.
 fn count(given: i32, code: KafkaError, what: &str) -> Result<Option<u32>, AdminError> {
     match u32::try_from(given) {
         Ok(count) if count > 0 => Ok(Some(count)),

@@ -1,4 +1,4 @@
-//! DeleteAcls: takes the rules away that match filters, and tells which.
+//! DeleteAcls: deletes the ACLs that match the filters, and returns them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! DeleteGroups: forgets empty groups of every kind with their offsets.
+//! DeleteGroups: deletes groups without members, together with their committed offsets.
 
 use std::collections::BTreeSet;
 

@@ -18,7 +18,7 @@ use crate::security::permissions::denied;
 
 /// Partitions trimmed at once.
 const CONCURRENT: usize = 32;
-/// Shortest and longest time for all partitions of a request.
+/// The bounds on the timeout of a whole request.
 const LIMIT_MIN: Duration = Duration::from_secs(1);
 const LIMIT_MAX: Duration = Duration::from_secs(120);
 /// Stands for the high watermark.
@@ -96,7 +96,7 @@ fn timed_out() -> AdminError {
     AdminError::new(KafkaError::REQUEST_TIMED_OUT, text)
 }
 
-/// The topic, if records of it may be deleted.
+/// Looks up the topic, and checks that its cleanup policy allows deleting records.
 async fn prepare(cx: &RequestContext, name: &str) -> Result<TopicId, AdminError> {
     let name = topic_name(name)?;
     let topic_id = cx.broker().known_topic(&name).await?;

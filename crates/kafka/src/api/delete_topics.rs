@@ -68,7 +68,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// What the client may not delete, by the name or the id that it says.
+/// Authorizes the deletions. Returns the errors, keyed by the name or id in the request.
 async fn refusals(
     cx: &RequestContext,
     topics: &[DeleteTopicState],
@@ -84,7 +84,7 @@ async fn refusals(
             Some(name) => named.push((key, name.clone())),
             None => match cx.broker().known_topic_name(&topic.topic_id).await {
                 Ok(name) => named.push((key, name.into())),
-                // Nobody has to ask for what does not exist.
+                // An unknown topic id has no name to authorize.
                 Err(failure) if is_unknown(&failure) => {}
                 Err(failure) => drop(refusals.insert(key, failure.into())),
             },

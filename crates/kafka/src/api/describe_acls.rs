@@ -1,5 +1,6 @@
-//! DescribeAcls: the rules that match a filter. An open cluster has none, and says so as a Kafka broker without
-//! an authorizer does: tools such as MirrorMaker then go on without them.
+//! DescribeAcls: lists the ACLs that match a filter. While access control is disabled, it responds
+//! like a Kafka broker without an authorizer, so that tools such as MirrorMaker continue without
+//! ACLs.
 
 use std::collections::BTreeMap;
 

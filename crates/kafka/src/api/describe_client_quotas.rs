@@ -1,4 +1,4 @@
-//! DescribeClientQuotas: the quotas of the clients that match.
+//! DescribeClientQuotas: lists the quotas that match a filter.
 
 use floe_kafka_codec::ApiKey;
 use floe_kafka_codec::messages::{
@@ -11,7 +11,7 @@ use crate::errors::admin::{AdminError, repeated};
 use crate::security::permissions::denied;
 use crate::security::quota_entity::{CLIENT_ID, IP, USER, parts};
 
-/// How a part of an entity is to match.
+/// The match types of a filter component.
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;

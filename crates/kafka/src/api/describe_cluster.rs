@@ -1,4 +1,4 @@
-//! DescribeCluster: the nodes and the controller. Dead nodes are what Kafka calls fenced.
+//! DescribeCluster: lists the nodes and the controller. Unreachable nodes are reported as fenced.
 
 use floe_broker::api::{ClientListener, KnownNode};
 use floe_kafka_codec::KafkaError;

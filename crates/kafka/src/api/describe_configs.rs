@@ -21,7 +21,7 @@ pub(crate) async fn handle(
 ) -> DescribeConfigsResponse {
     let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
     let resources = request.resources.into_iter();
-    // At once: the controller confirms the settings of each topic, and they share the rounds.
+    // Describe all resources concurrently, so that they share the round trips to the controller.
     let results = resources.map(|resource| describe(cx, resource, synonyms, documentation));
     DescribeConfigsResponse {
         results: join_all(results).await,
@@ -37,7 +37,7 @@ async fn describe(
 ) -> DescribeConfigsResult {
     let outcome = entries(cx, &resource).await;
     let (error_code, error_message) = code_and_text(&outcome);
-    // None are all.
+    // An empty list of keys means all settings.
     let wanted = resource.configuration_keys.unwrap_or_default();
     let is_wanted =
         |entry: &ConfigEntry| wanted.is_empty() || wanted.iter().any(|key| key == entry.name);
@@ -66,7 +66,7 @@ async fn entries(
         ConfigResourceKind::Broker if is_this_node(cx, name)? => Ok(node_entries(cx)),
         ConfigResourceKind::Group => Ok(group_entries(cx)),
         ConfigResourceKind::Broker => Ok(all_nodes_entries(cx)),
-        // Nothing is set for loggers or metrics of clients.
+        // Floe has no settings for loggers or client metrics.
         ConfigResourceKind::BrokerLogger | ConfigResourceKind::ClientMetrics => Ok(Vec::new()),
     }
 }

@@ -1,5 +1,5 @@
-//! DescribeGroups: classic groups in full, and native ones in the words of Kafka's consumers, so
-//! that Kafka's tools show their members and their lag.
+//! DescribeGroups: describes classic groups. Native groups are presented as Kafka consumer groups,
+//! so that Kafka's tools can show their members and lag.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ use crate::errors::{RequestFamily, kafka_error};
 use crate::lookup::topic_lookup::TopicNames;
 use crate::security::authorized_operations;
 
-/// From here on a group that does not exist is an error; before, it is dead.
+/// From this version on, a missing group is an error. Earlier versions report it in the state
+/// `Dead`.
 const NOT_FOUND_FROM: i16 = 6;
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
@@ -70,7 +71,7 @@ async fn describe(cx: &RequestContext, group_id: &str) -> Result<DescribedGroup,
     let description = cx.broker().group_description(group_name(group_id)?).await;
     let description = description.map_err(|failure| kafka_error(&failure, RequestFamily::Group))?;
     if description.kind == MembershipKind::Consumer {
-        // Kafka's own answer for groups of the new protocol: ConsumerGroupDescribe has them.
+        // Kafka gives this error for consumer protocol groups, which ConsumerGroupDescribe handles.
         return Err(KafkaError::GROUP_ID_NOT_FOUND);
     }
     Ok(group_of(cx, description))
@@ -114,7 +115,7 @@ fn subscription(member: &MemberDescription) -> Bytes {
         topics: topics.collect(),
         ..ConsumerProtocolSubscription::default()
     };
-    // Topic names always fit; tools show a member without topics rather than no member.
+    // Encoding cannot fail for valid topic names. If it did, show the member without topics.
     subscription.encode().unwrap_or_default()
 }
 

@@ -1,4 +1,4 @@
-//! DescribeLogDirs: what this node's data directory holds.
+//! DescribeLogDirs: lists the replicas in this node's data directory, with their sizes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,7 +28,7 @@ pub(crate) async fn handle(
         error_code: KafkaError::NONE,
         log_dir: data_dir.display().to_string(),
         topics: topics(cx, request.topics.as_deref()),
-        // The size of the disk is not looked up; -1 is Kafka's word for that.
+        // The size of the disk is not looked up. In Kafka, -1 means unknown.
         total_bytes: -1,
         usable_bytes: usable_bytes.unwrap_or(-1),
     };
@@ -59,7 +59,7 @@ fn topics(
         let partition = DescribeLogDirsPartition {
             partition_index,
             partition_size: i64::try_from(replica.size_bytes).unwrap_or(i64::MAX),
-            // How far a replica is behind, only its leader knows.
+            // Only the leader knows a replica's lag.
             offset_lag: 0,
             is_future_key: false,
         };

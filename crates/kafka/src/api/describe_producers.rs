@@ -1,4 +1,4 @@
-//! DescribeProducers: who has written to partitions with idempotence. Every replica serves it.
+//! DescribeProducers: lists the idempotent producers of partitions. Any replica can serve it.
 
 use floe_broker::api::{ActiveProducer as Known, PartitionKey};
 use floe_kafka_codec::ApiKey;
@@ -14,7 +14,7 @@ use crate::errors::admin::{
 };
 use crate::security::permissions::denied;
 
-/// Stands for "no transaction is open" and for "no coordinator has written".
+/// The value for the transaction fields, because Floe has no transactions.
 const NONE: i32 = -1;
 
 pub(crate) async fn handle(

@@ -1,4 +1,5 @@
-//! DescribeQuorum: the metadata group, which Kafka's tools know as the one partition of a topic.
+//! DescribeQuorum: describes the metadata Raft group, which Kafka's tools address as a topic with
+//! one partition.
 
 use floe_broker::api::{MetadataGroup, MetadataReplica};
 use floe_kafka_codec::messages::{
@@ -53,7 +54,7 @@ fn refused(error: AdminError) -> DescribeQuorumResponse {
     }
 }
 
-/// Entries of the group's log stand for Kafka's offsets.
+/// Describes the quorum. Raft log indexes are reported as offsets.
 fn described(group: &MetadataGroup) -> DescribeQuorumPartitionResponse {
     let states = |votes| {
         let replicas = group.replicas.iter();
@@ -70,7 +71,8 @@ fn described(group: &MetadataGroup) -> DescribeQuorumPartitionResponse {
     }
 }
 
-/// Nobody keeps the times at which a replica fetched or had caught up: they are unknown.
+/// Describes one replica. Floe does not track its last fetch and catch-up times, so they are
+/// reported as unknown.
 fn state(replica: &MetadataReplica) -> QuorumReplicaState {
     QuorumReplicaState {
         replica_id: kafka_id(replica.node_id),

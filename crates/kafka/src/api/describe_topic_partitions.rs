@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions: topics with their partitions, page by page, by name.
+//! DescribeTopicPartitions: describes topics and their partitions in pages, sorted by name.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::context::RequestContext;
 use crate::lookup::endpoints::Endpoints;
 use crate::security::authorized_operations;
 
-/// Most partitions on one page, whatever is asked.
+/// The maximum number of partitions per page, regardless of the limit in the request.
 const PAGE_MAX: usize = 2000;
 
 pub(crate) async fn handle(
@@ -70,7 +70,7 @@ pub(crate) async fn handle(
 
 async fn describe(cx: &RequestContext, name: &str) -> Result<TopicInfo, KafkaError> {
     let name = TopicName::new(name).map_err(|_| KafkaError::INVALID_TOPIC_EXCEPTION)?;
-    // Unless confirmed, a topic that is not known here may be new.
+    // A topic that this node does not know may have just been created, so ask the controller.
     if cx.broker().topic_id_named(&name).is_none() {
         let found = cx.broker().known_topic(&name).await;
         found.map_err(|failure| {
@@ -81,7 +81,7 @@ async fn describe(cx: &RequestContext, name: &str) -> Result<TopicInfo, KafkaErr
     found.ok_or(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-/// One answer under way.
+/// The page that is being filled.
 struct Page {
     /// Partitions that still fit.
     room: usize,
@@ -91,7 +91,8 @@ struct Page {
 }
 
 impl Page {
-    /// Adds what fits of a topic behind its first `skip` partitions; tells whether all did.
+    /// Adds as many partitions of a topic as fit, skipping the first `skip`. Returns whether all
+    /// fit.
     fn add(
         &mut self,
         name: &str,
@@ -152,8 +153,9 @@ fn partition(known: MetadataResponsePartition) -> DescribeTopicPartitionsRespons
         leader_epoch: known.leader_epoch,
         replica_nodes: known.replica_nodes,
         isr_nodes: known.isr_nodes,
-        // Raft has no such sets: whoever has all acknowledged records may be elected. Empty and not
-        // null, which the Java client does not expect though the schema allows it.
+        // Raft has no eligible leader replicas: any replica with all committed records can be
+        // elected. Send empty lists, because the Java client does not expect null although the
+        // schema allows it.
         eligible_leader_replicas: Some(Vec::new()),
         last_known_elr: Some(Vec::new()),
         offline_replicas: known.offline_replicas,

@@ -1,4 +1,5 @@
-//! DescribeUserScramCredentials: which passwords users have, without anything of them.
+//! DescribeUserScramCredentials: lists the SCRAM mechanisms and iteration counts of users, without
+//! any secrets.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! ElectLeaders: moves leadership to the preferred replicas. An unclean election, of a replica
-//! that lacks acknowledged records, does not exist.
+//! ElectLeaders: transfers leadership to the preferred leaders. Floe does not support unclean
+//! elections, which could lose acknowledged records.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const CONCURRENT: usize = 64;
 /// Election types; before version 1 all are preferred.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
-/// Shortest and longest time for all elections of a request.
+/// The bounds on the timeout of a whole request.
 const LIMIT_MIN: Duration = Duration::from_secs(1);
 const LIMIT_MAX: Duration = Duration::from_secs(120);
 
@@ -79,7 +79,8 @@ pub(crate) async fn handle(
     }
 }
 
-/// Version 0 has no room for an error but on each partition.
+/// Rejects the whole request. Version 0 has no top-level error, so each partition also gets the
+/// code.
 fn refused(request: ElectLeadersRequest, error_code: KafkaError) -> ElectLeadersResponse {
     let topics = request.topic_partitions.into_iter().flatten();
     let results = topics.map(|topic| ElectLeadersTopicResult {

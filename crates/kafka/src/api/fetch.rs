@@ -1,8 +1,8 @@
-//! Fetch: record batches out, up to the high watermark, which is the last stable offset too.
+//! Fetch: returns record batches up to the high watermark, which is also the last stable offset.
 //!
-//! A long poll waits in the node for new records, never on a timer but its own end. A partition
-//! that fails is answered at once, so that its client can look for the leader. So is one whose client
-//! has other records than the leader, and says so by the epoch of its last one (KIP-320).
+//! A long poll wakes as soon as new records are committed. The response is sent immediately if a
+//! partition fails, so that the client can find the leader. The same applies if the client's last
+//! fetched epoch shows that its log has diverged from the leader's (KIP-320).
 
 pub(crate) mod sessions;
 
@@ -25,7 +25,7 @@ use crate::errors::{RequestFamily, kafka_error};
 use crate::lookup::leader_hints::LeaderHints;
 use crate::lookup::topic_lookup::{self, partition_key};
 
-/// From this version on topics are identified, not named.
+/// From this version on, topics are identified by id instead of by name.
 const IDS_FROM: i16 = 13;
 
 pub(crate) async fn handle(
@@ -67,7 +67,7 @@ pub(crate) async fn handle(
         response.partition_index = one.partition.1;
         response.aborted_transactions = read_committed.then(Vec::new);
         let outcome = outcome_of(&one, &response);
-        // In a session the client knows what has not changed.
+        // Within a session, the response omits partitions that have not changed.
         let is_news = outcome.had_records || outcome.told.is_none() || outcome.told != one.told;
         if is_news || session_id == 0 {
             answer.push(one.partition.0, response);
@@ -90,7 +90,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// An answer without a word about any partition.
+/// Returns an empty response with a throttle time.
 fn throttled(throttle_time_ms: i32, session_id: i32) -> FetchResponse {
     FetchResponse {
         throttle_time_ms,
@@ -99,18 +99,19 @@ fn throttled(throttle_time_ms: i32, session_id: i32) -> FetchResponse {
     }
 }
 
-/// Why a partition gives nothing.
+/// Why a partition returns no records.
 #[derive(Clone)]
 enum Fault {
-    /// Found out here.
+    /// The gateway detected the error.
     Here(KafkaError),
-    /// The node says so.
+    /// The broker returned the error.
     Node(Error),
-    /// The client's log ends elsewhere than the leader's.
+    /// The client's log has diverged from the leader's.
     Parted { end: EpochEnd, log: LogEnds },
 }
 
-/// Reads the partitions, and withholds what the client lost the right to read during the long poll.
+/// Reads the partitions. Withholds the records of topics whose read permission was revoked during
+/// the long poll.
 async fn read_while_allowed(
     cx: &RequestContext,
     request: &FetchRequest,
@@ -191,7 +192,7 @@ async fn allowed_topics(cx: &RequestContext, wanted: &[PartitionFetch]) -> Reada
     let named = topics.into_iter().filter_map(|topic| {
         let name = match topic {
             FetchedTopic::Named(name) => &**name,
-            // One that nobody knows is answered as such.
+            // An unknown topic id needs no authorization, and is reported as unknown.
             FetchedTopic::Identified(id) => state.topic(id)?.name.as_str(),
         };
         Some((topic, name))
@@ -208,7 +209,8 @@ async fn allowed_topics(cx: &RequestContext, wanted: &[PartitionFetch]) -> Reada
     readable
 }
 
-/// Refuses a client that follows another leader, or that has what the leader has not.
+/// Fails if the client's leader epoch is not the current one, or if its log has diverged from the
+/// leader's.
 async fn check_position(
     cx: &RequestContext,
     one: &PartitionFetch,
@@ -229,7 +231,7 @@ async fn check_position(
     }
 }
 
-/// Refuses a client that follows another leader than the one of `serving`.
+/// Fails if the client's leader epoch differs from `serving`.
 fn check_epoch(one: &PartitionFetch, serving: Option<LeaderEpoch>) -> Result<(), KafkaError> {
     let asked = topic_lookup::stated_epoch(one.position.current_leader_epoch);
     match serving.zip(asked) {
@@ -296,12 +298,13 @@ fn answered(read: PartitionRead, hints: &mut LeaderHints<'_>) -> FetchPartitionR
             high_watermark: read.high_watermark.0,
             last_stable_offset: read.high_watermark.0,
             log_start_offset: read.log_start_offset.0,
-            // As they are stored, whatever the client's version knows of their compression.
+            // Batches are returned as stored, even if the client's version predates their
+            // compression codec.
             records: Some(batches.into_iter().collect()),
             ..FetchPartitionResponse::default()
         },
         Err(failure) => FetchPartitionResponse {
-            // What is out of range is told apart by it.
+            // The client uses the log start offset to see on which side its offset is out of range.
             log_start_offset: read.log_start_offset.0,
             ..failed(&Fault::Node(failure), hints)
         },
@@ -350,7 +353,7 @@ fn outcome_of(one: &PartitionFetch, response: &FetchPartitionResponse) -> Outcom
     }
 }
 
-/// Partitions by topic, in the order in which topics first come.
+/// The partition responses, grouped by topic in order of first appearance.
 #[derive(Default)]
 struct TopicResponses {
     topics: Vec<FetchTopicResponse>,

@@ -1,6 +1,8 @@
-//! FindCoordinator: the node that coordinates a group; from version 4 on for several at once.
+//! FindCoordinator: returns the node that coordinates a group. From version 4 on, one request can
+//! name several groups.
 //!
-//! There are no transactions, so that asking for their coordinator fails for good.
+//! Floe has no transactions, so a request for a transaction coordinator fails with a non-retriable
+//! error.
 
 use floe_kafka_codec::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, FoundCoordinator, NodeEndpoint,

@@ -1,5 +1,6 @@
-//! IncrementalAlterConfigs: sets and resets single settings of topics, and adds items to lists or
-//! takes them away. The edits of one topic happen all or none. Of nodes only the throttles change.
+//! IncrementalAlterConfigs: sets or resets individual topic settings, and adds or removes list
+//! items. The edits of one topic are atomic. For nodes, only the replication throttles can be
+//! changed.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +77,8 @@ async fn alter(
     }
     refuse_change(cx, kind, name).inspect_err(refused)?;
     let mut edits = BTreeMap::new();
-    // Tools take away settings that they knew on other brokers; here nobody can have set them.
+    // Ignore deletions of unknown settings. Tools delete settings that they know from other
+    // brokers.
     let level = cx.broker().metadata_state().level();
     let is_nothing = |config: &&IncrementalAlterableConfig| {
         config.config_operation == DELETE && setting_at(&config.name, level).is_none()

@@ -1,7 +1,7 @@
-//! InitProducerId: an identity for an idempotent producer.
+//! InitProducerId: allocates an id for an idempotent producer.
 //!
-//! Without a transactional id every call gives a fresh id, also to a producer that names the one
-//! it had: such a producer raises its epoch by itself.
+//! Every request without a transactional id gets a new producer id, even if it names a previous
+//! one. Such producers increment their epoch themselves.
 
 use floe_kafka_codec::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use floe_kafka_codec::{ApiKey, KafkaError};
@@ -29,7 +29,7 @@ pub(crate) async fn handle(
     if let Err(error) = cx.may_use(ApiKey::InitProducerId).await {
         return failed(error);
     }
-    // An identity is both or nothing.
+    // The producer id and epoch must be both present or both absent.
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
         return failed(KafkaError::INVALID_REQUEST);
     }
@@ -40,7 +40,7 @@ pub(crate) async fn handle(
             ..InitProducerIdResponse::default()
         },
         Err(failure) if failure.is_retriable() => {
-            // Producers ask any node for an id and take this as "not yet".
+            // Producers retry on this code, whichever node they asked.
             failed(KafkaError::COORDINATOR_LOAD_IN_PROGRESS)
         }
         Err(failure) => failed(kafka_error(&failure, RequestFamily::Produce)),

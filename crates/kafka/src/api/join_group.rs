@@ -1,6 +1,7 @@
-//! JoinGroup: a membership in the next generation of a classic group.
+//! JoinGroup: joins the next generation of a classic group.
 //!
-//! Waits for the generation. What members say to each other passes through as it is.
+//! The response waits until the generation is complete. The members' protocol metadata is passed
+//! through unchanged.
 
 use floe_broker::api::classic::{Join, Protocol};
 use floe_broker::api::{Client, Error, JoinOutcome};
@@ -13,11 +14,11 @@ use floe_model::MemberId;
 use crate::context::RequestContext;
 use crate::errors::group::{group_error, joined_group, member_id};
 
-/// From here on a new member gets its id first and joins with it.
+/// From this version on, a new member first receives its id and then joins again with it.
 const ID_FIRST_FROM: i16 = 4;
-/// From here on a static leader may be told to keep its assignment.
+/// From this version on, a static leader can be told to skip computing the assignment.
 const SKIPS_FROM: i16 = 9;
-/// Of the client's own name in the id of a new member, bytes.
+/// The maximum length of the client id or instance id that prefixes a new member id.
 const PREFIX_BYTES_MAX: usize = 128;
 
 pub(crate) async fn handle(
@@ -81,7 +82,8 @@ fn join(cx: &RequestContext, version: i16, request: JoinGroupRequest) -> Result<
         metadata: one.metadata.to_vec(),
     };
     let session_timeout_ms = u32::try_from(request.session_timeout_ms).unwrap_or_default();
-    // Version 0 has no timeout of its own for rebalances, and nobody could meet one of 0.
+    // Version 0 has no rebalance timeout. A value of 0 also counts as absent, because no member
+    // could meet it.
     let rebalance_timeout_ms = u32::try_from(request.rebalance_timeout_ms).unwrap_or_default();
     let client_id = cx.client_id.as_deref().unwrap_or_default();
     let prefix = request.group_instance_id.as_deref().unwrap_or(client_id);
@@ -105,7 +107,7 @@ fn join(cx: &RequestContext, version: i16, request: JoinGroupRequest) -> Result<
     })
 }
 
-/// An id that nobody had before, with the client's own name in front for people.
+/// Generates a unique member id, prefixed with the client's name for readability.
 fn new_member_id(cx: &RequestContext, prefix: &str) -> Result<MemberId, KafkaError> {
     let printable = prefix.chars().filter(|one| !one.is_control());
     let mut id = String::new();

@@ -1,5 +1,5 @@
-//! LeaveGroup: takes members out of a classic group; from version 3 on several, each with its
-//! own outcome, and static ones by their instance id.
+//! LeaveGroup: removes members from a classic group. From version 3 on, a request can name several
+//! members, including static members by instance id, and each gets its own result.
 
 use floe_access::Resource;
 use floe_broker::api::{Departure, Error, MemberRefusal};
@@ -66,7 +66,8 @@ async fn leave(
         instance_id: member.group_instance_id.clone(),
     };
     let departures = members.iter().map(departure).collect();
-    // A member leaves with its own id, whereas an admin client names static members, or gives this reason.
+    // A member leaves with its own member id. An admin client names only the instance id, or gives
+    // this reason.
     let removed = members.iter().filter(|member| {
         member.member_id.is_empty() || member.reason.as_deref() == Some(ADMIN_REASON)
     });
@@ -88,7 +89,7 @@ async fn leave(
             .into_iter()
             .map(|outcome| outcome.err().map_or(KafkaError::NONE, refusal_error))
             .collect()),
-        // No such group has none of them.
+        // The group does not exist, so all the members are unknown.
         Err(Error::Group(MemberRefusal::UnknownMember)) => {
             Ok(vec![KafkaError::UNKNOWN_MEMBER_ID; members.len()])
         }

@@ -1,4 +1,4 @@
-//! ListConfigResources: what has configurations.
+//! ListConfigResources: lists the resources that have a configuration.
 
 use floe_kafka_codec::messages::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
@@ -9,7 +9,7 @@ use crate::configs::resource::ConfigResourceKind;
 use crate::context::RequestContext;
 use crate::lookup::endpoints::kafka_id;
 
-/// Before this version only client metrics are listed, of which there are none.
+/// Earlier versions list only client metrics resources, and Floe has none.
 const TYPES_FROM: i16 = 1;
 
 pub(crate) async fn handle(
@@ -61,7 +61,7 @@ fn names(cx: &RequestContext, kind: ConfigResourceKind) -> Vec<String> {
             let ids = nodes.iter().map(|&node| kafka_id(node).to_string());
             ids.collect()
         }
-        // None has settings of its own.
+        // These resource types have no settings of their own.
         ConfigResourceKind::ClientMetrics | ConfigResourceKind::Group => Vec::new(),
     }
 }

@@ -1,4 +1,4 @@
-//! ListGroups: the groups that this node coordinates, of every kind; clients ask all nodes.
+//! ListGroups: lists all groups that this node coordinates. Clients send it to every node.
 
 use floe_access::{Operation, Resource};
 use floe_kafka_codec::messages::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
@@ -51,7 +51,7 @@ fn listed(group: floe_broker::api::ListedGroup) -> ListedGroup {
     }
 }
 
-/// An empty filter takes everything; names count whatever their case.
+/// Matches a name case-insensitively. An empty filter matches everything.
 fn is_wanted(filter: &[String], name: &str) -> bool {
     filter.is_empty() || filter.iter().any(|one| one.eq_ignore_ascii_case(name))
 }

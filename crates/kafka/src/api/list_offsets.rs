@@ -1,6 +1,6 @@
-//! ListOffsets: the ends of a log, and places in it by time.
+//! ListOffsets: returns the start or end offset of a partition, or the offset for a timestamp.
 //!
-//! The last stable offset is the high watermark, so both isolation levels give the same.
+//! The last stable offset equals the high watermark, so both isolation levels give the same result.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::errors::{RequestFamily, kafka_error};
 use crate::lookup::topic_lookup::{self, partition_key};
 use crate::security::permissions::AllowedTopics;
 
-/// Offsets that stand for places.
+/// The special timestamps that select a position in the log.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
@@ -33,7 +33,8 @@ pub(crate) async fn handle(
     let allowed = cx.may_use_topics(ApiKey::ListOffsets, names).await;
     let twice = named_twice(&request.topics);
     let topics = request.topics.into_iter();
-    // At once: each place is confirmed by a majority, and they share the rounds.
+    // Look up all partitions concurrently, so that they share the round trips that confirm
+    // leadership.
     let topics = topics.map(|topic| in_topic(cx, version, topic, &twice, &allowed));
     ListOffsetsResponse {
         topics: join_all(topics).await,
@@ -96,7 +97,7 @@ async fn find(
         LATEST => OffsetSought::End,
         EARLIEST => OffsetSought::Start,
         MAX_TIMESTAMP if version >= 7 => OffsetSought::LargestTimestamp,
-        // Nothing is stored elsewhere: what is local is all there is.
+        // Floe has no tiered storage, so the local log is the whole log.
         EARLIEST_LOCAL if version >= 8 => OffsetSought::Start,
         LATEST_TIERED if version >= 9 => return place(partition, None),
         at_ms if at_ms >= 0 => OffsetSought::Timestamp(at_ms),
@@ -115,7 +116,7 @@ async fn find(
 
 fn error_of(error: &Error, version: i16) -> KafkaError {
     match kafka_error(error, RequestFamily::Read) {
-        // Clients of older versions do not know it.
+        // Clients before version 5 do not know this code.
         KafkaError::OFFSET_NOT_AVAILABLE if version < 5 => KafkaError::LEADER_NOT_AVAILABLE,
         error => error,
     }

@@ -1,4 +1,4 @@
-//! ListPartitionReassignments: the partitions whose replicas are on the move.
+//! ListPartitionReassignments: lists the partitions that are being reassigned.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! ListTransactions: there are none.
+//! ListTransactions: always returns an empty list, because Floe has no transactions.
 
 use floe_kafka_codec::messages::{ListTransactionsRequest, ListTransactionsResponse};
 

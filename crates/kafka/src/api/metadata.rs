@@ -1,9 +1,8 @@
-//! Metadata: the nodes, and topics with their partitions and leaders. Makes missing topics where
-//! the client and the node's configuration allow it.
+//! Metadata: describes the nodes, and topics with their partitions and leaders. It creates missing
+//! topics if both the client and the node's configuration allow that.
 //!
-//! Partitions that were just made are waited for. Never invents a leader or an epoch: a partition
-//! whose leader is unknown or dead is answered LEADER_NOT_AVAILABLE with leader -1 and the last
-//! epoch known.
+//! The response briefly waits for new partitions to elect a leader. A partition whose leader is
+//! unknown or unreachable gets LEADER_NOT_AVAILABLE, leader -1 and the last known epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +22,7 @@ use crate::lookup::endpoints::{Endpoints, kafka_id};
 use crate::security::authorized_operations;
 use crate::security::permissions::AllowedTopics;
 
-/// How long an answer waits for the first leaders of new partitions.
+/// How long a response waits for new partitions to elect their first leader.
 const LEADERS_LIMIT: Duration = Duration::from_secs(1);
 /// The id that stands for none.
 const NO_TOPIC: TopicId = TopicId([0; 16]);
@@ -76,8 +75,8 @@ fn brokers(endpoints: &Endpoints) -> Vec<MetadataResponseBroker> {
     brokers.map(broker).collect()
 }
 
-/// The node that administrative requests go to. Any node takes them, so one that clients can
-/// reach stands in for a controller that they cannot.
+/// Returns the node to report as the controller. Any node accepts admin requests, so if clients
+/// cannot reach the real controller, another node is reported.
 pub(super) fn controller(cx: &RequestContext, endpoints: &Endpoints) -> i32 {
     let controller = cx.broker().controller();
     let reachable = controller.and_then(|node| endpoints.get(node));
@@ -92,7 +91,7 @@ async fn named(
     request: &MetadataRequest,
     endpoints: &Endpoints,
 ) -> Vec<MetadataResponseTopic> {
-    // Older clients cannot say that they want no topic made.
+    // Before version 4, a client cannot opt out of automatic topic creation.
     let auto_create = version < 4 || request.allow_auto_topic_creation;
     let allowed = allowed_topics(cx, request).await;
     let is_allowed = |one: &&MetadataRequestTopic| allowed.refusal(one).is_none();
@@ -113,7 +112,7 @@ async fn named(
         if let Some(error_code) = allowed.refusal(wanted) {
             topics.push(MetadataResponseTopic {
                 error_code,
-                // A refused client that asked by id must not learn the topic's name.
+                // A denied client that asked by id must not learn the topic's name.
                 name: wanted.name.clone().filter(|_| wanted.topic_id == NO_TOPIC),
                 topic_id: wanted.topic_id,
                 ..MetadataResponseTopic::default()
@@ -131,7 +130,7 @@ async fn named(
     topics
 }
 
-/// The topics that the client may know of.
+/// The authorization result for the requested topics.
 struct KnownTopics {
     allowed: AllowedTopics,
     names: BTreeMap<TopicId, String>,
@@ -200,8 +199,8 @@ async fn by_name(
         if let Err(error) = cx.may_make_topic(name).await {
             return failed(error);
         }
-        // Whoever asks for a topic that is missing hears so and asks again, as on Kafka: tools that
-        // delete a topic look whether it is gone.
+        // As in Kafka, this response still reports the topic as missing, and the client retries.
+        // Tools that delete a topic rely on that when they check whether it is gone.
         let change = cx
             .audit("create_topic", Resource::Topic(name))
             .with("automatic", true);
@@ -214,7 +213,7 @@ async fn by_name(
             Some(info) => found(info, endpoints),
             None => failed(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
         },
-        // Not known for certain yet: clients ask again.
+        // The metadata could not be confirmed, so make the client retry.
         Err(failure) if failure.is_retriable() => failed(KafkaError::LEADER_NOT_AVAILABLE),
         Err(failure) => failed(kafka_error(&failure, RequestFamily::Admin)),
     }
@@ -253,7 +252,7 @@ fn found(info: &TopicInfo, endpoints: &Endpoints) -> MetadataResponseTopic {
 
 pub(super) fn partition(info: &PartitionInfo, endpoints: &Endpoints) -> MetadataResponsePartition {
     let ids = |nodes: &[NodeId]| nodes.iter().map(|&node| kafka_id(node)).collect();
-    // One that is on its way to a live node is not in sync yet, but not offline either.
+    // A replica that is being copied to a live node is not in sync, but it is not offline either.
     let offline = info
         .replicas
         .iter()

@@ -1,7 +1,8 @@
-//! OffsetCommit: stores offsets of a group, each partition with its own outcome.
+//! OffsetCommit: commits offsets for a group, with a separate result for each partition.
 //!
-//! What does not exist, or is too long, is answered by itself; the rest is stored all or none,
-//! by a member of the generation in force or while the group is empty.
+//! An unknown partition or oversized metadata fails individually. The other offsets are committed
+//! atomically, provided that the sender is a member of the current generation or the group is
+//! empty.
 
 pub(crate) mod standalone;
 
@@ -23,10 +24,11 @@ use crate::errors::group::{group_error, group_name, member_id};
 use crate::lookup::topic_lookup::{self, TopicExtent};
 use crate::security::permissions::AllowedTopics;
 
-/// From here on the generation may be the epoch of a member of a consumer group.
+/// From this version on, the generation field can hold the member epoch of the consumer protocol.
 const EPOCHS_FROM: i16 = 9;
 
-/// Some clients store -1 or -2, the ends of a log, to begin anew, and want it back.
+/// Some clients commit -1 (latest) or -2 (earliest) to reset their position, and expect to read it
+/// back.
 const ANEW_FROM: i64 = -2;
 
 pub(crate) async fn handle(
@@ -135,7 +137,7 @@ fn refused(request: OffsetCommitRequest, error_code: KafkaError) -> OffsetCommit
     }
 }
 
-/// Members of consumer groups are to ask in a version that knows their epochs.
+/// Replaces `STALE_MEMBER_EPOCH` in request versions that predate member epochs.
 fn said_in(version: i16, error: KafkaError) -> KafkaError {
     match error == KafkaError::STALE_MEMBER_EPOCH && version < EPOCHS_FROM {
         true => KafkaError::UNSUPPORTED_VERSION,
@@ -143,8 +145,8 @@ fn said_in(version: i16, error: KafkaError) -> KafkaError {
     }
 }
 
-/// A consumer that assigns its own partitions commits without a generation, but still sends the ids that
-/// its client has.
+/// Identifies the committer. A consumer that assigns its own partitions sends no generation,
+/// although it may still send a member id or instance id.
 fn claimant(request: &OffsetCommitRequest) -> Result<(GroupName, Claimant), KafkaError> {
     let group = group_name(&request.group_id)?;
     let generation = request.generation_id_or_member_epoch;

@@ -1,6 +1,7 @@
-//! OffsetDelete: forgets stored offsets of a group, of topics that none of its members reads.
+//! OffsetDelete: deletes a group's committed offsets for topics that no member subscribes to.
 //!
-//! Subscriptions may change while the request is under way, so the offsets log decides, not this node.
+//! Subscriptions can change while the request is in progress, so they are checked when the deletion
+//! is applied to the offsets log.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
-//! OffsetFetch: stored offsets of a group, or from version 8 on of several.
+//! OffsetFetch: returns the committed offsets of a group, or of several groups from version 8 on.
 //!
-//! A member of a consumer group reads them in its epoch only; whoever names no member, always.
-//! A partition without one has offset -1 and no error. Version 1 has no room for an error of the
-//! whole answer, so that it stands on each partition.
+//! A request that names a member of a consumer protocol group must have its current epoch. A
+//! partition without a committed offset gets offset -1 and no error. Version 1 has no top-level
+//! error, so the error is set on each partition.
 
 use std::collections::BTreeMap;
 
@@ -90,7 +90,7 @@ async fn check_member(
     checked.await.map_err(|failure| group_error(&failure))
 }
 
-/// The offsets of one group, of these topics or of all.
+/// Returns the offsets of one group, for the given topics or for all.
 async fn of_group(
     cx: &RequestContext,
     group_id: &str,
@@ -109,7 +109,7 @@ fn all(cx: &RequestContext, stored: Offsets) -> Vec<OffsetFetchResponseTopic> {
     let mut names = TopicNames::new(cx);
     let mut topics: BTreeMap<TopicName, Vec<OffsetFetchResponsePartition>> = BTreeMap::new();
     for (id, one) in stored {
-        // Offsets of a deleted topic are about to be forgotten.
+        // Skip a deleted topic, whose offsets are about to be removed.
         let Some(name) = names.of(id.topic_id) else {
             continue;
         };
@@ -127,8 +127,8 @@ fn all(cx: &RequestContext, stored: Offsets) -> Vec<OffsetFetchResponseTopic> {
     topics.into_iter().map(topic).collect()
 }
 
-/// A client without offsets begins anew, so that a topic must be missing for certain before it is
-/// said to have none: this node may be behind.
+/// Returns the offsets for specific topics. A client that gets no offset resets its position, so a
+/// topic counts as missing only after the controller confirms it.
 async fn some(
     cx: &RequestContext,
     topics: Vec<OffsetFetchRequestTopic>,
@@ -142,7 +142,7 @@ async fn some(
         match found {
             Ok(topic_id) => drop(topic_ids.insert(name.to_owned(), topic_id)),
             Err(KafkaError::UNKNOWN_TOPIC_OR_PARTITION | KafkaError::INVALID_TOPIC_EXCEPTION) => {}
-            // The one code for "not yet" that all clients know here.
+            // This is the only code that all clients retry for this API.
             Err(_) => return Err(KafkaError::COORDINATOR_LOAD_IN_PROGRESS),
         }
     }

@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch: where leader epochs ended, so that consumers notice a truncation. Only a
-//! partition's leader serves it.
+//! OffsetForLeaderEpoch: returns the end offset of a leader epoch, so that consumers can detect log
+//! truncation. Only the partition's leader serves it.
 
 use floe_broker::api::{EpochEnd, PartitionKey};
 use floe_kafka_codec::ApiKey;
@@ -15,7 +15,7 @@ use crate::errors::admin::{AdminError, partition_error, partition_index, topic_n
 use crate::lookup::topic_lookup;
 use crate::security::permissions::denied;
 
-/// Partitions looked up at once: each asks a majority.
+/// The number of partitions looked up concurrently. Each lookup needs a round trip to a majority.
 const CONCURRENT: usize = 64;
 
 pub(crate) async fn handle(
@@ -85,7 +85,7 @@ fn answer(partition: i32, end: Result<Option<EpochEnd>, AdminError>) -> EpochEnd
             end_offset: end.end_offset.0,
             ..unknown
         },
-        // Nothing to compare with: clients leave their position as it is.
+        // The epoch is unknown. Clients then keep their position.
         Ok(None) => unknown,
         Err(error) => EpochEndOffset {
             error_code: error.code,

@@ -1,10 +1,11 @@
-//! Produce: record batches in, offsets out.
+//! Produce: appends record batches and returns their offsets.
 //!
-//! Batches are offered to their partitions in the call that begins a request, so the order of
-//! requests on a connection is the order in the log. Bytes pass through as they came; what a
-//! consumer relies on is checked by the partition, what only this protocol knows is checked here.
-//! To `acks` 0 there is no response; if a batch is refused then, the connection ends, which is
-//! how such a client learns that it must look for the leader.
+//! Batches are queued at their partitions as soon as the request is read, so the log order is the
+//! order of requests on the connection. The bytes are passed on unchanged. This module checks the
+//! rules that are specific to the Kafka protocol, and the partition validates the rest.
+//!
+//! With `acks=0` there is no response. If a batch is rejected, the connection is closed instead,
+//! which makes the client refresh its metadata.
 
 pub(crate) mod validation;
 
@@ -31,23 +32,23 @@ use crate::lookup::leader_hints::LeaderHints;
 use crate::lookup::topic_lookup::partition_key;
 use crate::security::permissions::AllowedTopics;
 
-/// What follows from a produce.
+/// What the connection does after a Produce request.
 pub(crate) enum Outcome {
     Respond(ProduceResponse),
-    /// Nobody waits for an answer.
+    /// With `acks=0`, no response is sent.
     Silent,
-    /// Nobody waits for an answer, and there is bad news.
+    /// With `acks=0`, an error is signalled by closing the connection.
     Close,
 }
 
-/// One partition of a request after it began.
+/// The state of one partition after the request has started.
 enum BegunPartition {
-    /// The next of the parts that were offered.
+    /// The batch was passed to the broker. Its result is the next one in order.
     Offered(PartitionKey),
     Refused(Refusal),
-    /// This node knows no rule that allows it, and may be behind.
+    /// This node's ACLs deny the write, but they may be stale.
     Denied,
-    /// The topic is not in this node's metadata, which may be behind.
+    /// The topic is not in this node's metadata, which may be stale.
     Unknown(TopicName),
 }
 
@@ -94,7 +95,7 @@ fn records_bytes(request: &ProduceRequest) -> usize {
         .sum()
 }
 
-/// Offers all batches before it returns.
+/// Starts a Produce request. All batches are queued at their partitions before this returns.
 pub(crate) fn begin(
     cx: RequestContext,
     version: i16,
@@ -161,8 +162,8 @@ pub(crate) fn begin(
     }
 }
 
-/// Copies the batches out of their frame if others in it were refused. The broker takes the batches that it
-/// is given for the whole frame, and would not count the memory of the rest.
+/// Copies the accepted batches out of the frame if other batches were rejected. The broker accounts
+/// only for the batches that it receives, so they must not keep the whole frame alive.
 fn release_frame(parts: &mut [ProducePart], all_bytes: usize) {
     let offered = parts.iter().flat_map(|part| &part.batches);
     if offered.map(|batch| batch.len()).sum::<usize>() < all_bytes {
@@ -226,7 +227,8 @@ async fn settle(
                     let denied = denied
                         .as_ref()
                         .and_then(|denied| denied.check(&topic.name).err());
-                    // It is allowed by now, and the batch was not kept.
+                    // The write turned out to be allowed, but the batch was already dropped, so
+                    // make the client retry.
                     let error = denied.unwrap_or(KafkaError::NOT_LEADER_OR_FOLLOWER);
                     refused(&Refusal::of(error))
                 }
@@ -252,7 +254,7 @@ async fn settle(
     }
 }
 
-/// Asks whether what was not let through is really not allowed.
+/// Rechecks the denied topics against current ACLs.
 async fn confirm_denied(cx: &RequestContext, topics: &[BegunTopic]) -> Option<AllowedTopics> {
     let is_denied = |topic: &&BegunTopic| {
         let mut partitions = topic.partitions.iter();
@@ -329,7 +331,8 @@ fn refused(refusal: &Refusal) -> ProducePartitionResponse {
     }
 }
 
-/// A topic that this node did not know when the request came: does it exist?
+/// Returns the error for a topic that was unknown when the request arrived, after asking the
+/// controller.
 async fn unknown(cx: &RequestContext, name: TopicName) -> Refusal {
     let request = floe_broker::api::TopicsRequest {
         names: Some(vec![name]),
@@ -337,7 +340,7 @@ async fn unknown(cx: &RequestContext, name: TopicName) -> Refusal {
     };
     match cx.broker().topics(request).await {
         Ok(found) if found.topics.is_empty() => Refusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
-        // It exists by now, and the batch was not kept.
+        // The topic exists, but the batch was already dropped, so make the client retry.
         Ok(_) => Refusal::of(KafkaError::NOT_LEADER_OR_FOLLOWER),
         Err(failure) => Refusal::of(kafka_error(&failure, RequestFamily::Produce)),
     }

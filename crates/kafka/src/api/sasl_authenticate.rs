@@ -1,5 +1,5 @@
-//! SaslAuthenticate where no login is under way: no SaslHandshake went before it, or the client has logged in.
-//! The others are answered by [`login`](crate::security::authentication), before requests are dispatched.
+//! Rejects a SaslAuthenticate request that is not part of a SASL exchange. Valid requests are
+//! handled by [`authentication`](crate::security::authentication) before dispatch.
 
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};

@@ -1,5 +1,6 @@
-//! SaslHandshake behind a login, where logins do not end or the last is new. The first is answered by
-//! [`login`](crate::security::authentication), before requests are dispatched.
+//! Rejects a SaslHandshake request from an authenticated client that may not re-authenticate yet,
+//! or at all. Valid requests are handled by [`authentication`](crate::security::authentication)
+//! before dispatch.
 
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{SaslHandshakeRequest, SaslHandshakeResponse};

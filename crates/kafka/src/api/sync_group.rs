@@ -1,6 +1,6 @@
-//! SyncGroup: the leader brings the assignments of a classic group, every member gets its own.
+//! SyncGroup: distributes the assignments of a classic group from its leader to the members.
 //!
-//! Waits for the leader. Assignments pass through as they are.
+//! The response waits for the leader's request. Assignments are passed through unchanged.
 
 use floe_broker::api::Claim;
 use floe_broker::api::classic::{Sync, SyncReply};

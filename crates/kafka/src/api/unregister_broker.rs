@@ -1,5 +1,5 @@
-//! UnregisterBroker: forgets a node that is silent and has nothing left. Whoever wants to get rid of
-//! another one is told the command that moves its replicas first.
+//! UnregisterBroker: removes an unreachable node that has no replicas. For any other node, the
+//! error names the command that drains it first.
 
 use floe_kafka_codec::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use floe_kafka_codec::{ApiKey, KafkaError};

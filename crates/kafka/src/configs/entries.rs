@@ -1,5 +1,5 @@
-//! Settings as Kafka's admin responses report them: value, type, where the value comes from, and
-//! what it would be without.
+//! Builds the configuration entries of Kafka's admin responses: each setting's value, type, source
+//! and synonyms.
 
 use floe_broker::api::{Effect, SETTINGS, Setting, SettingKind, TopicConfig};
 use floe_kafka_codec::messages::{DescribeConfigsResourceResult, DescribeConfigsSynonym};
@@ -8,18 +8,18 @@ use crate::configs::node_settings::{NodeSetting, node_settings};
 use crate::configs::replication_throttle;
 use crate::context::RequestContext;
 
-/// Where a value comes from, by Kafka's numbers.
+/// The source of a setting's value. `code` gives Kafka's number for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConfigSource {
     /// Set on the topic.
     Topic,
-    /// Set on the node while it runs.
+    /// Set dynamically for one node.
     NodeWhileItRuns,
-    /// Set on all nodes while they run.
+    /// Set dynamically for all nodes.
     AllNodesWhileTheyRun,
     /// From the node's configuration.
     Node,
-    /// Nobody set it.
+    /// The built-in default.
     Default,
 }
 
@@ -70,7 +70,7 @@ impl ConfigType {
     }
 }
 
-/// Settings that Kafka has for single groups, and Floe for all groups of a node.
+/// Settings that Kafka has per group, and that Floe has per node.
 const GROUP_KEYS: [&str; 2] = [
     "consumer.heartbeat.interval.ms",
     "consumer.session.timeout.ms",
@@ -85,7 +85,8 @@ pub(crate) struct ConfigEntry {
     pub(crate) source: ConfigSource,
     pub(crate) read_only: bool,
     pub(crate) doc: &'static str,
-    /// This value and those that it hides: name, value, source; the one in force first.
+    /// The name, value and source of this setting and of the defaults that it overrides, in order
+    /// of precedence.
     pub(crate) synonyms: Vec<(&'static str, String, ConfigSource)>,
 }
 
@@ -96,7 +97,8 @@ pub(crate) fn topic_entries(cx: &RequestContext, config: &TopicConfig) -> Vec<Co
     let level = cx.broker().metadata_state().level();
     let shown = SETTINGS
         .iter()
-        // Tools write back what they read.
+        // Hide settings above the feature level, because tools write back the settings that they
+        // read.
         .filter(|setting| setting.since <= level)
         .filter(|setting| setting.effect != Effect::Retired || is_set(setting));
     let mut entries: Vec<_> = shown
@@ -141,13 +143,13 @@ pub(crate) fn node_entries(cx: &RequestContext) -> Vec<ConfigEntry> {
     settings.map(|one| node_entry(one.name, one)).collect()
 }
 
-/// What is set for all nodes while they run, by name.
+/// Returns the dynamic settings that apply to all nodes, sorted by name.
 pub(crate) fn all_nodes_entries(cx: &RequestContext) -> Vec<ConfigEntry> {
     let settings = replication_throttle::settings(cx, None).into_iter();
     settings.map(|one| node_entry(one.name, one)).collect()
 }
 
-/// The settings of any consumer group, by name: those of this node.
+/// Returns the settings of a consumer group, sorted by name. All groups use this node's values.
 pub(crate) fn group_entries(cx: &RequestContext) -> Vec<ConfigEntry> {
     let settings = node_settings(cx).into_iter();
     let of_group = |one: NodeSetting| {

@@ -1,19 +1,19 @@
-//! Which release of Kafka tools may take this for.
+//! The Kafka release that Floe reports to tools.
 //!
-//! Web consoles choose by it how to change settings, and choose the call that resets all others where they
-//! find none. It is one whose requests are all served, but for what
-//! `docs/kafka-compatibility.md` names.
+//! Web consoles use the release to choose an API for changing settings. If they find none, they use
+//! AlterConfigs, which resets all other settings. Floe supports the requests of the reported
+//! release, with the exceptions listed in `docs/kafka-compatibility.md`.
 
 use floe_kafka_codec::messages::{ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey};
 
-/// By its name, as brokers of before Kafka 4 say it.
+/// The release as a name, which is how brokers before Kafka 4 report it.
 pub(crate) const RELEASE: &str = "4.0-IV3";
-/// The same as a number, as brokers since then say it.
+/// The release as a `metadata.version` level, which is how Kafka 4 reports it.
 const METADATA_VERSION: i16 = 25;
-/// The oldest that Kafka 4 knows.
+/// The oldest `metadata.version` that Kafka 4 supports.
 const METADATA_VERSION_MIN: i16 = 7;
 
-/// Adds the release to what is served.
+/// Adds the `metadata.version` feature to an ApiVersions response.
 pub(crate) fn told(response: ApiVersionsResponse) -> ApiVersionsResponse {
     let name = || "metadata.version".to_owned();
     ApiVersionsResponse {

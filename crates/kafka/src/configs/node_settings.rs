@@ -1,5 +1,5 @@
-//! The settings of this node under Kafka's names: what clients and tools look up before they make
-//! topics or groups. All but the throttles are read when the node starts.
+//! This node's settings under their Kafka names, which clients and tools read before they create
+//! topics or groups. Only the replication throttles can change while the node runs.
 
 use floe_broker::NodeConfig;
 use floe_broker::api::{Effect, SETTINGS, Setting};
@@ -22,7 +22,7 @@ pub(crate) struct NodeSetting {
     pub(crate) doc: &'static str,
 }
 
-/// What cannot be configured: name, type, value, meaning.
+/// The settings with a fixed value: name, type, value and documentation.
 const FIXED: &[(&str, ConfigType, &str, &str)] = &[
     (
         "controlled.shutdown.enable",
@@ -82,7 +82,7 @@ pub(crate) fn node_settings(cx: &RequestContext) -> Vec<NodeSetting> {
     settings
 }
 
-/// Web consoles look here whether there can be rules.
+/// Web consoles read this setting to decide whether the cluster supports ACLs.
 fn authorizer(cx: &RequestContext) -> NodeSetting {
     let name = match cx.is_open() {
         true => "",
@@ -114,7 +114,7 @@ fn topic_default(row: &Setting, config: &NodeConfig) -> Option<NodeSetting> {
     })
 }
 
-/// A configured value, and whether somebody chose it.
+/// Returns a value with its source, which depends on whether it differs from the default.
 fn from_node(value: &impl ToString, default: &str) -> (String, ConfigSource) {
     let value = value.to_string();
     let source = if value == default {
@@ -219,7 +219,7 @@ fn configured(cx: &RequestContext, config: &NodeConfig) -> Vec<NodeSetting> {
     ]
 }
 
-/// Who the node is and where.
+/// The settings for the node's identity and location.
 fn place(cx: &RequestContext, config: &NodeConfig) -> [NodeSetting; 5] {
     let set = |name, kind, value, doc| NodeSetting {
         name,
@@ -268,7 +268,8 @@ fn place(cx: &RequestContext, config: &NodeConfig) -> [NodeSetting; 5] {
     ]
 }
 
-/// What a port is sure to speak, by Kafka's name. One where TLS is optional is told as one without.
+/// Returns Kafka's name for a port's security protocol. A port with optional TLS is reported as
+/// `PLAINTEXT`.
 fn protocol(cx: &RequestContext, port: Port) -> &'static str {
     match cx.env().net.tls(port) {
         Some(tls) if tls.is_required() => "SSL",

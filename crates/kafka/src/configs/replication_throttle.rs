@@ -1,5 +1,7 @@
-//! The throttles of replicas that move: the only settings of nodes that change while they run.
-//! `kafka-reassign-partitions --throttle` sets them on single nodes, `--verify` takes them back.
+//! The replication throttles, which are the only node settings that can change at run time.
+//!
+//! `kafka-reassign-partitions --throttle` sets them on individual nodes, and `--verify` removes
+//! them.
 
 use floe_broker::AuditedChange;
 use floe_broker::api::MoveRate;
@@ -38,7 +40,7 @@ fn throttle(name: &str) -> Option<&'static Throttle> {
     THROTTLES.iter().find(|one| one.name == name)
 }
 
-/// Whether a setting of a node is one of these.
+/// Whether `name` is one of the replication throttles.
 pub(crate) fn is_throttle(name: &str) -> bool {
     throttle(name).is_some()
 }
@@ -51,7 +53,7 @@ pub(crate) fn are_all(configs: &[IncrementalAlterableConfig]) -> bool {
     configs.iter().all(is_one)
 }
 
-/// Changes the throttles of the node with this name, or by the empty name of all others.
+/// Changes the throttles of the node `name`. The empty name changes the default for all nodes.
 pub(crate) async fn alter(
     cx: &RequestContext,
     name: &str,
@@ -86,7 +88,7 @@ pub(crate) async fn alter(
     Ok(change.record(cx.broker().edit_copy_rate(node, edit).await)?)
 }
 
-/// Takes back what was set on the node with this name, or by the empty name on all.
+/// Removes the throttles of the node `name`. The empty name removes the default for all nodes.
 pub(crate) async fn reset(
     cx: &RequestContext,
     name: &str,
@@ -130,7 +132,8 @@ fn bytes(config: &IncrementalAlterableConfig) -> Result<Option<u64>, AdminError>
     }
 }
 
-/// The throttles as settings: all of a node, or with `None` what was set for all nodes.
+/// Returns the effective throttles of a node. With `None`, returns only the defaults set for all
+/// nodes.
 pub(crate) fn settings(cx: &RequestContext, node: Option<NodeId>) -> Vec<NodeSetting> {
     let for_all = cx.broker().copy_rate(None);
     let own = node.map(|node| cx.broker().copy_rate(Some(node)));

@@ -1,4 +1,4 @@
-//! What has configurations, by Kafka's numbers.
+//! The resource types of Kafka's configuration APIs.
 
 use floe_model::NodeId;
 
@@ -43,8 +43,8 @@ impl ConfigResourceKind {
     }
 }
 
-/// Checks that a broker resource is this node, or (by the empty name) the default of all nodes.
-/// Tells whether it is this node.
+/// Returns true if `name` is this node's id, and false if it is empty, which means the default for
+/// all nodes. Any other name is an error.
 pub(crate) fn is_this_node(cx: &RequestContext, name: &str) -> Result<bool, AdminError> {
     let here: NodeId = cx.broker().node_id();
     if name.is_empty() {
@@ -59,7 +59,8 @@ pub(crate) fn is_this_node(cx: &RequestContext, name: &str) -> Result<bool, Admi
     }
 }
 
-/// Refuses to change what is no topic: all of it is read when a node starts.
+/// Rejects changes to any resource other than a topic, because such settings are read only at
+/// startup.
 pub(crate) fn refuse_change(
     cx: &RequestContext,
     kind: ConfigResourceKind,

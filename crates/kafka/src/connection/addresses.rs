@@ -1,4 +1,4 @@
-//! How many connections each address has, where that is limited.
+//! Enforces the limit on connections per client address.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,21 +6,21 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// The addresses of a gateway's clients. Clones share them.
+/// The number of open connections per client address. Clones share the counts.
 #[derive(Clone, Default)]
 pub(crate) struct Addresses {
-    /// Held for one look or change.
+    /// Locked only to read or update one count.
     counts: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
 }
 
-/// One connection of an address.
+/// Counts one connection towards its address until it is dropped.
 pub(crate) struct AddressPlace {
     addresses: Addresses,
     address: IpAddr,
 }
 
 impl Addresses {
-    /// Counts a connection, unless its address has as many as it may.
+    /// Counts a new connection. Returns `None` if its address already has `max` connections.
     pub(crate) fn enter(&self, address: IpAddr, max: usize) -> Option<AddressPlace> {
         let address = address.to_canonical();
         let mut counts = self.counts.lock();

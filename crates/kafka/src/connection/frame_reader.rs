@@ -1,8 +1,11 @@
-//! Requests off the socket: a big-endian i32 size, then that many bytes.
+//! Reads request frames from the socket. A frame is a big-endian i32 size followed by that many
+//! bytes.
 //!
-//! Invariant: a claim holds nothing. A frame gets its room among the requests in progress, and its
-//! memory, when it has begun to arrive; from then on every stretch of time must bring its share of it.
-//! The memory of a large frame grows with the bytes that arrive.
+//! Invariants:
+//! - An announced size alone reserves no memory. A frame acquires its share of the request budget
+//!   only after its first bytes have arrived.
+//! - The sender must then keep up a minimum transfer rate.
+//! - The buffer of a large frame grows only as its bytes arrive.
 
 use std::time::Duration;
 
@@ -14,38 +17,39 @@ use tokio::time::timeout;
 use crate::GatewayLimits;
 use crate::connection::request_budget::{RequestRoom, SMALL_BYTES_MAX};
 
-/// What of a frame is read before it has room, bytes, on each connection: a small one whole.
+/// How many bytes of a frame are read before it acquires memory from the budget. A small frame fits
+/// entirely.
 const TRUSTED_BYTES: usize = SMALL_BYTES_MAX;
 
-/// Why no more requests come from a connection.
+/// Why reading from a connection has ended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadEnd {
     /// The peer closed, between two frames.
     #[error("closed by the peer")]
     Closed,
-    /// The peer broke off inside a frame, or the connection failed.
+    /// The connection failed, or the peer closed it in the middle of a frame.
     #[error("connection lost: {0}")]
     Lost(#[from] std::io::Error),
-    /// The size of a frame is no size.
+    /// The announced frame size is not positive or exceeds the limit.
     #[error("frame of {size} bytes, at most {max} are allowed")]
     FrameSize {
-        /// What the peer claims.
+        /// The announced size.
         size: i32,
-        /// The limit at this point of the connection.
+        /// The limit that currently applies to the connection.
         max: usize,
     },
-    /// Nothing came for too long.
+    /// The connection was idle for too long.
     #[error("nothing within {0:?}")]
     Idle(Duration),
     /// A frame began and did not arrive in time.
     #[error("a frame of {size} bytes did not arrive in time")]
     Stalled {
-        /// What the peer claims.
+        /// The announced size.
         size: usize,
     },
 }
 
-/// A frame behind its size, and its room among the requests in progress.
+/// The body of a frame, and its share of the request budget.
 pub(crate) struct RequestFrame {
     pub(crate) bytes: Bytes,
     pub(crate) room: OwnedSemaphorePermit,
@@ -55,7 +59,7 @@ pub(crate) struct RequestFrame {
 pub(crate) struct FrameReader<R> {
     stream: R,
     room: RequestRoom,
-    /// Used instead of the shared room until the peer has logged in.
+    /// A private budget that replaces the shared one until the client has authenticated.
     own_room: Option<RequestRoom>,
     limits: GatewayLimits,
 }
@@ -70,16 +74,16 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Keeps the frames of an unauthenticated peer out of the room that users share, because it could hold
-    /// that room by never finishing them.
+    /// Gives an unauthenticated client a private budget. Otherwise it could exhaust the shared
+    /// budget by starting frames and never finishing them.
     pub(crate) fn keep_apart(&mut self, is_stranger: bool) {
         if is_stranger != self.own_room.is_some() {
             self.own_room = is_stranger.then(|| RequestRoom::of_stranger(&self.limits));
         }
     }
 
-    /// Waits for the first byte of a frame and reads its size. Cancelling loses nothing only
-    /// before that byte.
+    /// Waits for the next frame and reads its size. This is cancel safe only until the first byte
+    /// arrives.
     pub(crate) async fn size(&mut self, wait: Duration, max: usize) -> Result<usize, ReadEnd> {
         let mut size = [0; 4];
         let first = timeout(wait, self.stream.read(&mut size)).await;
@@ -107,14 +111,15 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Reads a frame of `size` bytes, which `FrameReader::size` gave; waits for room when it has
-    /// begun to arrive.
+    /// Reads the body of a frame whose `size` was just read. Waits for the memory budget after the
+    /// first bytes have arrived.
     pub(crate) async fn body(&mut self, size: usize) -> Result<RequestFrame, ReadEnd> {
         let mut frame = BytesMut::with_capacity(size.min(TRUSTED_BYTES));
         self.fill(&mut frame, size.min(TRUSTED_BYTES), size).await?;
         let room = self.own_room.as_ref().unwrap_or(&self.room);
         let room = room.acquire(size, &frame).await;
-        // The room answers for this memory. Growing by doubling would copy an ordinary frame once more.
+        // The budget covers this memory, so reserve it now. Growing by doubling would cost extra
+        // copies.
         let ordinary = size.min(self.limits.first_frame_bytes_max);
         frame.reserve(ordinary.saturating_sub(frame.len()));
         self.fill(&mut frame, size, size).await?;
@@ -124,7 +129,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         })
     }
 
-    /// Reads on until `upto` bytes of a frame of `size` are there.
+    /// Reads until `frame` holds `upto` of its `size` bytes, and enforces the minimum transfer
+    /// rate.
     async fn fill(
         &mut self,
         frame: &mut BytesMut,
@@ -151,7 +157,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     ) -> std::io::Result<()> {
         while frame.len() < upto {
             if frame.len() == frame.capacity() {
-                // Doubles, and ends exactly at the frame.
+                // Double the capacity, but not beyond the size of the frame.
                 frame.reserve(frame.len().min(size - frame.len()));
             }
             let wanted = (frame.capacity().min(upto) - frame.len()) as u64;

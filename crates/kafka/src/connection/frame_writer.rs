@@ -1,6 +1,7 @@
-//! Answers onto the socket: vectored writes of slices that are shared with the log.
+//! Writes responses to the socket with vectored writes, without copying record batches.
 //!
-//! A peer that takes nothing for the stall limit is gone: what it does not read stays in memory.
+//! A client that reads nothing within the stall limit is disconnected, because its unread responses
+//! hold memory.
 
 use std::io::IoSlice;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use tokio::time::timeout;
 /// Slices in one write.
 const SLICES_MAX: usize = 64;
 
-/// Why an answer did not leave.
+/// Why a response could not be written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteEnd {
     /// The connection failed.
@@ -24,7 +25,7 @@ pub(crate) enum WriteEnd {
     Slow(Duration),
 }
 
-/// Writes one frame; gives up when no byte leaves within `stall_limit`.
+/// Writes one frame. Fails if no byte can be written within `stall_limit`.
 pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
     stream: &mut W,
     frame: Frame,
@@ -46,7 +47,7 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
             slice.advance(taken);
             wrote -= taken;
             if slice.is_empty() {
-                // An empty one would keep the memory of its records.
+                // Even an empty slice would keep the buffer of its records alive.
                 *slice = Bytes::new();
                 done += 1;
             }

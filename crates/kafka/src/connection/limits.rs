@@ -1,41 +1,41 @@
-//! What a peer may use of the gateway. Every number is a bound on memory, time or count that holds
-//! whatever the peer sends.
+//! The limits on memory, time and connections that the gateway enforces on every client.
 
 use std::time::Duration;
 
 /// Bounds of one gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GatewayLimits {
-    /// Open connections; more are closed at once.
+    /// The maximum number of open connections. Further connections are closed immediately.
     pub connections_max: usize,
-    /// How long a client may take to log in where nothing is served without.
+    /// How long a client may take to authenticate when the cluster requires authentication.
     pub login_limit: Duration,
-    /// Largest frame of such a client until it has logged in, bytes.
+    /// The maximum frame size until such a client has authenticated, in bytes.
     pub login_frame_bytes_max: usize,
-    /// Largest request frame, bytes. Kafka's own default.
+    /// The maximum size of a request frame, in bytes. The default is the same as Kafka's.
     pub frame_bytes_max: usize,
-    /// Largest frame until a connection has sent one good request, bytes. Producers that never
-    /// ask for versions start with a full batch, so one of the default size fits.
+    /// The maximum size of a connection's first frame, in bytes. A batch of the default size must
+    /// fit, because some producers send one without an ApiVersions request first.
     pub first_frame_bytes_max: usize,
-    /// Requests of one connection that are read and not answered yet.
+    /// The maximum number of unanswered requests per connection.
     pub pipeline_max: usize,
-    /// Bytes of all requests in progress that are no larger than `first_frame_bytes_max`; readers
-    /// wait for room. Small ones without records have as much for themselves, and larger ones share
-    /// room of `frame_bytes_max` besides.
+    /// The memory budget for requests of up to `first_frame_bytes_max`, across all connections.
+    /// Small requests without records have a second budget of this size. Larger requests share a
+    /// third budget of `frame_bytes_max`.
     pub in_progress_bytes_max: usize,
     /// How long a new connection may take for its first request.
     pub first_request_limit: Duration,
-    /// How long a connection may be silent with nothing in progress. Kafka's own default.
+    /// How long a connection without pending requests may stay idle. The default is the same as
+    /// Kafka's.
     pub idle_limit: Duration,
-    /// The stretch of time in which a frame must have come on by its share at
-    /// `bytes_per_second_min`; also how long a peer may take nothing of an answer.
+    /// The interval over which `bytes_per_second_min` is enforced. It is also how long a client may
+    /// go without reading any of a response.
     pub stall_limit: Duration,
-    /// How long a peer may take for an answer while other readers of the node wait for the memory
-    /// that such answers hold.
+    /// How long a client may take to read a response while other fetches wait for its memory.
     pub taking_limit: Duration,
-    /// Slowest sender of a frame.
+    /// The minimum rate at which a client must send a frame.
     pub bytes_per_second_min: usize,
-    /// How long requests that were read may go on after their connection ends or the node stops.
+    /// How long pending requests may continue after the client disconnects or the node starts to
+    /// shut down.
     pub drain_limit: Duration,
 }
 

@@ -1,8 +1,8 @@
-//! Room in memory for the requests in progress on all connections of a gateway.
+//! The memory budget for the requests in progress on all connections of a gateway.
 //!
-//! Small requests, ordinary and large ones have room of their own: whoever waits for much room, or
-//! holds it, keeps nobody waiting who needs less. So a heartbeat is heard while a full node lets
-//! its producers wait.
+//! Small, ordinary and large requests have separate budgets, so that larger requests never delay
+//! smaller ones. For example, heartbeats are still processed while an overloaded node blocks its
+//! producers.
 
 use std::sync::Arc;
 
@@ -11,10 +11,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::GatewayLimits;
 
-/// Largest frame of a small request, bytes. None with records is small: it may wait for long.
+/// The maximum size of a small request. A Produce request never counts as small, because it may
+/// wait for a long time.
 pub(crate) const SMALL_BYTES_MAX: usize = 16 << 10;
 
-/// The room. Clones share it.
+/// The three budgets. Clones share them.
 #[derive(Clone)]
 pub(crate) struct RequestRoom {
     small: Arc<Semaphore>,
@@ -34,7 +35,7 @@ impl RequestRoom {
         }
     }
 
-    /// That of one connection that has yet to log in: as much as its largest frame.
+    /// Creates the private budget of an unauthenticated connection, which fits exactly one frame.
     pub(crate) fn of_stranger(limits: &GatewayLimits) -> Self {
         let all = Arc::new(Semaphore::new(limits.login_frame_bytes_max));
         Self {
@@ -45,12 +46,12 @@ impl RequestRoom {
         }
     }
 
-    /// What is free for produce requests of an ordinary size.
+    /// Returns the unused budget for Produce requests of ordinary size.
     pub(crate) fn free_bytes(&self) -> usize {
         self.ordinary.available_permits()
     }
 
-    /// Waits for room for a frame of `size` bytes that begins with `begun`.
+    /// Waits until the budget has `size` bytes for a frame whose first bytes are `begun`.
     pub(crate) async fn acquire(&self, size: usize, begun: &[u8]) -> OwnedSemaphorePermit {
         let has_records = begun.starts_with(&ApiKey::Produce.number().to_be_bytes());
         let room = match size {

@@ -1,5 +1,7 @@
-//! Clients that take more than their quota: the answer tells them at once how long to wait, and their
-//! connection is not read for that time, since some go on all the same.
+//! Throttles clients that exceed their quota.
+//!
+//! The response is sent immediately and tells the client how long to wait. The connection is not
+//! read during that time, because some clients ignore the throttle time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,7 +11,7 @@ use floe_kafka_codec::Message;
 
 use crate::context::RequestContext;
 
-/// Until when a connection is not read, ms of the clock.
+/// The time until which a connection is not read, in milliseconds of the monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct Pause(AtomicU64);
 
@@ -26,8 +28,8 @@ impl Pause {
 }
 
 impl RequestContext {
-    /// Counts what the client takes, and has it wait if that is too much. Answers the milliseconds that it is
-    /// told, as responses carry them.
+    /// Charges `amount` to the client's quota, and pauses the connection if the quota is exceeded.
+    /// Returns the throttle time for the response, in milliseconds.
     pub(crate) fn charge(&self, key: QuotaKey, amount: f64) -> i32 {
         if !self.broker().has_quotas() {
             return 0;
@@ -42,7 +44,7 @@ impl RequestContext {
         i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Carries a request out; where there are quotas, the time that its own code runs is counted.
+    /// Runs a handler, and charges its CPU time to the client's request quota.
     pub(crate) async fn timed<R: Message>(&self, handling: impl Future<Output = R>) -> R {
         if !self.broker().has_quotas() {
             return handling.await;
@@ -52,7 +54,7 @@ impl RequestContext {
         response
     }
 
-    /// Counts time on a processor.
+    /// Charges CPU time to the client's request quota.
     pub(crate) fn charge_time(&self, busy: Duration) -> i32 {
         let percent_seconds = busy.as_secs_f64() * 100.0;
         self.charge(QuotaKey::RequestPercentage, percent_seconds)

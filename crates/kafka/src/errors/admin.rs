@@ -1,4 +1,4 @@
-//! Why one item of an administrative request failed: Kafka's code, and words for people.
+//! The error for one item of an admin request: a Kafka error code and a message.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,7 +28,7 @@ impl AdminError {
         Self::new(KafkaError::INVALID_REQUEST, message)
     }
 
-    /// One of several for one name.
+    /// The error for an item that occurs more than once in a request.
     pub(crate) fn duplicate(what: &str) -> Self {
         Self::invalid(format!("{what} is named more than once in the request"))
     }
@@ -41,14 +41,14 @@ impl From<Error> for AdminError {
     }
 }
 
-/// Names that a request has more than once. Nothing is done for any of them: a client that looks its
-/// answers up by name would see the last one only.
+/// Returns the names that occur more than once in a request. All their occurrences are rejected,
+/// because a client that looks up results by name would see only the last.
 pub(crate) fn repeated<T: Ord + Clone>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     names.filter(|name| !seen.insert(name.clone())).collect()
 }
 
-/// The code and text of an outcome, as responses carry them.
+/// Returns the error code and message of an outcome, for a response.
 pub(crate) fn code_and_text<T>(outcome: &Result<T, AdminError>) -> (KafkaError, Option<String>) {
     match outcome {
         Ok(_) => (KafkaError::NONE, None),
@@ -64,7 +64,7 @@ pub(crate) fn topic_name(name: &str) -> Result<TopicName, AdminError> {
     })
 }
 
-/// A partition's index, if it is one.
+/// Converts a partition index. A negative index is an unknown partition.
 pub(crate) fn partition_index(index: i32) -> Result<PartitionIndex, AdminError> {
     let index = u32::try_from(index).map_err(|_| {
         AdminError::new(
@@ -75,7 +75,7 @@ pub(crate) fn partition_index(index: i32) -> Result<PartitionIndex, AdminError> 
     Ok(PartitionIndex(index))
 }
 
-/// What is to be done with a change that the client waits `timeout_ms` for.
+/// Converts the `validate_only` and `timeout_ms` fields of a request.
 pub(crate) fn intent(validate_only: bool, timeout_ms: i32) -> Intent {
     if validate_only {
         Intent::Check
@@ -87,7 +87,7 @@ pub(crate) fn intent(validate_only: bool, timeout_ms: i32) -> Intent {
     }
 }
 
-/// The failure of a partition request, in Kafka's codes for readers and with words.
+/// Converts the failure of a partition request, with the error codes for reads.
 pub(crate) fn partition_error(failure: &Error) -> AdminError {
     AdminError::new(
         kafka_error(failure, RequestFamily::Read),

@@ -1,4 +1,4 @@
-//! What goes wrong in groups, in Kafka's codes, and the names that requests of groups carry.
+//! Maps group errors to Kafka's error codes, and validates group names and member ids.
 
 use floe_broker::api::{Error, MemberRefusal};
 use floe_kafka_codec::KafkaError;
@@ -11,7 +11,7 @@ pub(crate) fn group_error(failure: &Error) -> KafkaError {
     kafka_error(failure, RequestFamily::Group)
 }
 
-/// Kafka's code for what a group refuses.
+/// Returns Kafka's code for a refusal by a group.
 pub(crate) fn refusal_error(refusal: MemberRefusal) -> KafkaError {
     match refusal {
         MemberRefusal::UnknownGroup => KafkaError::GROUP_ID_NOT_FOUND,
@@ -32,9 +32,8 @@ pub(crate) fn refusal_error(refusal: MemberRefusal) -> KafkaError {
     }
 }
 
-/// What a classic member's heartbeat is answered when it failed. While the coordinator takes up
-/// its groups, members live on unheard, as with Kafka: clients expect no COORDINATOR_LOAD_IN_PROGRESS
-/// here, and some of them stop for it.
+/// Returns the code for a failed Heartbeat. While the coordinator is loading, the heartbeat
+/// succeeds, as in Kafka. Some clients stop if they get COORDINATOR_LOAD_IN_PROGRESS here.
 pub(crate) fn heartbeat_error(failure: &Error) -> KafkaError {
     match group_error(failure) {
         KafkaError::COORDINATOR_LOAD_IN_PROGRESS => KafkaError::NONE,
@@ -42,8 +41,8 @@ pub(crate) fn heartbeat_error(failure: &Error) -> KafkaError {
     }
 }
 
-/// What a SyncGroup is answered when it failed. A coordinator that still takes up its groups knows
-/// nothing of the rebalance: the member joins again, as with Kafka.
+/// Returns the code for a failed SyncGroup. A coordinator that is loading has lost the rebalance
+/// state, so the member must rejoin, as in Kafka.
 pub(crate) fn sync_error(failure: &Error) -> KafkaError {
     match group_error(failure) {
         KafkaError::COORDINATOR_LOAD_IN_PROGRESS => KafkaError::REBALANCE_IN_PROGRESS,
@@ -51,13 +50,13 @@ pub(crate) fn sync_error(failure: &Error) -> KafkaError {
     }
 }
 
-/// The group that a request names. Clients of before Kafka 2.2 that read without a group look for the
-/// coordinator of the empty name and store offsets under it.
+/// Validates a group name. The empty name is allowed, because clients before Kafka 2.2 commit
+/// offsets under it when they have no group.
 pub(crate) fn group_name(name: &str) -> Result<GroupName, KafkaError> {
     GroupName::new(name).map_err(|_| KafkaError::INVALID_GROUP_ID)
 }
 
-/// The group whose members a request is about. The empty name has none.
+/// Validates the group name in a membership request. The empty name cannot be joined.
 pub(crate) fn joined_group(name: &str) -> Result<GroupName, KafkaError> {
     if name.is_empty() {
         return Err(KafkaError::INVALID_GROUP_ID);

@@ -1,4 +1,4 @@
-//! Where Kafka clients reach the nodes, in the form that several responses carry.
+//! The Kafka addresses of the nodes, in the form that several responses use.
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,12 @@ use floe_model::NodeId;
 /// The live nodes that serve Kafka clients, ascending by id.
 pub(crate) struct Endpoints {
     nodes: Vec<NodeEndpoint>,
-    /// With those that Kafka clients cannot reach.
+    /// All live nodes, including those without a Kafka listener.
     alive: BTreeSet<NodeId>,
 }
 
 impl Endpoints {
-    /// Those of `nodes` that are alive and have a Kafka listener.
+    /// Collects the endpoints of the `nodes` that are alive and have a Kafka listener.
     pub(crate) fn of(nodes: &[KnownNode]) -> Self {
         let live = nodes.iter().filter(|node| node.is_alive);
         Self {
@@ -28,19 +28,19 @@ impl Endpoints {
         &self.nodes
     }
 
-    /// Whether a node shows signs of life, whether clients can reach it or not.
+    /// Whether a node is alive, regardless of whether it has a Kafka listener.
     pub(crate) fn is_alive(&self, node: NodeId) -> bool {
         self.alive.contains(&node)
     }
 
-    /// That of one node, if clients can reach it.
+    /// Returns the endpoint of a node, if it is alive and has a Kafka listener.
     pub(crate) fn get(&self, node: NodeId) -> Option<&NodeEndpoint> {
         let id = kafka_id(node);
         self.nodes.iter().find(|endpoint| endpoint.node_id == id)
     }
 }
 
-/// Where a node listens for Kafka clients, if it does, alive or not.
+/// Returns the endpoint of a node that has a Kafka listener, even if the node is down.
 pub(crate) fn endpoint(node: &KnownNode) -> Option<NodeEndpoint> {
     let (host, port) = split(node.advertised.as_deref()?)?;
     Some(NodeEndpoint {
@@ -56,7 +56,7 @@ pub(crate) fn kafka_id(node: NodeId) -> i32 {
     i32::try_from(node.0).unwrap_or(i32::MAX)
 }
 
-/// `host:port`, where an IPv6 host stands in brackets that clients do not want.
+/// Splits `host:port`, and removes the brackets around an IPv6 address.
 fn split(addr: &str) -> Option<(String, i32)> {
     let (host, port) = addr.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');

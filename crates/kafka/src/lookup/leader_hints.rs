@@ -1,4 +1,5 @@
-//! Who leads now, along with the error of a client that asked another node (KIP-951).
+//! Adds the current leader to the error response of a client that contacted the wrong node
+//! (KIP-951).
 
 use std::cell::OnceCell;
 
@@ -8,8 +9,8 @@ use floe_kafka_codec::messages::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::context::RequestContext;
 use crate::lookup::endpoints::{Endpoints, kafka_id};
 
-/// Collects the leaders that the partitions of one response name, and where they are. Looks the
-/// nodes up only once one is named: most responses have no error.
+/// Collects the leader hints of one response and their endpoints. Endpoints are looked up lazily,
+/// because most responses have no errors.
 pub(crate) struct LeaderHints<'a> {
     cx: &'a RequestContext,
     endpoints: OnceCell<Endpoints>,
@@ -25,8 +26,8 @@ impl<'a> LeaderHints<'a> {
         }
     }
 
-    /// The leader that `failure` names, if clients can reach it. This node is never a hint: it
-    /// has just refused.
+    /// Returns the leader that `failure` names, if clients can reach it. This node is never
+    /// returned, because it has just rejected the request.
     pub(crate) fn of(&mut self, failure: &Error) -> LeaderIdAndEpoch {
         let me = self.cx.broker().node_id();
         let hint = failure.leader().filter(|hint| hint.node != me);
@@ -44,7 +45,7 @@ impl<'a> LeaderHints<'a> {
         }
     }
 
-    /// Where the leaders are that were named.
+    /// Returns the endpoints of all leaders that were hinted at.
     pub(crate) fn into_endpoints(self) -> Vec<NodeEndpoint> {
         self.named
     }

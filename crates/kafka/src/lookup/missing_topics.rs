@@ -1,4 +1,4 @@
-//! Says which topics Kafka clients ask for and nobody makes: such a client waits without a word.
+//! Logs the missing topics that Kafka clients request, because such clients usually wait silently.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 
 use crate::context::RequestContext;
 
-/// Topics that are remembered; of more nothing is said.
+/// The maximum number of topics that are logged.
 const TOPICS_MAX: usize = 1_000;
 
-/// The topics that were asked for and missing.
+/// The missing topics that have already been logged.
 #[derive(Default)]
 pub(crate) struct MissingTopics {
     /// Locked only for one read.
@@ -18,7 +18,7 @@ pub(crate) struct MissingTopics {
 }
 
 impl MissingTopics {
-    /// Logs the first request of a missing topic, where asking does not make it.
+    /// Logs the first request for a missing topic, unless topics are created automatically.
     pub(crate) fn note(&self, cx: &RequestContext, topic: &TopicName) {
         if cx.broker().config().creates_topics_for_kafka() || !self.is_first(topic) {
             return;

@@ -1,4 +1,4 @@
-//! From the topics that requests name to identities.
+//! Resolves the topic names and partition indexes in requests to ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,8 +10,8 @@ use futures::future::join_all;
 use crate::context::RequestContext;
 use crate::errors::{RequestFamily, kafka_error};
 
-/// The topic with this name. That it does not exist is answered only when the controller confirms
-/// it: this node may be behind.
+/// Looks up a topic by name. A topic is reported as missing only after the controller confirms it,
+/// because this node's metadata may be stale.
 pub(crate) async fn by_name(cx: &RequestContext, name: &str) -> Result<TopicId, KafkaError> {
     let name = TopicName::new(name).map_err(|_| KafkaError::INVALID_TOPIC_EXCEPTION)?;
     if let Some(topic_id) = cx.broker().topic_id_named(&name) {
@@ -30,7 +30,7 @@ pub(crate) async fn by_name(cx: &RequestContext, name: &str) -> Result<TopicId, 
     }
 }
 
-/// The topics with these names, each looked up once however often it is named.
+/// Looks up several topics by name, each only once.
 pub(crate) async fn by_names<'a>(
     cx: &RequestContext,
     names: impl IntoIterator<Item = &'a str>,
@@ -40,7 +40,7 @@ pub(crate) async fn by_names<'a>(
     names.into_iter().zip(found).collect()
 }
 
-/// Names of topics by their ids, for answers with many partitions of few topics.
+/// A cache of topic names by id, for responses with many partitions of the same topics.
 pub(crate) struct TopicNames<'a> {
     cx: &'a RequestContext,
     known: BTreeMap<TopicId, Option<TopicName>>,
@@ -61,8 +61,8 @@ impl<'a> TopicNames<'a> {
     }
 }
 
-/// A leader epoch that a client says, if it says one. Some say 0 of a new topic, Kafka's first
-/// epoch; here the first is 1, so that 0 says nothing.
+/// Returns the leader epoch in a request, if it has one. Some clients send 0 for a new topic, which
+/// is Kafka's first epoch. Floe's epochs start at 1, so 0 is treated as absent.
 pub(crate) fn stated_epoch(epoch: i32) -> Option<LeaderEpoch> {
     (epoch > 0).then_some(LeaderEpoch(epoch))
 }
@@ -84,7 +84,7 @@ impl TopicExtent {
         })
     }
 
-    /// The partition by the index that a request has for it, if there is one.
+    /// Returns the partition with this index, if the topic has it.
     pub(crate) fn partition(self, index: i32) -> Result<TopicIdPartition, KafkaError> {
         let key = partition_key(self.topic_id, index)?;
         match (key.partition.0 as usize) < self.partitions {
@@ -94,7 +94,7 @@ impl TopicExtent {
     }
 }
 
-/// A partition by the index that a request has for it.
+/// Converts a partition index from a request. A negative index is an unknown partition.
 pub(crate) fn partition_key(topic_id: TopicId, index: i32) -> Result<PartitionKey, KafkaError> {
     match u32::try_from(index) {
         Ok(index) => Ok(PartitionKey {

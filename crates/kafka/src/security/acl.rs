@@ -1,4 +1,4 @@
-//! Rules in Kafka's numbers and names, and the filters by which clients choose among them.
+//! Converts ACLs between Kafka's messages and Floe's types, and matches them against filters.
 
 use floe_access::{
     Acl, AclHost, InvalidHost, NamePattern, Operation, Permission, Resource, ResourceKind, UserName,
@@ -7,17 +7,17 @@ use floe_kafka_codec::messages::{AclCreation, DeleteAclsFilter, DescribeAclsRequ
 
 use crate::errors::admin::AdminError;
 
-/// Stands for everything, in filters only.
+/// Matches any value. It is valid only in filters.
 const ANY: i8 = 1;
-/// Every operation, in rules.
+/// The operation `All`.
 const ALL_OPERATIONS: i8 = 2;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
-/// Kinds of patterns. `MATCH` is for filters: whatever is about a name.
+/// Pattern types. `MATCH` is valid only in filters, and selects every ACL that applies to a name.
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
-/// The name of every resource, the host of every address.
+/// The ACL wildcard: any resource, user or host.
 const EVERY: &str = "*";
 const USER: &str = "User:";
 
@@ -28,7 +28,7 @@ const KINDS: [(i8, ResourceKind); 4] = [
     (5, ResourceKind::TransactionalId),
 ];
 
-/// By Kafka's number of an operation.
+/// Returns Kafka's code for an operation.
 fn operation_code(operation: Operation) -> i8 {
     match operation {
         Operation::Read => 3,
@@ -44,12 +44,12 @@ fn operation_code(operation: Operation) -> i8 {
     }
 }
 
-/// The bit of an operation in the sets that describe responses carry.
+/// Returns the bit of an operation in `authorized_operations`.
 pub(crate) fn operation_bit(operation: Operation) -> i32 {
     1 << operation_code(operation)
 }
 
-/// A rule in the fields of Kafka's messages.
+/// An ACL with the fields of Kafka's messages.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct WireRule {
     pub(crate) resource_type: i8,
@@ -89,7 +89,7 @@ impl From<&Acl> for WireRule {
     }
 }
 
-/// The rule that a client wants.
+/// Validates and converts an ACL from a CreateAcls request.
 pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
     let mut kinds = KINDS.iter();
     let kind = kinds.find(|(code, _)| *code == wanted.resource_type);
@@ -175,7 +175,7 @@ fn canonical_host(host: String) -> String {
         .map_or(host, |parsed| parsed.to_string())
 }
 
-/// What a client looks for among the rules; what is absent matches everything.
+/// An ACL filter. A field that is absent matches everything.
 #[derive(Clone, Debug)]
 pub(crate) struct RuleFilter {
     resource_type: i8,
@@ -216,7 +216,7 @@ impl From<DeleteAclsFilter> for RuleFilter {
 }
 
 impl RuleFilter {
-    /// Refuses numbers that mean nothing: such a filter would find nothing, whatever was meant.
+    /// Rejects a filter with unknown codes, which could never match anything.
     pub(crate) fn check(&self) -> Result<(), AdminError> {
         let is_known = [
             self.resource_type,

@@ -1,8 +1,11 @@
-//! Who a connection is: a stranger, until it logs in by SASL.
+//! SASL authentication of Kafka connections.
 //!
-//! This happens in the connection's reader, before a request is dispatched: whatever follows a login on the
-//! wire is read as that user's. Invariant: after a failed login nothing more is served, and no answer tells
-//! whether the user exists.
+//! Authentication runs in the connection's reader before a request is dispatched, so every request
+//! after a successful exchange is attributed to that user.
+//!
+//! Invariants:
+//! - No request is served after authentication has failed.
+//! - No response reveals whether a user exists.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -22,20 +25,20 @@ use crate::context::RequestContext;
 use crate::dispatch::{self, Answer, RawRequest};
 
 const PLAIN: &str = "PLAIN";
-/// From this version on the exchange is in requests of its own.
+/// From this SaslHandshake version on, SASL messages are wrapped in SaslAuthenticate requests.
 const FRAMED_FROM: i16 = 1;
-/// A client that logs in anew waits at least so long, as with Kafka.
+/// The minimum time between two authentications on one connection, as in Kafka.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// What becomes of a frame.
+/// The result of the authentication check for one frame.
 pub(crate) enum Admission {
-    /// It is a request to carry out.
+    /// The frame is a request to dispatch.
     Request(RawRequest),
-    /// It was about the login, or is not served.
+    /// The frame was part of the SASL exchange, or it was rejected.
     Answered(Answer),
 }
 
-/// How a connection may log in.
+/// The supported SASL mechanisms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SaslMechanism {
     Plain,
@@ -65,21 +68,22 @@ enum Stage {
 #[derive(Clone, Copy)]
 struct Exchange {
     mechanism: SaslMechanism,
-    /// Whether its messages are requests; else they stand alone behind their size.
+    /// Whether the messages are SaslAuthenticate requests. Otherwise they are raw size-prefixed
+    /// tokens.
     is_framed: bool,
 }
 
 /// One step of an exchange.
 enum Step {
-    /// What the client is told; the exchange goes on.
+    /// The server's next message. The exchange continues.
     Continue(Vec<u8>, Box<ScramServer>),
-    /// What it is told last, and who it is.
+    /// The server's final message, and the authenticated user.
     Done(Vec<u8>, UserName, Credential),
     Refused {
         user: Option<String>,
         reason: String,
     },
-    /// The user may be newer than what is known here: the client comes again.
+    /// This node's metadata may be stale, so the connection is closed and the client retries.
     Unsure { user: String },
 }
 
@@ -92,25 +96,25 @@ impl Step {
     }
 }
 
-/// A login that counts.
+/// A successful authentication.
 struct Session {
     mechanism: SaslMechanism,
     begun_at: Duration,
-    /// When the client must have logged in anew, if ever.
+    /// The time by which the client must re-authenticate, if sessions expire.
     ends_at: Option<Duration>,
 }
 
-/// A connection's login.
+/// The authentication state of a connection.
 pub(crate) struct Login {
     stage: Stage,
-    /// The last that succeeded. A further one is of the same user.
+    /// The last successful authentication. A re-authentication must use the same user.
     session: Option<Session>,
     is_encrypted: bool,
-    /// While the cluster is closed, until the connection logs in.
+    /// Held while the connection is unauthenticated and the cluster requires authentication.
     place: Option<UnauthenticatedSlot>,
-    /// When a stranger's time is up.
+    /// The time by which an unauthenticated client must authenticate.
     deadline: Duration,
-    /// The TLS of the port, if a user authenticated without it.
+    /// The port's TLS configuration, if the user authenticated over a plaintext connection.
     unused_tls: Option<Arc<dyn Tls>>,
 }
 
@@ -130,8 +134,9 @@ impl Login {
         }
     }
 
-    /// Treats a connection without a user as a stranger while the cluster is closed, even if it connected
-    /// earlier. It has `limit` to log in, and `end` is cancelled when it must make room for another.
+    /// Starts the authentication deadline of an anonymous connection once the cluster requires
+    /// authentication, even if the connection is older. The client has `limit` to authenticate, and
+    /// `end` is cancelled if the connection is evicted in favour of a newer one.
     pub(crate) fn follow_closing(
         &mut self,
         cx: &RequestContext,
@@ -146,13 +151,14 @@ impl Login {
         }
     }
 
-    /// How long a stranger at a closed cluster has left to log in; other connections have no deadline.
+    /// Returns the time left to authenticate, or `None` if the connection has no such deadline.
     pub(crate) fn time_left(&self, now: Duration) -> Option<Duration> {
         let left = || self.deadline.saturating_sub(now);
         self.place.as_ref().map(|_| left())
     }
 
-    /// Looks at a frame before anything is done with it.
+    /// Handles a frame that belongs to the SASL exchange, or decides whether its request may be
+    /// served.
     pub(crate) async fn admit(&mut self, cx: &mut RequestContext, frame: &Bytes) -> Admission {
         if let Some(place) = &mut self.place {
             place.mark_active();
@@ -177,9 +183,11 @@ impl Login {
             (Stage::Stranger, Some(ApiKey::SaslHandshake)) => {
                 Admission::Answered(self.agree(cx, &received))
             }
-            // It tells nothing but what is served, and every client begins with it.
+            // ApiVersions is always allowed: every client starts with it, and it reveals only the
+            // supported versions.
             (Stage::Stranger, Some(ApiKey::ApiVersions)) => Admission::Request(received),
-            // A connection that has a user before any login got it from its certificate.
+            // A connection that has a user without SASL was authenticated by its client
+            // certificate.
             (Stage::Stranger, _) if cx.is_open() || cx.principal.user.is_some() => {
                 Admission::Request(received)
             }
@@ -198,8 +206,8 @@ impl Login {
         }
     }
 
-    /// Admits a request of a logged-in client. If its session expires, it may log in again, and is turned
-    /// away once the session is over.
+    /// Admits a request from an authenticated client. If sessions expire, the client may
+    /// re-authenticate, and is disconnected when its session ends.
     fn admit_user(&mut self, cx: &RequestContext, received: RawRequest) -> Admission {
         let now = cx.env().clock.now();
         if let Some(session) = &self.session
@@ -238,7 +246,8 @@ impl Login {
         Admission::Answered(Answer::Close)
     }
 
-    /// Whether this user may log in on this connection: a repeated login must keep the user and the mechanism.
+    /// Whether this user may authenticate here. A re-authentication must keep the user and the
+    /// mechanism.
     fn may_become(&self, cx: &RequestContext, user: &UserName, mechanism: SaslMechanism) -> bool {
         let is_same = |session: &Session| {
             session.mechanism == mechanism && cx.principal.user.as_ref() == Some(user)
@@ -246,7 +255,8 @@ impl Login {
         self.session.as_ref().is_none_or(is_same)
     }
 
-    /// Those that this connection may use. A password is never sent in the clear.
+    /// Returns the mechanisms offered on this connection. PLAIN requires TLS, because it sends the
+    /// password.
     fn mechanisms(&self) -> impl Iterator<Item = SaslMechanism> {
         let scram = Mechanism::ALL.map(SaslMechanism::Scram).into_iter();
         scram.chain(self.is_encrypted.then_some(SaslMechanism::Plain))
@@ -321,7 +331,7 @@ impl Login {
             }
             LoginReply::Nothing => return Answer::Close,
             LoginReply::Refusal => {
-                // Kafka's words, the same for every reason.
+                // Use Kafka's message, which is the same for every reason.
                 let text = format!(
                     "Authentication failed during authentication due to invalid credentials with \
                      SASL mechanism {}",
@@ -339,7 +349,7 @@ impl Login {
         if is_over { last(answer) } else { answer }
     }
 
-    /// Answers a message without a header.
+    /// Handles a raw SASL token, as sent after SaslHandshake version 0.
     async fn take_token(
         &mut self,
         cx: &mut RequestContext,
@@ -414,7 +424,7 @@ impl Login {
     }
 }
 
-/// What a client hears of a step.
+/// The response to one step of the SASL exchange.
 enum LoginReply {
     Bytes(Vec<u8>),
     Refusal,
@@ -462,7 +472,8 @@ async fn step(
     }
 }
 
-/// RFC 4616: whom to act for, the user and the password, with a zero byte between them.
+/// Verifies a PLAIN message (RFC 4616): authorization id, user and password, separated by NUL
+/// bytes.
 async fn plain(cx: &RequestContext, message: &[u8]) -> Step {
     let mut parts = message.split(|&byte| byte == 0);
     let (Some(acts_for), Some(user), Some(password), None) =
@@ -485,8 +496,8 @@ async fn plain(cx: &RequestContext, message: &[u8]) -> Step {
     }
 }
 
-/// Answers a request that arrives in the middle of a login. Only SaslHandshake gets an error code; the
-/// connection closes in any case.
+/// Rejects a request that arrives during the SASL exchange. Only SaslHandshake gets an error code.
+/// The connection is closed in any case.
 fn illegal_state(cx: &RequestContext, received: &RawRequest) -> Answer {
     if received.header.api() != Some(ApiKey::SaslHandshake) {
         return Answer::Close;
@@ -506,7 +517,7 @@ fn illegal_state(cx: &RequestContext, received: &RawRequest) -> Answer {
     }
 }
 
-/// The same answer, behind which the connection ends.
+/// Marks a response as the last one before the connection closes.
 fn last(answer: Answer) -> Answer {
     match answer {
         Answer::Frame(frame) => Answer::Last(frame),
@@ -515,7 +526,8 @@ fn last(answer: Answer) -> Answer {
 }
 
 impl RequestContext {
-    /// Whether requests are served without a login. Waits until the node knows, at most until `deadline`.
+    /// Whether anonymous clients are served. Waits until the node has current metadata, at most
+    /// until `deadline`.
     async fn admits_strangers(&self, deadline: Duration) -> bool {
         let left = deadline.saturating_sub(self.env().clock.now());
         let phase = tokio::time::timeout(left, self.broker().known_access_phase()).await;

@@ -1,11 +1,11 @@
-//! What a client may do, in the bit sets that Kafka's describe responses carry.
+//! Computes the `authorized_operations` bit sets of Kafka's describe responses.
 
 use floe_access::{Operation, Resource};
 
 use crate::context::RequestContext;
 use crate::security::acl::operation_bit;
 
-/// Stands for "not asked for".
+/// The value for a client that did not request its authorized operations.
 const UNKNOWN: i32 = i32::MIN;
 
 /// On a topic.
@@ -27,7 +27,7 @@ pub(crate) fn on_topic(cx: &RequestContext, name: &str, asked: bool) -> i32 {
     }
 }
 
-/// On the cluster: nothing, for whoever may not describe it.
+/// The operations allowed on the cluster. A client that may not describe the cluster gets none.
 pub(crate) fn on_cluster(cx: &RequestContext, asked: bool) -> i32 {
     const ALL: [Operation; 7] = [
         Operation::Create,

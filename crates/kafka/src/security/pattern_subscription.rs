@@ -1,8 +1,9 @@
-//! Subscriptions by regular expression where rules are kept to: members find the topics that they may know of.
+//! Resolves regular expression subscriptions when ACLs are enforced, so that a member matches only
+//! the topics that it may describe.
 //!
-//! A consumer group matches a pattern with all topics. So the pattern stays here, on the connection of the member,
-//! and with each heartbeat the group is told the names that it finds. Clients say their pattern again on every
-//! new connection.
+//! The group coordinator would match the pattern against all topics. The gateway therefore keeps
+//! the pattern with the member's connection, and passes the matching topic names on with each
+//! heartbeat. Clients send their pattern again on every new connection.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::context::RequestContext;
 
-/// What the member of a connection subscribes to.
+/// The pattern subscription of the member on this connection.
 #[derive(Debug, Default)]
 pub(crate) struct PatternSubscription(Mutex<Option<Subscription>>);
 
@@ -21,12 +22,12 @@ pub(crate) struct PatternSubscription(Mutex<Option<Subscription>>);
 struct Subscription {
     member_id: MemberId,
     pattern: TopicPattern,
-    /// Named besides.
+    /// The topics that the member also subscribes to by name.
     topics: BTreeSet<TopicName>,
 }
 
 impl RequestContext {
-    /// Puts names in the place of a pattern, where the member may not know of every topic.
+    /// Replaces the pattern in a heartbeat with the matching topic names, if ACLs are enforced.
     pub(crate) fn name_topics(&self, beat: &mut Heartbeat) {
         if self.broker().access_phase() != Some(Phase::Closed) {
             return;
@@ -35,7 +36,7 @@ impl RequestContext {
         match beat.pattern.as_deref() {
             Some("") => *subscription = None,
             Some(text) => {
-                // One that is none the group refuses.
+                // Leave an invalid pattern in the heartbeat, so that the coordinator rejects it.
                 let Ok(pattern) = TopicPattern::new(text) else {
                     return;
                 };

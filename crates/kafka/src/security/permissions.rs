@@ -1,8 +1,9 @@
-//! What each API needs, where rules are kept to: the one place that says so. The table is that of Kafka.
+//! The permissions that each Kafka API requires, and the ACL checks for them. They match Kafka's.
 //!
-//! A new API does not compile until somebody decides. What it needs on the cluster is asked before its handler
-//! looks at the request; for topics and groups that are named the handler asks first of all, so that a refusal
-//! never tells what exists.
+//! Invariants:
+//! - The table is exhaustive, so a new API does not compile until its permissions are defined.
+//! - A handler checks permissions before it looks up any topic or group, so that a denial never
+//!   reveals whether a resource exists.
 
 use std::collections::BTreeSet;
 
@@ -19,25 +20,25 @@ use crate::dispatch::SERVED;
 use crate::errors::admin::AdminError;
 use crate::errors::{RequestFamily, kafka_error};
 
-/// What an API needs.
+/// The permissions that an API requires.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ApiNeeds {
-    /// On the cluster, or nothing of the request is done.
+    /// The operation required on the cluster. Without it, the whole request is denied.
     cluster: Option<Operation>,
-    /// On each group that is named.
+    /// The operation required on each group in the request.
     group: Option<Operation>,
-    /// On each topic that is named.
+    /// The permission required on each topic in the request.
     topic: Option<TopicNeed>,
-    /// What clients make of a failure that will pass.
+    /// The family of the API, which determines the retriable error code.
     asked: RequestFamily,
-    /// What the others do not say, for people.
+    /// Additional conditions, as text for the documentation.
     besides: &'static str,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum TopicNeed {
     OnTopic(Operation),
-    /// The cluster will do, too.
+    /// The operation on the topic, or the same operation on the cluster.
     OnTopicOrCluster(Operation),
     ToDelete,
 }
@@ -73,7 +74,7 @@ const fn on_group(operation: Operation) -> ApiNeeds {
     }
 }
 
-/// What an API needs.
+/// Returns the permissions that an API requires.
 #[expect(clippy::too_many_lines, reason = "one table")]
 fn of(api: ApiKey) -> ApiNeeds {
     use Operation as O;
@@ -81,7 +82,7 @@ fn of(api: ApiKey) -> ApiNeeds {
         ApiKey::ApiVersions
         | ApiKey::SaslHandshake
         | ApiKey::SaslAuthenticate
-        // There are none.
+        // Floe has no transactions, so this reveals nothing.
         | ApiKey::ListTransactions => NOTHING,
         ApiKey::DescribeCluster => ApiNeeds {
             besides: "Describe Cluster, to see what else is allowed on it",
@@ -173,7 +174,7 @@ fn of(api: ApiKey) -> ApiNeeds {
     }
 }
 
-/// The table of `docs/security.md`: what each API needs.
+/// Returns the Markdown table of required permissions in `docs/security.md`.
 #[must_use]
 pub fn needs_table() -> String {
     let mut table = "| API | on the cluster | on each group | on each topic | besides |\n\
@@ -198,7 +199,7 @@ pub fn needs_table() -> String {
     table
 }
 
-/// Which of the topics that a request names its client may have.
+/// The authorization result for the topics in one request.
 pub(crate) struct AllowedTopics {
     denied: BTreeSet<String>,
     error: KafkaError,
@@ -212,7 +213,7 @@ impl AllowedTopics {
         }
     }
 
-    /// Refuses a topic, whether it exists or not.
+    /// Fails if the client is not authorized for this topic, whether or not the topic exists.
     pub(crate) fn check(&self, name: &str) -> Result<(), KafkaError> {
         match self.denied.contains(name) {
             true => Err(self.error),
@@ -220,7 +221,7 @@ impl AllowedTopics {
         }
     }
 
-    /// Whether none of them is refused.
+    /// Fails if the client is not authorized for at least one of the topics.
     pub(crate) fn are_all(&self) -> Result<(), KafkaError> {
         match self.denied.is_empty() {
             true => Ok(()),
@@ -230,12 +231,12 @@ impl AllowedTopics {
 }
 
 impl RequestContext {
-    /// Whether nobody asks for anything.
+    /// Whether access control is disabled, so that every request is allowed.
     pub(crate) fn is_open(&self) -> bool {
         self.broker().access_phase() == Some(Phase::Open)
     }
 
-    /// What an API needs on the cluster.
+    /// Checks the permission that an API requires on the cluster.
     pub(crate) async fn may_use(&self, api: ApiKey) -> Result<(), KafkaError> {
         let needs = of(api);
         let asked = match (needs.cluster, api) {
@@ -251,7 +252,7 @@ impl RequestContext {
         authorized.map_err(|denial| refusal(&denial, ResourceKind::Cluster, needs.asked))
     }
 
-    /// What an API needs on a group.
+    /// Checks the permission that an API requires on a group.
     pub(crate) async fn may_use_group(&self, api: ApiKey, group: &str) -> Result<(), KafkaError> {
         let needs = of(api);
         let Some(operation) = needs.group.filter(|_| !self.is_open()) else {
@@ -265,7 +266,7 @@ impl RequestContext {
         authorized.map_err(|denial| refusal(&denial, ResourceKind::Group, needs.asked))
     }
 
-    /// What an API needs on the topics that a request names.
+    /// Checks the permission that an API requires on each topic in a request.
     pub(crate) fn may_use_topics<'a>(
         &'a self,
         api: ApiKey,
@@ -278,14 +279,14 @@ impl RequestContext {
         self.judge_topics(of(api), names).boxed()
     }
 
-    /// Whether a topic may be written by what this node knows now. What it says no to is yet to be asked with
-    /// [`may_use_topics`](Self::may_use_topics).
+    /// Whether this node's current ACLs allow writing to a topic. A denial may be stale, and must
+    /// be confirmed with [`may_use_topics`](Self::may_use_topics).
     pub(crate) fn may_write_for_now(&self, topic: &str) -> bool {
         let need = RequiredPermission::On(Operation::Write, Resource::Topic(topic));
         self.is_open() || self.broker().allows_for_now(&self.principal, need)
     }
 
-    /// What an API needs on something that has settings.
+    /// Checks the permission to describe or alter the configuration of a resource.
     pub(crate) async fn may_configure(
         &self,
         api: ApiKey,
@@ -311,7 +312,7 @@ impl RequestContext {
         authorized.map_err(|denial| denied(refusal(&denial, resource.kind(), RequestFamily::Admin)))
     }
 
-    /// Whether a missing topic may be made for whoever only asked for it.
+    /// Checks the permission to create a missing topic automatically.
     pub(crate) async fn may_make_topic(&self, name: &str) -> Result<(), KafkaError> {
         if self.is_open() {
             return Ok(());
@@ -326,7 +327,7 @@ impl RequestContext {
     }
 
     async fn judge_topics(&self, needs: ApiNeeds, names: BTreeSet<&str>) -> AllowedTopics {
-        // A handler that asks about topics though its API needs none has a bug, which must open nothing.
+        // If the table has no topic permission for this API, the handler has a bug. Fail closed.
         let need = needs.topic;
         let need = need.unwrap_or(TopicNeed::OnTopic(Operation::ClusterAction));
         let asked = names.iter().map(|&name| match need {
@@ -358,7 +359,7 @@ impl RequestContext {
         }
     }
 
-    /// Whether the client sees a topic in a list.
+    /// Whether a topic is visible to the client in listings.
     pub(crate) fn sees_topic(&self, name: &str) -> bool {
         let topic = Resource::Topic(name);
         self.is_open()
@@ -368,7 +369,8 @@ impl RequestContext {
     }
 }
 
-/// Kafka's code for a refusal. A refusal that the controller has not confirmed gets a retriable code.
+/// Returns Kafka's error code for a denial. A denial that the controller has not confirmed is
+/// retriable.
 fn refusal(denial: &Denial, kind: ResourceKind, asked: RequestFamily) -> KafkaError {
     match kind {
         _ if !denial.is_certain => kafka_error(&Error::NotController(None), asked),
@@ -379,7 +381,7 @@ fn refusal(denial: &Denial, kind: ResourceKind, asked: RequestFamily) -> KafkaEr
     }
 }
 
-/// The refusal with the words that Kafka has for it.
+/// Pairs an authorization error code with Kafka's standard message.
 pub(crate) fn denied(code: KafkaError) -> AdminError {
     let text = match code {
         KafkaError::TOPIC_AUTHORIZATION_FAILED => "Topic authorization failed.",

@@ -1,4 +1,4 @@
-//! Whose quota it is, in Kafka's words.
+//! Converts quota entities, keys and values between Kafka's messages and Floe's types.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,7 @@ use floe_kafka_codec::messages::ClientQuotaEntity;
 
 use crate::errors::admin::AdminError;
 
-/// Types of what an entity is made of.
+/// The entity types.
 pub(crate) const USER: &str = "user";
 pub(crate) const CLIENT_ID: &str = "client-id";
 pub(crate) const IP: &str = "ip";
@@ -50,7 +50,7 @@ pub(crate) fn ip(name: &str) -> Result<IpAddr, AdminError> {
     address.map(|address| address.to_canonical())
 }
 
-/// An entity as responses have it: type and name of each part, no name for the default.
+/// Converts an entity for a response. A component without a name stands for the default.
 pub(crate) fn parts(entity: &QuotaEntity) -> Vec<ClientQuotaEntity> {
     let part = |entity_type: &str, entity_name| ClientQuotaEntity {
         entity_type: entity_type.to_owned(),
@@ -80,7 +80,7 @@ pub(crate) fn key(name: &str) -> Result<QuotaKey, AdminError> {
     })
 }
 
-/// A quota's value. All but the share of a processor are whole numbers.
+/// Validates a quota value. Only `request_percentage` may be fractional.
 pub(crate) fn rate(key: QuotaKey, value: f64) -> Result<QuotaRate, AdminError> {
     let is_whole = value.fract() == 0.0 || key == QuotaKey::RequestPercentage;
     let rate = QuotaRate::new(value).filter(|_| is_whole);

@@ -1,8 +1,11 @@
-//! Fetch sessions (KIP-227): consumers of many partitions send and get only what changed.
+//! Fetch sessions (KIP-227), with which requests and responses list only the partitions that
+//! changed.
 //!
-//! Invariant: sessions and the partitions in all of them are bounded, and a session has all the
-//! partitions that its client added. One that nobody used for a while makes room; one that finds none
-//! ends. Losing a session costs its client one full fetch, and doing without one as much each time.
+//! Invariants:
+//! - The number of sessions, and the total number of partitions in them, are bounded.
+//! - A session contains every partition that its client added. If they do not fit, idle sessions
+//!   are evicted. If that is not enough, the session ends and its client falls back to full
+//!   fetches.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,17 +17,17 @@ use floe_kafka_codec::messages::{FetchPartition, FetchRequest};
 use floe_model::TopicId;
 use parking_lot::Mutex;
 
-/// Sessions of one gateway (Kafka's default).
+/// The maximum number of sessions per gateway, the same as Kafka's default.
 const SESSIONS_MAX: usize = 1000;
-/// Partitions in all of them.
+/// The maximum number of partitions in all sessions together.
 const PARTITIONS_MAX: usize = 200_000;
-/// Disuse after which a session may go for another one (Kafka's default).
+/// The idle time after which a session may be evicted, the same as Kafka's default.
 const DISUSE: Duration = Duration::from_secs(120);
-/// Epochs of requests that are no next request of a session.
+/// The special epochs that create a session and close a session.
 const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 
-/// A topic as the request's version has it.
+/// A topic by name or by id, depending on the request version.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FetchedTopic {
     Named(Arc<str>),
@@ -34,25 +37,25 @@ pub(crate) enum FetchedTopic {
 /// A partition as requests name it.
 pub(crate) type FetchedPartition = (FetchedTopic, i32);
 
-/// What a client wants of one partition.
+/// The fetch parameters for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) offset: i64,
     pub(crate) bytes_max: i32,
     pub(crate) current_leader_epoch: i32,
-    /// Of the last record that the client has; -1 when it does not say.
+    /// The epoch of the last record that the client has fetched, or -1 if it is unknown.
     pub(crate) last_fetched_epoch: i32,
 }
 
-/// What a client was last told of one partition besides records.
+/// The partition offsets that were last reported to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KnownBounds {
     pub(crate) high_watermark: i64,
     pub(crate) log_start_offset: i64,
 }
 
-/// One partition to read, and what its client knows already; `None` makes it a part of the
-/// answer whatever there is.
+/// One partition to read, with the offsets that the client already knows. If they are `None`, the
+/// response always includes the partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionFetch {
     pub(crate) partition: FetchedPartition,
@@ -60,19 +63,19 @@ pub(crate) struct PartitionFetch {
     pub(crate) told: Option<KnownBounds>,
 }
 
-/// What a request asks for once its session is found.
+/// The full set of partitions to read, after applying a request to its session.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SessionFetch {
     /// 0 without a session.
     pub(crate) session_id: i32,
-    /// In the order in which to fill the answer.
+    /// The partitions, in the order in which they fill the response.
     pub(crate) wanted: Vec<PartitionFetch>,
 }
 
-/// What came of one partition of a session.
+/// The fetch result for one partition of a session.
 pub(crate) struct Outcome {
     pub(crate) partition: FetchedPartition,
-    /// `None` after an error: the next answer tells again.
+    /// `None` after an error, so that the next response includes the partition again.
     pub(crate) told: Option<KnownBounds>,
     pub(crate) had_records: bool,
 }
@@ -81,12 +84,13 @@ pub(crate) struct Outcome {
 struct Entry {
     position: Position,
     told: Option<KnownBounds>,
-    /// Grows each time the partition gave records, so that the others are read first then.
+    /// Increases whenever the partition returns records, so that other partitions are read first
+    /// next time.
     turn: u64,
 }
 
 struct Session {
-    /// That of the next request.
+    /// The epoch that the next request must have.
     epoch: i32,
     has_ids: bool,
     used_at: Duration,
@@ -132,7 +136,7 @@ impl FetchSessions {
         cache.next(request, has_ids, now)
     }
 
-    /// Remembers what the client of a session is told now.
+    /// Records what a response reports to the client of a session.
     pub(crate) fn tell(&self, session_id: i32, outcomes: Vec<Outcome>) {
         let mut cache = self.cache.lock();
         let Some(session) = cache.sessions.get_mut(&session_id) else {
@@ -167,7 +171,8 @@ impl Cache {
         self.sessions.insert(session_id, session);
     }
 
-    /// Ends disused sessions until there is room for one more of so many partitions, if that helps.
+    /// Evicts idle sessions until a new session with this many partitions fits. Returns `None` if
+    /// it cannot fit.
     fn make_room(&mut self, partitions: usize, now: Duration) -> Option<()> {
         while self.sessions.len() >= SESSIONS_MAX || self.partitions + partitions > PARTITIONS_MAX {
             let sessions = self.sessions.iter();
@@ -235,7 +240,7 @@ impl Cache {
             let (session_id, wanted) = (0, Vec::new());
             return Ok(SessionFetch { session_id, wanted });
         }
-        // Without room the client begins anew, and says all that it wants each time.
+        // If the session no longer fits, it ends and the client falls back to full fetches.
         let room = self.make_room(session.partitions.len(), now);
         room.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
         session.epoch = session.epoch.checked_add(1).unwrap_or(1);

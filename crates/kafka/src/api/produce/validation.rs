@@ -1,7 +1,7 @@
-//! What a producer may send for one partition: one batch of the current format.
+//! Validates the records for one partition in a Produce request: exactly one batch in format v2.
 //!
-//! The fixed fields are looked at here, where the request's version is known; CRC, records and
-//! the topic's settings are the partition's to check.
+//! The header fields are checked here, where the request version is known. The partition checks the
+//! CRC, the records and the topic's settings.
 
 use std::sync::Arc;
 
@@ -11,18 +11,18 @@ use floe_record::{BATCH_HEADER_BYTES, BatchHeader, Compression, TimestampType};
 
 use crate::errors::{NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT};
 
-/// The first version of Produce whose clients know what zstd is.
+/// The first Produce version that allows zstd compression.
 const ZSTD_FROM: i16 = 7;
-/// Bytes before those that the length field counts.
+/// The offset of the first byte that the batch's length field counts.
 const LENGTH_END: usize = 12;
 
-/// Why a partition's records are not taken.
+/// Why the records for a partition were rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) error: KafkaError,
-    /// For people.
+    /// The error message.
     pub(crate) text: Option<Arc<str>>,
-    /// Places of the records at fault, where it is single records.
+    /// The indexes of the invalid records, if the error concerns individual records.
     pub(crate) records: Vec<i32>,
 }
 
@@ -43,12 +43,12 @@ impl Refusal {
     }
 }
 
-/// The one batch in `records`.
+/// Checks that `records` is exactly one valid batch, and returns it.
 pub(crate) fn check(records: Option<Bytes>, version: i16) -> Result<Bytes, Refusal> {
     let invalid = |text: &str| Refusal::new(KafkaError::INVALID_RECORD, text);
     let records = records.filter(|records| !records.is_empty());
     let records = records.ok_or_else(|| invalid("no record batch"))?;
-    // The magic of every format stands in the same place.
+    // The magic byte has the same position in every message format.
     match records.get(16) {
         None => return Err(corrupt("a record batch that is cut off")),
         Some(2) => {}
