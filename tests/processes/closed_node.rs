@@ -278,7 +278,7 @@ async fn passwords_and_keys_are_in_no_debug_log_metric_setting_or_data() {
         ("metrics".into(), closed.page("/metrics").await.into_bytes()),
         ("log".into(), closed.node.log().into_bytes()),
     ];
-    assert!(closed.node.log().contains("a Kafka client logged in"));
+    assert!(closed.node.log().contains("a Kafka client authenticated"));
     places.extend(files(closed.home.path()));
 
     let key = fs::read_to_string(closed.secrets.path().join("node-1.key")).unwrap();

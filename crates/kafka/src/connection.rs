@@ -103,7 +103,7 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
             log_end(&shared, peer_addr, end);
             // The reader has closed the queue, so the writer ends after the queued responses.
             if timeout(limits.drain_limit, select(session_end, writing)).await.is_err() {
-                tracing::debug!(%peer_addr, "answers left behind");
+                tracing::debug!(%peer_addr, "closed a Kafka connection with unsent responses");
             }
         }
     }
@@ -151,11 +151,11 @@ async fn secure(
         TlsError::Certificate(_) => audit(&error.to_string()),
         // Port scanners and health checks.
         TlsError::Io(_) | TlsError::Timeout => {
-            tracing::debug!(%peer_addr, %error, "no TLS with a Kafka client");
+            tracing::debug!(%peer_addr, %error, "TLS handshake with a Kafka client failed");
         }
         _ => {
             if let Some(left_out) = shared.may_warn() {
-                tracing::warn!(%peer_addr, %error, left_out, "no TLS with a Kafka client");
+                tracing::warn!(%peer_addr, %error, left_out, "TLS handshake with a Kafka client failed");
             }
         }
     }
@@ -176,7 +176,7 @@ impl<'a> Places<'a> {
                 Some(place) => Some(place),
                 None => {
                     if let Some(left_out) = shared.may_warn() {
-                        tracing::warn!(%peer_addr, max, left_out, "too many Kafka connections of one address");
+                        tracing::warn!(%peer_addr, max, left_out, "too many Kafka connections from one address");
                     }
                     return None;
                 }
@@ -223,7 +223,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     let (mut wait, mut size_max) = (limits.first_request_limit, limits.first_frame_bytes_max);
     loop {
         let place = Arc::clone(&places).acquire_owned().await;
-        let place = place.expect("nobody closes the pipeline");
+        let place = place.expect("the pipeline's semaphore is never closed");
         login.follow_closing(&cx, end, limits.login_limit);
         let stranger_has = login.time_left(cx.env().clock.now());
         reader.keep_apart(stranger_has.is_some());
@@ -308,12 +308,12 @@ async fn write_answers<W: AsyncWrite + Unpin>(
             biased;
             written = write_frame(&mut stream, frame, limits.stall_limit) => {
                 if let Err(end) = written {
-                    tracing::debug!(%end, "answer not delivered");
+                    tracing::debug!(%end, "failed to send a Kafka response");
                     return;
                 }
             }
             () = too_slow => {
-                tracing::debug!("answer not taken in time, and others wait for its memory");
+                tracing::debug!("closing a Kafka connection: it did not read a response in time, and other fetches need the memory");
                 return;
             }
         }

@@ -197,7 +197,7 @@ fn refuse(cx: &RequestContext, api_key: i16, version: i16) {
     if let Some(left_out) = cx.shared.may_warn() {
         tracing::warn!(
             %peer_addr, client_id, api_key, version, left_out,
-            "request of an API or version that is not served; connection closed"
+            "unsupported API or version; connection closed"
         );
     }
 }
@@ -233,7 +233,7 @@ fn frame<R: Request>(response: &R::Response, version: i16, correlation_id: i32) 
     match R::response_frame(response, version, correlation_id) {
         Ok(frame) => Answer::Frame(frame),
         Err(error) => {
-            tracing::error!(api = ?R::API, version, %error, "answer not encoded");
+            tracing::error!(api = ?R::API, version, %error, "failed to encode a Kafka response");
             Answer::Close
         }
     }

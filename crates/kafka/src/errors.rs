@@ -187,7 +187,7 @@ pub(crate) const NO_TRANSACTIONS: KafkaError = KafkaError::TRANSACTIONAL_ID_AUTH
 
 /// The message for [`NO_TRANSACTIONS`].
 pub(crate) const NO_TRANSACTIONS_TEXT: &str =
-    "transactions are not supported; producers without a transactional id are";
+    "transactions are not supported; use a producer without a transactional id";
 
 /// The error for ACL requests while access control is disabled. Kafka returns it when no authorizer
 /// is configured, so tools continue without ACLs.

@@ -73,7 +73,7 @@ impl Gateway {
     pub async fn shutdown(self) {
         self.draining.cancel();
         if let Err(error) = self.acceptor.await {
-            tracing::warn!(%error, "the Kafka gateway ended badly");
+            tracing::warn!(%error, "the Kafka gateway task failed");
         }
     }
 }
@@ -107,7 +107,7 @@ async fn accept(mut listener: Box<dyn Listener>, setting: ConnectionSetting) {
             }
             Some(Err(error)) => {
                 if let Some(left_out) = setting.shared.may_warn() {
-                    tracing::warn!(%error, left_out, "a Kafka connection was not accepted");
+                    tracing::warn!(%error, left_out, "failed to accept a Kafka connection");
                 }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }

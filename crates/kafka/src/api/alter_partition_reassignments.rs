@@ -90,7 +90,7 @@ async fn reassign(
         Ok(true) => Ok(()),
         Ok(false) => Err(AdminError::new(
             KafkaError::NO_REASSIGNMENT_IN_PROGRESS,
-            "no replica of the partition is on the move",
+            "the partition has no reassignment in progress",
         )),
         Err(failure) => Err(refused(AdminError::from(failure))),
     }
@@ -111,7 +111,9 @@ fn check_count(
         .map(|partition| partition.replicas.len());
     match counts.next() {
         Some(now) if now != count => {
-            let text = format!("the partition has {now} replicas and would get {count}");
+            let text = format!(
+                "the reassignment would change the replication factor from {now} to {count}"
+            );
             Err(AdminError::new(
                 KafkaError::INVALID_REPLICATION_FACTOR,
                 text,

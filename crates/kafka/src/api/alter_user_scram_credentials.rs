@@ -131,7 +131,7 @@ fn upsertion(wanted: &ScramCredentialUpsertion) -> Result<AccessEdit, AdminError
     let record = ScramRecord::from_salted(mechanism, &salted, &wanted.salt.0, iterations);
     if !record.is_sound(mechanism) || salted.len() != mechanism.key_bytes() {
         let text = format!(
-            "a password has a salt and {} to {} iterations, not {}",
+            "a credential requires a salt and {} to {} iterations, not {}",
             ScramRecord::ITERATIONS_MIN,
             ScramRecord::ITERATIONS_MAX,
             wanted.iterations

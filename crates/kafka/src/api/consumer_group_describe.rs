@@ -66,7 +66,9 @@ async fn hide_members(
         Ok(()) => group,
         Err(error_code) => DescribedConsumerGroup {
             error_code,
-            error_message: Some("its members read topics that you may not know of".to_owned()),
+            error_message: Some(
+                "the group has topics that the client is not authorized to describe".to_owned(),
+            ),
             ..DescribedConsumerGroup::default()
         },
     }

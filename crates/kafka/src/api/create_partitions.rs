@@ -66,7 +66,10 @@ async fn add(
     }
     let name = topic_name(&topic.name).inspect_err(refused)?;
     let count = u32::try_from(topic.count).map_err(|_| {
-        let text = format!("{} partitions; there is at least one", topic.count);
+        let text = format!(
+            "the partition count is {}, but must be at least 1",
+            topic.count
+        );
         AdminError::new(KafkaError::INVALID_PARTITIONS, text)
     });
     let count = count.inspect_err(refused)?;

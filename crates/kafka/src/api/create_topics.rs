@@ -124,7 +124,7 @@ fn count(given: i32, code: KafkaError, what: &str) -> Result<Option<u32>, AdminE
         Ok(count) if count > 0 => Ok(Some(count)),
         Err(_) if given == DEFAULT => Ok(None),
         Ok(_) | Err(_) => {
-            let text = format!("{what} is {given}; it is at least 1, or -1 for the default");
+            let text = format!("{what} is {given}, but must be at least 1, or -1 for the default");
             Err(AdminError::new(code, text))
         }
     }
@@ -135,7 +135,7 @@ fn assigned(topic: &CreatableTopic) -> Result<Vec<Vec<NodeId>>, AdminError> {
     let counts = [topic.num_partitions, topic.replication_factor.into()];
     if counts.iter().any(|&count| count != DEFAULT) {
         return Err(AdminError::invalid(
-            "replicas are assigned: the number of partitions and the replication factor must be -1",
+            "with an explicit replica assignment, the number of partitions and the replication factor must be -1",
         ));
     }
     let by_index: BTreeMap<i32, &CreatableReplicaAssignment> = topic
@@ -147,7 +147,7 @@ fn assigned(topic: &CreatableTopic) -> Result<Vec<Vec<NodeId>>, AdminError> {
     if !dense || by_index.len() != topic.assignments.len() {
         return Err(AdminError::new(
             KafkaError::INVALID_REPLICA_ASSIGNMENT,
-            "the partitions with assigned replicas are not 0, 1, 2 and so on, each once",
+            "the replica assignment must list partitions 0, 1, 2 and so on, each exactly once",
         ));
     }
     by_index

@@ -74,7 +74,7 @@ async fn delete_in(
             Ok(log_start) => (log_start.0, KafkaError::NONE),
             Err(error) => {
                 let partition = partition.partition_index;
-                tracing::info!(topic = name, partition, error = %error.message, "records not deleted");
+                tracing::info!(topic = name, partition, error = %error.message, "failed to delete records");
                 (NO_OFFSET, error.code)
             }
         };
@@ -92,7 +92,7 @@ async fn delete_in(
 }
 
 fn timed_out() -> AdminError {
-    let text = "time is up; the records may be deleted yet";
+    let text = "the request timed out; the records may still be deleted";
     AdminError::new(KafkaError::REQUEST_TIMED_OUT, text)
 }
 
@@ -107,7 +107,7 @@ async fn prepare(cx: &RequestContext, name: &str) -> Result<TopicId, AdminError>
     if compacts_only {
         return Err(AdminError::new(
             KafkaError::POLICY_VIOLATION,
-            "a topic with cleanup.policy=compact keeps its records",
+            "records cannot be deleted from a topic with cleanup.policy=compact",
         ));
     }
     Ok(topic_id)

@@ -114,7 +114,7 @@ async fn delete(cx: &RequestContext, topic: DeleteTopicState) -> DeletableTopicR
             result(name, topic_id, &outcome)
         }
         name @ (Some(_) | None) => {
-            let neither_or_both = AdminError::invalid("a topic has either a name or an id");
+            let neither_or_both = AdminError::invalid("specify either a topic name or a topic id");
             refuse(cx, name, topic_id, neither_or_both)
         }
     }

@@ -43,12 +43,12 @@ async fn find(
     may.map_err(denied)?;
     let components = &request.components;
     if !repeated(components.iter().map(|one| one.entity_type.as_str())).is_empty() {
-        return Err(AdminError::duplicate("a type of entity"));
+        return Err(AdminError::duplicate("an entity type"));
     }
     let known = [USER, CLIENT_ID, IP];
     let unknown = |one: &&QuotaFilterComponent| !known.contains(&one.entity_type.as_str());
     if let Some(unknown) = components.iter().find(unknown) {
-        let text = format!("there are no quotas for '{}'", unknown.entity_type);
+        let text = format!("unknown quota entity type '{}'", unknown.entity_type);
         return Err(AdminError::invalid(text));
     }
     let access = cx.broker().access();

@@ -37,7 +37,7 @@ pub(crate) async fn handle(
         }
     }
     let Some(cluster_id) = cx.broker().cluster_id() else {
-        let text = "the node belongs to no cluster yet";
+        let text = "the node has not joined a cluster yet";
         return refused(KafkaError::BROKER_NOT_AVAILABLE, text);
     };
     let nodes = cx.broker().nodes(ClientListener::Kafka);

@@ -52,7 +52,7 @@ pub(crate) async fn handle(
             let left = end.saturating_sub(cx.env().clock.now());
             let elected = tokio::time::timeout(left, elect(cx, name, index, kind)).await;
             let timed_out = |_| {
-                let text = "time is up; the election may happen yet";
+                let text = "the request timed out; the election may still complete";
                 Err(AdminError::new(KafkaError::REQUEST_TIMED_OUT, text))
             };
             (index, elected.unwrap_or_else(timed_out))
@@ -128,7 +128,7 @@ async fn check(
         return Err(refuse_unclean(cx, &topic, partition));
     }
     if !is_alive {
-        let text = format!("node {preferred}, which is preferred, is not alive");
+        let text = format!("the preferred leader, node {preferred}, is unreachable");
         return Err(AdminError::new(
             KafkaError::PREFERRED_LEADER_NOT_AVAILABLE,
             text,
@@ -153,12 +153,12 @@ async fn elect(cx: &RequestContext, topic: &str, index: i32, kind: i8) -> Result
     match change.unless(matches!(elected, Ok(None))).record(elected)? {
         None => Err(AdminError::new(
             KafkaError::ELECTION_NOT_NEEDED,
-            format!("node {preferred} leads already"),
+            format!("node {preferred} is already the leader"),
         )),
         Some(leader) if leader == preferred => Ok(()),
         Some(leader) => Err(AdminError::new(
             KafkaError::PREFERRED_LEADER_NOT_AVAILABLE,
-            format!("node {leader} still leads; node {preferred} could not take over"),
+            format!("node {leader} is still the leader; node {preferred} could not take over"),
         )),
     }
 }
@@ -176,7 +176,7 @@ fn refuse_unclean(cx: &RequestContext, topic: &TopicName, partition: PartitionIn
     match leader {
         Some(leader) => AdminError::new(
             KafkaError::ELECTION_NOT_NEEDED,
-            format!("node {leader} leads"),
+            format!("node {leader} is the leader"),
         ),
         None => AdminError::new(
             KafkaError::ELIGIBLE_LEADERS_NOT_AVAILABLE,

@@ -13,7 +13,7 @@ pub(crate) async fn handle(
 ) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
         error_code: KafkaError::ILLEGAL_SASL_STATE,
-        error_message: Some("no SaslHandshake went before this SaslAuthenticate".to_owned()),
+        error_message: Some("SaslAuthenticate must be preceded by SaslHandshake".to_owned()),
         ..SaslAuthenticateResponse::default()
     }
 }

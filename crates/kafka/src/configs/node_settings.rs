@@ -28,7 +28,7 @@ const FIXED: &[(&str, ConfigType, &str, &str)] = &[
         "controlled.shutdown.enable",
         ConfigType::Boolean,
         "true",
-        "A node that stops hands its leaders over first.",
+        "A node transfers its leaderships to other nodes before it shuts down.",
     ),
     (
         "delete.topic.enable",
@@ -40,25 +40,25 @@ const FIXED: &[(&str, ConfigType, &str, &str)] = &[
         "inter.broker.protocol.version",
         ConfigType::String,
         RELEASE,
-        "The release of Kafka whose features tools may count on.",
+        "The Kafka release whose features tools can rely on.",
     ),
     (
         "log.retention.hours",
         ConfigType::Int,
         "168",
-        "Hours after which records are removed, unless the topic says otherwise.",
+        "The default retention time of records, in hours.",
     ),
     (
         "process.roles",
         ConfigType::List,
         "broker,controller",
-        "Every node is both.",
+        "Every node is both a broker and a controller.",
     ),
     (
         "producer.id.expiration.ms",
         ConfigType::Int,
         "86400000",
-        "Silence, in the time of the log, after which a partition forgets a producer.",
+        "How long a partition remembers an idle producer, measured by the timestamps in its log.",
     ),
 ];
 
@@ -93,7 +93,7 @@ fn authorizer(cx: &RequestContext) -> NodeSetting {
         value: Some(name.to_owned()),
         kind: ConfigType::String,
         source: ConfigSource::Default,
-        doc: "There are rules of access once the cluster has a superuser.",
+        doc: "ACLs are available once the cluster has a superuser.",
     }
 }
 
@@ -139,22 +139,22 @@ fn of_groups(config: &NodeConfig) -> [NodeSetting; 6] {
         set(
             "group.consumer.heartbeat.interval.ms",
             consumers.heartbeat_interval_ms,
-            "How often members of consumer groups whose partitions the broker assigns heartbeat.",
+            "The heartbeat interval of groups that use the consumer protocol.",
         ),
         set(
             "group.consumer.max.size",
             u32::try_from(GROUP_MEMBERS_MAX).unwrap_or(u32::MAX),
-            "Members that one such group may have.",
+            "The maximum number of members in a group that uses the consumer protocol.",
         ),
         set(
             "group.consumer.session.timeout.ms",
             consumers.session_timeout_ms,
-            "Silence after which a member of such a group is out.",
+            "The session timeout of groups that use the consumer protocol.",
         ),
         set(
             "group.initial.rebalance.delay.ms",
             limits.initial_rebalance_delay_ms,
-            "How long an empty classic group waits for more members after the first joined.",
+            "How long an empty classic group waits for more members after the first has joined.",
         ),
         set(
             "group.max.session.timeout.ms",
@@ -184,25 +184,25 @@ fn configured(cx: &RequestContext, config: &NodeConfig) -> Vec<NodeSetting> {
             "auto.create.topics.enable",
             ConfigType::Boolean,
             config.creates_topics_for_kafka().to_string(),
-            "Whether asking for an unknown topic makes it.",
+            "Whether a request for an unknown topic creates it.",
         ),
         set(
             "default.replication.factor",
             ConfigType::Int,
             replication,
-            "Replicas of a topic that does not say: 3, or as many as there are nodes.",
+            "The default replication factor: 3, or the number of nodes if that is lower.",
         ),
         set(
             "log.dirs",
             ConfigType::String,
             data_dir,
-            "Where the node keeps everything.",
+            "The node's data directory.",
         ),
         set(
             "log.retention.check.interval.ms",
             ConfigType::Long,
             config.retention_check.as_millis().to_string(),
-            "How often retention looks at the partitions that are due and at offsets of groups.",
+            "How often the node checks for expired records and expired group offsets.",
         ),
         set(
             "offsets.retention.minutes",
@@ -214,7 +214,7 @@ fn configured(cx: &RequestContext, config: &NodeConfig) -> Vec<NodeSetting> {
             "num.partitions",
             ConfigType::Int,
             config.default_partitions.to_string(),
-            "Partitions of a topic that does not say.",
+            "The default number of partitions of a new topic.",
         ),
     ]
 }
@@ -239,19 +239,14 @@ fn place(cx: &RequestContext, config: &NodeConfig) -> [NodeSetting; 5] {
             "broker.id",
             ConfigType::Int,
             node_id.clone(),
-            "The node's place in the cluster.",
+            "The id of this node.",
         ),
-        set(
-            "node.id",
-            ConfigType::Int,
-            node_id,
-            "The node's place in the cluster.",
-        ),
+        set("node.id", ConfigType::Int, node_id, "The id of this node."),
         set(
             "advertised.listeners",
             ConfigType::String,
             listener,
-            "What Kafka clients are told to connect to.",
+            "The address that is advertised to Kafka clients.",
         ),
         set(
             "broker.rack",
@@ -263,7 +258,7 @@ fn place(cx: &RequestContext, config: &NodeConfig) -> [NodeSetting; 5] {
             "security.inter.broker.protocol",
             ConfigType::String,
             Some(protocol(cx, Port::Peer).to_owned()),
-            "How nodes talk to each other.",
+            "The security protocol of connections between nodes.",
         ),
     ]
 }

@@ -26,12 +26,12 @@ struct Throttle {
 const THROTTLES: [Throttle; 2] = [
     Throttle {
         name: "follower.replication.throttled.rate",
-        doc: "Bytes a second that each other node may send here for replicas that move or catch up.",
+        doc: "The rate in bytes per second at which each other node may send reassignment and recovery traffic to this node.",
         rate: |rate| &mut rate.received_bytes,
     },
     Throttle {
         name: "leader.replication.throttled.rate",
-        doc: "Bytes a second that this node sends for replicas that move or catch up.",
+        doc: "The rate in bytes per second at which this node may send reassignment and recovery traffic.",
         rate: |rate| &mut rate.sent_bytes,
     },
 ];
@@ -122,12 +122,12 @@ fn bytes(config: &IncrementalAlterableConfig) -> Result<Option<u64>, AdminError>
         SET => match given.parse::<i64>().map(u64::try_from) {
             Ok(Ok(bytes)) => Ok((bytes < i64::MAX as u64).then_some(bytes)),
             _ => {
-                let text = format!("'{given}' is no number of bytes a second for '{name}'");
+                let text = format!("'{name}' must be a number of bytes per second, not '{given}'");
                 Err(AdminError::new(KafkaError::INVALID_CONFIG, text))
             }
         },
         other => Err(AdminError::invalid(format!(
-            "operation {other} on setting '{name}': it is no list"
+            "operation {other} is not valid for '{name}', which is not a list"
         ))),
     }
 }

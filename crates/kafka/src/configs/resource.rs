@@ -39,7 +39,7 @@ impl ConfigResourceKind {
         let mut kinds = Self::ALL.into_iter();
         kinds
             .find(|kind| kind.code() == code)
-            .ok_or_else(|| AdminError::invalid(format!("unknown type of resource {code}")))
+            .ok_or_else(|| AdminError::invalid(format!("unknown resource type {code}")))
     }
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn is_this_node(cx: &RequestContext, name: &str) -> Result<bool, Admi
         Ok(id) => Err(AdminError::invalid(format!(
             "node {here} was asked for the configuration of node {id}"
         ))),
-        Err(_) => Err(AdminError::invalid(format!("'{name}' is no node id"))),
+        Err(_) => Err(AdminError::invalid(format!("'{name}' is not a node id"))),
     }
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn refuse_change(
             Err(AdminError::invalid("client metrics are not collected"))
         }
         ConfigResourceKind::Group => Err(AdminError::invalid(
-            "settings of single groups cannot be changed; they have those of their nodes",
+            "settings cannot be changed per group; groups use the settings of their coordinator's node",
         )),
     }
 }

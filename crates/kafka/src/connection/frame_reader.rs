@@ -31,7 +31,7 @@ pub(crate) enum ReadEnd {
     #[error("connection lost: {0}")]
     Lost(#[from] std::io::Error),
     /// The announced frame size is not positive or exceeds the limit.
-    #[error("frame of {size} bytes, at most {max} are allowed")]
+    #[error("invalid frame size {size}; the limit is {max} bytes")]
     FrameSize {
         /// The announced size.
         size: i32,
@@ -39,7 +39,7 @@ pub(crate) enum ReadEnd {
         max: usize,
     },
     /// The connection was idle for too long.
-    #[error("nothing within {0:?}")]
+    #[error("no request within {0:?}")]
     Idle(Duration),
     /// A frame began and did not arrive in time.
     #[error("a frame of {size} bytes did not arrive in time")]

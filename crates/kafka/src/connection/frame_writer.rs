@@ -21,7 +21,7 @@ pub(crate) enum WriteEnd {
     #[error("connection lost: {0}")]
     Lost(#[from] std::io::Error),
     /// The peer read nothing for too long.
-    #[error("the peer took nothing within {0:?}")]
+    #[error("the client read nothing within {0:?}")]
     Slow(Duration),
 }
 

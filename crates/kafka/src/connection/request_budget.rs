@@ -61,7 +61,7 @@ impl RequestRoom {
         };
         let permits = u32::try_from(size).unwrap_or(u32::MAX);
         let acquired = Arc::clone(room).acquire_many_owned(permits).await;
-        acquired.expect("nobody closes the room")
+        acquired.expect("the budget's semaphore is never closed")
     }
 }
 

@@ -26,8 +26,8 @@ impl MissingTopics {
         let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref().unwrap_or(""));
         tracing::warn!(
             %topic, %peer_addr, client_id,
-            "a Kafka client waits for a topic that does not exist: \
-             make it with `floe topic create`, or set topics.auto_create"
+            "a Kafka client is waiting for a topic that does not exist: \
+             create it with `floe topic create`, or set topics.auto_create"
         );
     }
 

@@ -95,7 +95,7 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
     let kind = kinds.find(|(code, _)| *code == wanted.resource_type);
     let (_, kind) = kind.ok_or_else(|| {
         let text = format!(
-            "there are no rules about resources of type {}",
+            "ACLs are not supported for resource type {}",
             wanted.resource_type
         );
         AdminError::invalid(text)
@@ -103,7 +103,7 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
     let name = wanted.resource_name.as_str();
     if *kind == ResourceKind::Cluster && name != Resource::CLUSTER_NAME {
         let text = format!(
-            "the only name of a cluster in rules is {}",
+            "the cluster resource must be named {}",
             Resource::CLUSTER_NAME
         );
         return Err(AdminError::invalid(text));
@@ -114,7 +114,7 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
         PREFIXED => NamePattern::Prefix(name.to_owned()),
         other => {
             let text =
-                format!("pattern type {other} is for filters; rules are literal or prefixed");
+                format!("pattern type {other} is not valid in an ACL; use literal or prefixed");
             return Err(AdminError::invalid(text));
         }
     };
@@ -126,7 +126,8 @@ pub(crate) fn rule(wanted: &AclCreation) -> Result<Acl, AdminError> {
             ALLOW => Permission::Allow,
             DENY => Permission::Deny,
             other => {
-                let text = format!("permission type {other}; a rule allows or denies");
+                let text =
+                    format!("invalid permission type {other}; an ACL either allows or denies");
                 return Err(AdminError::invalid(text));
             }
         },
@@ -147,20 +148,20 @@ fn operation(code: i8) -> Result<Option<Operation>, AdminError> {
     }
     let mut operations = Operation::ALL.into_iter();
     let known = operations.find(|&one| operation_code(one) == code);
-    let unknown = || AdminError::invalid(format!("operation {code} is not known here"));
+    let unknown = || AdminError::invalid(format!("unknown operation {code}"));
     known.ok_or_else(unknown).map(Some)
 }
 
 fn user(principal: &str) -> Result<Option<UserName>, AdminError> {
     let Some(name) = principal.strip_prefix(USER) else {
-        let text = format!("rules are for users, as {USER}NAME, not for '{principal}'");
+        let text = format!("the principal must have the form {USER}NAME, not '{principal}'");
         return Err(AdminError::invalid(text));
     };
     if name == EVERY {
         return Ok(None);
     }
     if name == UserName::ANONYMOUS {
-        let text = "a closed cluster serves nobody who did not log in: this rule could never count";
+        let text = "an ACL for the anonymous user has no effect: a cluster that enforces ACLs requires authentication";
         return Err(AdminError::invalid(text));
     }
     let user = UserName::new(name);
@@ -297,7 +298,7 @@ mod tests {
     #[test]
     fn rules_that_could_never_count_are_refused_with_a_reason() {
         for (principal, host, reason) in [
-            ("User:ANONYMOUS", "*", "did not log in"),
+            ("User:ANONYMOUS", "*", "requires authentication"),
             ("Group:admins", "*", "User:NAME"),
             ("User:alice", "db1.example", "host name"),
             ("User:alice", "10.0.0.1/8", "network address"),

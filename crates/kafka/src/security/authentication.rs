@@ -385,7 +385,7 @@ impl Login {
                 LoginReply::Bytes(answer)
             }
             Step::Done(answer, user, credential) => {
-                tracing::debug!(peer_addr = %cx.peer_addr, %user, "a Kafka client logged in");
+                tracing::debug!(peer_addr = %cx.peer_addr, %user, "a Kafka client authenticated");
                 let is_scram = exchange.mechanism != SaslMechanism::Plain;
                 let mechanism = is_scram.then_some(credential.mechanism);
                 cx.open_session(user, Some(credential), mechanism);

@@ -85,7 +85,7 @@ fn of(api: ApiKey) -> ApiNeeds {
         // Floe has no transactions, so this reveals nothing.
         | ApiKey::ListTransactions => NOTHING,
         ApiKey::DescribeCluster => ApiNeeds {
-            besides: "Describe Cluster, to see what else is allowed on it",
+            besides: "Describe on the cluster, to see the authorized operations",
             ..NOTHING
         },
         ApiKey::Produce => on_topic(O::Write, RequestFamily::Produce),
@@ -94,17 +94,17 @@ fn of(api: ApiKey) -> ApiNeeds {
         ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch => on_topic(O::Describe, RequestFamily::Read),
         ApiKey::DescribeTopicPartitions => on_topic(O::Describe, RequestFamily::Admin),
         ApiKey::Metadata => ApiNeeds {
-            besides: "Create Topic or Create Cluster, to make a missing topic",
+            besides: "Create on the topic or the cluster, to create a missing topic",
             ..on_topic(O::Describe, RequestFamily::Read)
         },
         ApiKey::InitProducerId => ApiNeeds {
-            besides: "IdempotentWrite Cluster, or Write on any topic",
+            besides: "IdempotentWrite on the cluster, or Write on any topic",
             asked: RequestFamily::Produce,
             ..NOTHING
         },
         ApiKey::CreateTopics => ApiNeeds {
             topic: Some(TopicNeed::OnTopicOrCluster(O::Create)),
-            besides: "DescribeConfigs Topic, to see its settings in the answer",
+            besides: "DescribeConfigs on the topic, to get its settings in the response",
             ..NOTHING
         },
         ApiKey::DeleteTopics => ApiNeeds {
@@ -115,12 +115,12 @@ fn of(api: ApiKey) -> ApiNeeds {
         ApiKey::CreatePartitions => on_topic(O::Alter, RequestFamily::Admin),
         ApiKey::DescribeConfigs => ApiNeeds {
             group: Some(O::DescribeConfigs),
-            besides: "DescribeConfigs Cluster, for settings of nodes",
+            besides: "DescribeConfigs on the cluster, for node settings",
             ..on_topic(O::DescribeConfigs, RequestFamily::Admin)
         },
         ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => ApiNeeds {
             group: Some(O::AlterConfigs),
-            besides: "AlterConfigs Cluster, for settings of nodes",
+            besides: "AlterConfigs on the cluster, for node settings",
             ..on_topic(O::AlterConfigs, RequestFamily::Admin)
         },
         ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::Heartbeat | ApiKey::LeaveGroup => {
@@ -144,7 +144,7 @@ fn of(api: ApiKey) -> ApiNeeds {
             ..on_topic(O::Describe, RequestFamily::Group)
         },
         ApiKey::ListGroups => ApiNeeds {
-            besides: "Describe Cluster for all groups, else those with Describe Group",
+            besides: "Describe on the cluster lists all groups; otherwise, each group requires Describe",
             asked: RequestFamily::Group,
             ..NOTHING
         },
@@ -164,7 +164,7 @@ fn of(api: ApiKey) -> ApiNeeds {
         | ApiKey::AlterPartitionReassignments
         | ApiKey::UnregisterBroker => on_cluster(O::Alter),
         ApiKey::AlterUserScramCredentials => ApiNeeds {
-            besides: "nothing, to change one's own password",
+            besides: "Users need no permission to change their own password",
             ..on_cluster(O::Alter)
         },
         ApiKey::ListConfigResources | ApiKey::DescribeClientQuotas => {
@@ -177,7 +177,7 @@ fn of(api: ApiKey) -> ApiNeeds {
 /// Returns the Markdown table of required permissions in `docs/security.md`.
 #[must_use]
 pub fn needs_table() -> String {
-    let mut table = "| API | on the cluster | on each group | on each topic | besides |\n\
+    let mut table = "| API | on the cluster | on each group | on each topic | notes |\n\
                      |---|---|---|---|---|\n"
         .to_owned();
     let name = |operation: Option<Operation>| operation.map_or("", Operation::name);
@@ -187,7 +187,7 @@ pub fn needs_table() -> String {
             None => String::new(),
             Some(TopicNeed::OnTopic(operation)) => operation.name().to_owned(),
             Some(TopicNeed::OnTopicOrCluster(operation)) => {
-                format!("{operation}, or that on the cluster")
+                format!("{operation}, or {operation} on the cluster")
             }
             Some(TopicNeed::ToDelete) => "Delete and Describe, or Delete on the cluster".to_owned(),
         };
@@ -387,7 +387,7 @@ pub(crate) fn denied(code: KafkaError) -> AdminError {
         KafkaError::TOPIC_AUTHORIZATION_FAILED => "Topic authorization failed.",
         KafkaError::GROUP_AUTHORIZATION_FAILED => "Group authorization failed.",
         KafkaError::CLUSTER_AUTHORIZATION_FAILED => "Cluster authorization failed.",
-        _ => "the rules are not known for certain at the moment; try again",
+        _ => "this node cannot confirm that its ACLs are current; try again",
     };
     AdminError::new(code, text)
 }

@@ -26,27 +26,30 @@ pub(crate) fn entity(parts: &[ClientQuotaEntity]) -> Result<QuotaEntity, AdminEr
                 .is_some(),
             other => {
                 let text = format!(
-                    "there are no quotas for '{other}', but for {USER}, {CLIENT_ID} and {IP}"
+                    "unknown quota entity type '{other}'; the types are {USER}, {CLIENT_ID} and {IP}"
                 );
                 return Err(AdminError::invalid(text));
             }
         };
         if before {
-            return Err(AdminError::duplicate("a part of the entity"));
+            return Err(AdminError::duplicate("an entity type"));
         }
     }
     match (user, client_id, address) {
         (None, None, Some(address)) => Ok(QuotaEntity::Address(address)),
-        (None, None, None) => Err(AdminError::invalid("the entity has no parts")),
+        (None, None, None) => Err(AdminError::invalid("the quota entity is empty")),
         (user, client_id, None) => Ok(QuotaEntity::Client { user, client_id }),
-        _ => Err(AdminError::invalid("an address stands alone in an entity")),
+        _ => Err(AdminError::invalid(
+            "an IP address cannot be combined with a user or client id",
+        )),
     }
 }
 
 /// An address in an entity.
 pub(crate) fn ip(name: &str) -> Result<IpAddr, AdminError> {
     let address: Result<IpAddr, _> = name.parse();
-    let address = address.map_err(|_| AdminError::invalid(format!("'{name}' is no IP address")));
+    let address =
+        address.map_err(|_| AdminError::invalid(format!("'{name}' is not an IP address")));
     address.map(|address| address.to_canonical())
 }
 
@@ -76,7 +79,7 @@ pub(crate) fn key(name: &str) -> Result<QuotaKey, AdminError> {
     let known = keys.find(|key| key.name() == name);
     known.ok_or_else(|| {
         let names = QuotaKey::ALL.map(QuotaKey::name).join(", ");
-        AdminError::invalid(format!("there is no quota '{name}'; there are {names}"))
+        AdminError::invalid(format!("unknown quota '{name}'; the quotas are {names}"))
     })
 }
 
@@ -87,7 +90,7 @@ pub(crate) fn rate(key: QuotaKey, value: f64) -> Result<QuotaRate, AdminError> {
     rate.ok_or_else(|| {
         let name = key.name();
         AdminError::invalid(format!(
-            "quota {name} cannot be {value}; it is a number above 0"
+            "quota {name} cannot be {value}; it must be positive, and only request_percentage can be fractional"
         ))
     })
 }

@@ -315,7 +315,7 @@ async fn settings_are_edited_one_by_one_all_or_none() {
         (
             ("retention.ms", 2, Some("5")),
             KafkaError::INVALID_CONFIG,
-            "no list",
+            "not a list",
         ),
         (
             ("retention.ms", 0, None),

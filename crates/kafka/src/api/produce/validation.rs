@@ -47,31 +47,33 @@ impl Refusal {
 pub(crate) fn check(records: Option<Bytes>, version: i16) -> Result<Bytes, Refusal> {
     let invalid = |text: &str| Refusal::new(KafkaError::INVALID_RECORD, text);
     let records = records.filter(|records| !records.is_empty());
-    let records = records.ok_or_else(|| invalid("no record batch"))?;
+    let records = records.ok_or_else(|| invalid("the request contains no record batch"))?;
     // The magic byte has the same position in every message format.
     match records.get(16) {
-        None => return Err(corrupt("a record batch that is cut off")),
+        None => return Err(corrupt("the record batch is truncated")),
         Some(2) => {}
-        Some(_) => return Err(invalid("only record batches of magic 2 are taken")),
+        Some(_) => return Err(invalid("only record batches with magic 2 are accepted")),
     }
     let Ok(header) = BatchHeader::read(&records) else {
-        return Err(corrupt("a record batch that is cut off"));
+        return Err(corrupt("the record batch is truncated"));
     };
     let stated = usize::try_from(header.batch_length).unwrap_or(0) + LENGTH_END;
     if stated > records.len() || stated < BATCH_HEADER_BYTES {
         return Err(corrupt("the length of the record batch is wrong"));
     }
     if stated < records.len() {
-        return Err(invalid("one record batch per partition is taken"));
+        return Err(invalid("only one record batch per partition is accepted"));
     }
     if header.is_control() {
-        return Err(invalid("control batches are not taken from clients"));
+        return Err(invalid("clients may not send control batches"));
     }
     if header.is_transactional() {
         return Err(Refusal::new(NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT));
     }
     if header.has_producer() && header.base_sequence.0 < 0 {
-        return Err(invalid("a producer id without a sequence"));
+        return Err(invalid(
+            "the batch has a producer id but no sequence number",
+        ));
     }
     if header.timestamp_type() == TimestampType::LogAppendTime {
         let text = "clients may not set the timestamp type to LogAppendTime";
