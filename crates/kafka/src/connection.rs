@@ -30,10 +30,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::GatewayLimits;
 use crate::api::produce::Producer;
-use crate::connection::addresses::AddressPlace;
+use crate::connection::addresses::AddressPermit;
 use crate::connection::frame_reader::{FrameReader, ReadEnd, RequestFrame};
 use crate::connection::frame_writer::write_frame;
-use crate::connection::request_budget::RequestRoom;
+use crate::connection::request_budget::RequestBudget;
 use crate::context::{GatewayCore, RequestContext};
 use crate::dispatch::{self, Answer};
 use crate::security::authentication::{Admission, Login};
@@ -47,7 +47,7 @@ pub(crate) struct ConnectionSetting {
     pub(crate) shared: Arc<GatewayCore>,
     pub(crate) limits: GatewayLimits,
     /// The memory budget for the requests in progress on all connections.
-    pub(crate) room: RequestRoom,
+    pub(crate) budget: RequestBudget,
     /// Cancelled when the gateway stops accepting requests.
     pub(crate) draining: CancellationToken,
 }
@@ -56,8 +56,8 @@ pub(crate) struct ConnectionSetting {
 struct PendingAnswer {
     answer: BoxFuture<'static, Answer>,
     /// The request's share of the memory budget, and its slot in the pipeline.
-    _room: OwnedSemaphorePermit,
-    _place: OwnedSemaphorePermit,
+    _budget: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
 }
 
 /// Serves a connection until it ends or the gateway drains.
@@ -65,14 +65,14 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     let peer_addr = connection.peer_addr;
     let limits = setting.limits;
     let shared = Arc::clone(&setting.shared);
-    let Some(_places) = Places::take(&shared, peer_addr) else {
+    let Some(_guard) = ConnectionGuard::take(&shared, peer_addr) else {
         return;
     };
     // Also cancelled when this unauthenticated connection is evicted in favour of a newer one.
     let end = setting.draining.child_token();
     let now = shared.env.clock.now();
     let is_closed = shared.broker.seems_closed();
-    let place = is_closed.then(|| shared.strangers.enter(end.clone()));
+    let slot = is_closed.then(|| shared.strangers.enter(end.clone()));
     let securing = secure(&shared, connection, limits);
     let Some(Some(secured)) = end.run_until_cancelled(securing).await else {
         return;
@@ -83,7 +83,7 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     if let Some(user) = user {
         cx.open_session(user, None, None);
     }
-    let login = Login::new(secured.uris.is_some(), place, now + limits.login_limit);
+    let login = Login::new(secured.uris.is_some(), slot, now + limits.login_limit);
     let memory = Arc::clone(&cx.connection);
     let (from, to) = split(secured.stream);
     let (queue, pending) = mpsc::channel(limits.pipeline_max);
@@ -163,17 +163,17 @@ async fn secure(
 }
 
 /// Counts one open connection in the node's metrics and towards the limit of its address.
-struct Places<'a> {
+struct ConnectionGuard<'a> {
     shared: &'a GatewayCore,
-    _address: Option<AddressPlace>,
+    _address: Option<AddressPermit>,
 }
 
-impl<'a> Places<'a> {
+impl<'a> ConnectionGuard<'a> {
     fn take(shared: &'a GatewayCore, peer_addr: SocketAddr) -> Option<Self> {
         let address = match shared.broker.config().connections_per_address {
             None => None,
             Some(max) => match shared.addresses.enter(peer_addr.ip(), max) {
-                Some(place) => Some(place),
+                Some(slot) => Some(slot),
                 None => {
                     if let Some(left_out) = shared.may_warn() {
                         tracing::warn!(%peer_addr, max, left_out, "too many Kafka connections from one address");
@@ -190,7 +190,7 @@ impl<'a> Places<'a> {
     }
 }
 
-impl Drop for Places<'_> {
+impl Drop for ConnectionGuard<'_> {
     fn drop(&mut self) {
         self.shared.broker.gateway_metrics().closed();
     }
@@ -217,17 +217,17 @@ async fn read_requests<R: AsyncRead + Unpin>(
     end: &CancellationToken,
 ) -> ReadEnd {
     let limits = setting.limits;
-    let places = Arc::new(Semaphore::new(limits.pipeline_max));
-    let producer = Producer::new(setting.room.clone());
-    let mut reader = FrameReader::new(stream, setting.room, limits);
+    let slots = Arc::new(Semaphore::new(limits.pipeline_max));
+    let producer = Producer::new(setting.budget.clone());
+    let mut reader = FrameReader::new(stream, setting.budget, limits);
     let (mut wait, mut size_max) = (limits.first_request_limit, limits.first_frame_bytes_max);
     loop {
-        let place = Arc::clone(&places).acquire_owned().await;
-        let place = place.expect("the pipeline's semaphore is never closed");
-        login.follow_closing(&cx, end, limits.login_limit);
-        let stranger_has = login.time_left(cx.env().clock.now());
-        reader.keep_apart(stranger_has.is_some());
-        let read = match stranger_has {
+        let slot = Arc::clone(&slots).acquire_owned().await;
+        let slot = slot.expect("the pipeline's semaphore is never closed");
+        login.update_login_deadline(&cx, end, limits.login_limit);
+        let login_time_left = login.time_left(cx.env().clock.now());
+        reader.use_own_budget(login_time_left.is_some());
+        let read = match login_time_left {
             None => next_frame(&mut reader, wait, size_max).await,
             Some(left) => {
                 let size_max = size_max.min(limits.login_frame_bytes_max);
@@ -239,8 +239,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
         let frame = match read {
             // A client that is waiting for an answer does not count as idle.
             Err(ReadEnd::Idle(_))
-                if stranger_has.is_none()
-                    && places.available_permits() + 1 < limits.pipeline_max =>
+                if login_time_left.is_none()
+                    && slots.available_permits() + 1 < limits.pipeline_max =>
             {
                 continue;
             }
@@ -260,8 +260,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
         };
         let pending = PendingAnswer {
             answer,
-            _room: frame.room,
-            _place: place,
+            _budget: frame.budget,
+            _slot: slot,
         };
         if queue.send(pending).await.is_err() {
             return ReadEnd::Closed;

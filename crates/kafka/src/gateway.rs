@@ -11,13 +11,13 @@ use tokio_util::sync::CancellationToken;
 use crate::GatewayLimits;
 use crate::api::fetch::sessions::FetchSessions;
 use crate::connection::addresses::Addresses;
-use crate::connection::request_budget::RequestRoom;
+use crate::connection::request_budget::RequestBudget;
 use crate::connection::{ConnectionSetting, serve};
 use crate::context::GatewayCore;
 use crate::lookup::missing_topics::MissingTopics;
 
 /// The maximum number of unauthenticated connections when the cluster requires authentication.
-const STRANGERS_MAX: usize = 1024;
+const UNAUTHENTICATED_MAX: usize = 1024;
 /// The pause after a failed accept, which avoids a busy loop when file descriptors run out.
 const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
@@ -45,13 +45,13 @@ impl Gateway {
             fetch_sessions: FetchSessions::default(),
             missing_topics: MissingTopics::default(),
             warnings: WarningLimit::default(),
-            strangers: UnauthenticatedConnections::new(STRANGERS_MAX),
+            strangers: UnauthenticatedConnections::new(UNAUTHENTICATED_MAX),
             addresses: Addresses::default(),
         });
         let setting = ConnectionSetting {
             shared,
             limits,
-            room: RequestRoom::new(&limits),
+            budget: RequestBudget::new(&limits),
             draining: draining.clone(),
         };
         let acceptor = env.spawn.task(accept(listener, setting));

@@ -23,4 +23,4 @@ mod security;
 pub use compatibility::api_table;
 pub use connection::limits::GatewayLimits;
 pub use gateway::Gateway;
-pub use security::permissions::needs_table;
+pub use security::permissions::permissions_table;

@@ -21,7 +21,7 @@ fn with(page: &str, part: &str, table: &str) -> String {
 fn the_page_about_security_says_what_each_api_needs() {
     let page = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/security.md");
     let written = std::fs::read_to_string(&page).unwrap();
-    let fresh = with(&written, "needs", &floe_kafka::needs_table());
+    let fresh = with(&written, "needs", &floe_kafka::permissions_table());
     if std::env::var_os("FLOE_WRITE_PAGE").is_some() {
         std::fs::write(page, &fresh).unwrap();
         return;

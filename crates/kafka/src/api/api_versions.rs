@@ -30,7 +30,7 @@ pub(crate) async fn handle(
         let (peer_addr, client_id) = (cx.peer_addr, cx.client_id.as_deref().unwrap_or(""));
         tracing::debug!(%peer_addr, client_id, software = %name, %version, "Kafka client");
     }
-    features::told(ApiVersionsResponse {
+    features::with_release(ApiVersionsResponse {
         api_keys: SERVED.iter().map(|&api| advertised(api)).collect(),
         ..ApiVersionsResponse::default()
     })

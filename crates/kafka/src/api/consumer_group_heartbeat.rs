@@ -72,7 +72,7 @@ async fn beat(
     let named = request.subscribed_topic_names.iter().flatten();
     let allowed = cx.may_use_topics(api, named.map(String::as_str)).await;
     allowed.are_all().map_err(denied)?;
-    if let Some(why) = nonsense(&request) {
+    if let Some(why) = validation_error(&request) {
         return Err((KafkaError::INVALID_REQUEST, Some(why)));
     }
     let group = joined_group(&request.group_id).map_err(|error| (error, None))?;
@@ -81,7 +81,7 @@ async fn beat(
     let reply = cx.broker().consumer_heartbeat(group, beat).await;
     reply.map_err(|failure| {
         let why = match failure {
-            Error::Group(refusal) => words(refusal),
+            Error::Group(refusal) => message_for(refusal),
             _ => None,
         };
         (group_error(&failure), why)
@@ -90,7 +90,7 @@ async fn beat(
 
 /// Validates a request by Kafka's rules, independently of the group. Returns the error message, if
 /// any.
-fn nonsense(request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
+fn validation_error(request: &ConsumerGroupHeartbeatRequest) -> Option<&'static str> {
     let is_empty = |text: &Option<String>| text.as_deref() == Some("");
     let epoch = request.member_epoch;
     let subscribes =
@@ -190,7 +190,7 @@ fn interval_ms(cx: &RequestContext) -> i32 {
 }
 
 /// Returns the error message for a refusal, which clients write to their log.
-fn words(refusal: MemberRefusal) -> Option<&'static str> {
+fn message_for(refusal: MemberRefusal) -> Option<&'static str> {
     match refusal {
         MemberRefusal::UnknownGroup => Some("The group is not a consumer group."),
         MemberRefusal::UnknownMember => Some("The group has no such member."),
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn a_join_says_everything_and_holds_nothing() {
-        assert_eq!(nonsense(&join()), None);
+        assert_eq!(validation_error(&join()), None);
         let holder = TopicIdPartitions {
             partitions: vec![1],
             ..TopicIdPartitions::default()
@@ -243,11 +243,11 @@ mod tests {
         for (place, wrong) in wrong.into_iter().enumerate() {
             let mut request = join();
             wrong(&mut request);
-            assert!(nonsense(&request).is_some(), "{place}");
+            assert!(validation_error(&request).is_some(), "{place}");
         }
         let mut request = join();
         request.topic_partitions = Some(vec![holder]);
-        assert!(nonsense(&request).is_some());
+        assert!(validation_error(&request).is_some());
     }
 
     #[test]
@@ -257,9 +257,9 @@ mod tests {
             instance_id: instance_id.map(str::to_owned),
             ..join()
         };
-        assert_eq!(nonsense(&with(LEAVE_EPOCH, None)), None);
-        assert_eq!(nonsense(&with(STATIC_LEAVE_EPOCH, Some("i"))), None);
-        assert!(nonsense(&with(STATIC_LEAVE_EPOCH, None)).is_some());
-        assert!(nonsense(&with(-3, Some("i"))).is_some());
+        assert_eq!(validation_error(&with(LEAVE_EPOCH, None)), None);
+        assert_eq!(validation_error(&with(STATIC_LEAVE_EPOCH, Some("i"))), None);
+        assert!(validation_error(&with(STATIC_LEAVE_EPOCH, None)).is_some());
+        assert!(validation_error(&with(-3, Some("i"))).is_some());
     }
 }

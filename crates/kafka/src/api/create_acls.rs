@@ -16,7 +16,7 @@ pub(crate) async fn handle(
     _version: i16,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
-    let outcomes = match may_change_rules(cx, ApiKey::CreateAcls).await {
+    let outcomes = match may_change_acls(cx, ApiKey::CreateAcls).await {
         Ok(()) => create(cx, &request).await,
         Err(error) => vec![Err(error); request.creations.len()],
     };
@@ -34,7 +34,7 @@ pub(crate) async fn handle(
 }
 
 /// Checks that access control is enabled and that the client may change ACLs.
-pub(super) async fn may_change_rules(cx: &RequestContext, api: ApiKey) -> Result<(), AdminError> {
+pub(super) async fn may_change_acls(cx: &RequestContext, api: ApiKey) -> Result<(), AdminError> {
     if cx.is_open() {
         let error = AdminError::new(NO_ACLS, NO_ACLS_TEXT);
         let action = if api == ApiKey::CreateAcls {

@@ -80,7 +80,7 @@ async fn add(
             Some(nodes.collect::<Result<Vec<_>, _>>().inspect_err(refused)?)
         }
     };
-    let placed = nodes.is_some();
+    let has_assignment = nodes.is_some();
     let change = audit();
     let added = cx
         .broker()
@@ -88,7 +88,7 @@ async fn add(
         .await;
     change.record(added).map_err(|failure| {
         let mut error = AdminError::from(failure);
-        if placed && error.code == KafkaError::INVALID_REPLICATION_FACTOR {
+        if has_assignment && error.code == KafkaError::INVALID_REPLICATION_FACTOR {
             error.code = KafkaError::INVALID_REPLICA_ASSIGNMENT;
         }
         error

@@ -71,7 +71,7 @@ async fn create(
         false => plan(topic),
     };
     let plan = plan.inspect_err(|error| audit().failed(&error.message))?;
-    let placed = plan.nodes.is_some();
+    let has_assignment = plan.nodes.is_some();
     let change = audit()
         .with_some("partitions", plan.partitions)
         .with_some("replication_factor", plan.replication)
@@ -79,7 +79,7 @@ async fn create(
     let made = change.record(cx.broker().make_topic(plan, intent).await);
     made.map_err(|failure| {
         let mut error = AdminError::from(failure);
-        if placed && error.code == KafkaError::INVALID_REPLICATION_FACTOR {
+        if has_assignment && error.code == KafkaError::INVALID_REPLICATION_FACTOR {
             error.code = KafkaError::INVALID_REPLICA_ASSIGNMENT;
         }
         error

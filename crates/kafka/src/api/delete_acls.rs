@@ -8,10 +8,10 @@ use floe_kafka_codec::messages::{
 };
 use floe_kafka_codec::{ApiKey, KafkaError};
 
-use super::create_acls::may_change_rules;
+use super::create_acls::may_change_acls;
 use crate::context::RequestContext;
 use crate::errors::admin::AdminError;
-use crate::security::acl::{RuleFilter, WireRule};
+use crate::security::acl::{AclFilter, WireAcl};
 
 pub(crate) async fn handle(
     cx: &RequestContext,
@@ -19,7 +19,7 @@ pub(crate) async fn handle(
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
     let count = request.filters.len();
-    let filters = request.filters.into_iter().map(RuleFilter::from).collect();
+    let filters = request.filters.into_iter().map(AclFilter::from).collect();
     let filter_results = match delete(cx, filters).await {
         Ok(results) => results,
         Err(error) => vec![refused(error); count],
@@ -40,9 +40,9 @@ fn refused(error: AdminError) -> DeleteAclsFilterResult {
 
 async fn delete(
     cx: &RequestContext,
-    filters: Vec<RuleFilter>,
+    filters: Vec<AclFilter>,
 ) -> Result<Vec<DeleteAclsFilterResult>, AdminError> {
-    may_change_rules(cx, ApiKey::DeleteAcls).await?;
+    may_change_acls(cx, ApiKey::DeleteAcls).await?;
     let access = cx.broker().newest_access().await?;
     let matching = filters.iter().map(|filter| matching(&access, filter));
     let matching: Vec<_> = matching.collect();
@@ -64,14 +64,14 @@ async fn delete(
     Ok(matching.into_iter().map(result).collect())
 }
 
-fn matching(access: &Access, filter: &RuleFilter) -> Result<Vec<Acl>, AdminError> {
+fn matching(access: &Access, filter: &AclFilter) -> Result<Vec<Acl>, AdminError> {
     filter.check()?;
     let rules = access.acls();
     Ok(rules.filter(|rule| filter.fits(&rule.into())).collect())
 }
 
 fn deleted(rule: &Acl) -> DeleteAclsMatchingAcl {
-    let rule = WireRule::from(rule);
+    let rule = WireAcl::from(rule);
     DeleteAclsMatchingAcl {
         error_code: KafkaError::NONE,
         error_message: None,

@@ -12,7 +12,7 @@ use floe_kafka_codec::messages::{
 use crate::context::RequestContext;
 use crate::errors::admin::AdminError;
 use crate::errors::{NO_ACLS, NO_ACLS_TEXT};
-use crate::security::acl::{RuleFilter, WireRule};
+use crate::security::acl::{AclFilter, WireAcl};
 use crate::security::permissions::denied;
 
 pub(crate) async fn handle(
@@ -35,7 +35,7 @@ pub(crate) async fn handle(
 
 async fn find(
     cx: &RequestContext,
-    filter: RuleFilter,
+    filter: AclFilter,
 ) -> Result<Vec<DescribeAclsResource>, AdminError> {
     if cx.is_open() {
         return Err(AdminError::new(NO_ACLS, NO_ACLS_TEXT));
@@ -44,7 +44,7 @@ async fn find(
     filter.check()?;
     let access = cx.broker().newest_access().await?;
     let mut resources: BTreeMap<_, Vec<AclDescription>> = BTreeMap::new();
-    let rules = access.acls().map(|rule| WireRule::from(&rule));
+    let rules = access.acls().map(|rule| WireAcl::from(&rule));
     for rule in rules.filter(|rule| filter.fits(rule)) {
         let resource = (rule.resource_type, rule.resource_name, rule.pattern_type);
         resources.entry(resource).or_default().push(AclDescription {

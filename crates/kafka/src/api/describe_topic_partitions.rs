@@ -26,7 +26,7 @@ pub(crate) async fn handle(
     let endpoints = cx.endpoints();
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0);
     let mut page = Page {
-        room: limit.clamp(1, PAGE_MAX),
+        remaining: limit.clamp(1, PAGE_MAX),
         topics: Vec::new(),
         next: None,
     };
@@ -84,7 +84,7 @@ async fn describe(cx: &RequestContext, name: &str) -> Result<TopicInfo, KafkaErr
 /// The page that is being filled.
 struct Page {
     /// Partitions that still fit.
-    room: usize,
+    remaining: usize,
     topics: Vec<DescribeTopicPartitionsResponseTopic>,
     /// Where the next page begins, once this one is full.
     next: Option<DescribeTopicPartitionsCursor>,
@@ -113,11 +113,11 @@ impl Page {
             }
         };
         let left = info.partitions.get(skip..).unwrap_or_default();
-        if self.room == 0 && !left.is_empty() {
+        if self.remaining == 0 && !left.is_empty() {
             self.end_before(name, skip);
             return false;
         }
-        let here = &left[..left.len().min(self.room)];
+        let here = &left[..left.len().min(self.remaining)];
         let partitions = here
             .iter()
             .map(|one| partition(super::metadata::partition(one, endpoints)));
@@ -129,7 +129,7 @@ impl Page {
             partitions: partitions.collect(),
             topic_authorized_operations: operations,
         });
-        self.room -= here.len();
+        self.remaining -= here.len();
         let is_whole = here.len() == left.len();
         if !is_whole {
             self.end_before(name, skip + here.len());

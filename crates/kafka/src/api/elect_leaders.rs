@@ -60,12 +60,12 @@ pub(crate) async fn handle(
         let elections: Vec<_> = elections.collect();
         let outcomes = stream::iter(elections).buffered(CONCURRENT);
         // A request for all partitions is answered only with those that needed an election.
-        let told = outcomes.filter(|(_, outcome)| {
+        let reported = outcomes.filter(|(_, outcome)| {
             let needless =
                 matches!(outcome, Err(error) if error.code == KafkaError::ELECTION_NOT_NEEDED);
             std::future::ready(!(names_all && needless))
         });
-        let partition_result: Vec<_> = told.map(result).collect().await;
+        let partition_result: Vec<_> = reported.map(result).collect().await;
         if !partition_result.is_empty() {
             results.push(ElectLeadersTopicResult {
                 topic: topic.topic,

@@ -68,14 +68,15 @@ pub(crate) async fn handle(
         response.aborted_transactions = read_committed.then(Vec::new);
         let outcome = outcome_of(&one, &response);
         // Within a session, the response omits partitions that have not changed.
-        let is_news = outcome.had_records || outcome.told.is_none() || outcome.told != one.told;
+        let is_news =
+            outcome.had_records || outcome.reported.is_none() || outcome.reported != one.reported;
         if is_news || session_id == 0 {
             answer.push(one.partition.0, response);
         }
         outcomes.push(outcome);
     }
     if session_id != 0 {
-        sessions.tell(session_id, outcomes);
+        sessions.record_response(session_id, outcomes);
     }
     let read_bytes = answer.size_bytes();
     FetchResponse {
@@ -107,7 +108,7 @@ enum Fault {
     /// The broker returned the error.
     Node(Error),
     /// The client's log has diverged from the leader's.
-    Parted { end: EpochEnd, log: LogEnds },
+    Diverged { end: EpochEnd, log: LogEnds },
 }
 
 /// Reads the partitions. Withholds the records of topics whose read permission was revoked during
@@ -226,7 +227,7 @@ async fn check_position(
     let offset = Offset(one.position.offset);
     let parting = cx.broker().diverging_epoch(key, last, offset).await;
     match parting.map_err(Fault::Node)? {
-        Some(end) => Err(Fault::Parted { end, log }),
+        Some(end) => Err(Fault::Diverged { end, log }),
         None => Ok(()),
     }
 }
@@ -327,7 +328,7 @@ fn failed(fault: &Fault, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse 
             current_leader: hints.of(failure),
             ..response
         },
-        Fault::Parted { end, log } => FetchPartitionResponse {
+        Fault::Diverged { end, log } => FetchPartitionResponse {
             diverging_epoch: FetchDivergingEpoch {
                 epoch: end.epoch.0,
                 end_offset: end.end_offset.0,
@@ -341,14 +342,14 @@ fn failed(fault: &Fault, hints: &mut LeaderHints<'_>) -> FetchPartitionResponse 
 }
 
 fn outcome_of(one: &PartitionFetch, response: &FetchPartitionResponse) -> Outcome {
-    let told = KnownBounds {
+    let reported = KnownBounds {
         high_watermark: response.high_watermark,
         log_start_offset: response.log_start_offset,
     };
     let is_read = response.error_code == KafkaError::NONE && response.diverging_epoch.epoch < 0;
     Outcome {
         partition: one.partition.clone(),
-        told: is_read.then_some(told),
+        reported: is_read.then_some(reported),
         had_records: response.records.as_ref().is_some_and(|r| !r.is_empty()),
     }
 }
@@ -357,7 +358,7 @@ fn outcome_of(one: &PartitionFetch, response: &FetchPartitionResponse) -> Outcom
 #[derive(Default)]
 struct TopicResponses {
     topics: Vec<FetchTopicResponse>,
-    places: BTreeMap<FetchedTopic, usize>,
+    positions: BTreeMap<FetchedTopic, usize>,
 }
 
 impl TopicResponses {
@@ -368,8 +369,8 @@ impl TopicResponses {
     }
 
     fn push(&mut self, topic: FetchedTopic, partition: FetchPartitionResponse) {
-        let place = match self.places.get(&topic) {
-            Some(&place) => place,
+        let position = match self.positions.get(&topic) {
+            Some(&position) => position,
             None => {
                 self.topics.push(match &topic {
                     FetchedTopic::Named(name) => FetchTopicResponse {
@@ -381,10 +382,10 @@ impl TopicResponses {
                         ..FetchTopicResponse::default()
                     },
                 });
-                self.places.insert(topic, self.topics.len() - 1);
+                self.positions.insert(topic, self.topics.len() - 1);
                 self.topics.len() - 1
             }
         };
-        self.topics[place].partitions.push(partition);
+        self.topics[position].partitions.push(partition);
     }
 }

@@ -99,7 +99,7 @@ async fn find(
         MAX_TIMESTAMP if version >= 7 => OffsetSought::LargestTimestamp,
         // Floe has no tiered storage, so the local log is the whole log.
         EARLIEST_LOCAL if version >= 8 => OffsetSought::Start,
-        LATEST_TIERED if version >= 9 => return place(partition, None),
+        LATEST_TIERED if version >= 9 => return offset_response(partition, None),
         at_ms if at_ms >= 0 => OffsetSought::Timestamp(at_ms),
         _ => return failed(partition, KafkaError::UNSUPPORTED_VERSION),
     };
@@ -109,7 +109,7 @@ async fn find(
         sought,
     };
     match cx.broker().list_offset(request).await {
-        Ok(found) => place(partition, found),
+        Ok(found) => offset_response(partition, found),
         Err(failure) => failed(partition, error_of(&failure, version)),
     }
 }
@@ -122,7 +122,7 @@ fn error_of(error: &Error, version: i16) -> KafkaError {
     }
 }
 
-fn place(
+fn offset_response(
     partition: &ListOffsetsPartition,
     found: Option<FoundOffset>,
 ) -> ListOffsetsPartitionResponse {

@@ -196,7 +196,7 @@ async fn by_name(
     }
     let creates = auto_create && cx.broker().config().creates_topics_for_kafka();
     if is_missing && creates {
-        if let Err(error) = cx.may_make_topic(name).await {
+        if let Err(error) = cx.may_create_topic(name).await {
             return failed(error);
         }
         // As in Kafka, this response still reports the topic as missing, and the client retries.

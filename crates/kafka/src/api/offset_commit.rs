@@ -46,14 +46,14 @@ pub(crate) async fn handle(
     let topics = find_topics(cx, &request.topics, &allowed).await;
     let mut stored = Vec::new();
     let mut refusals = BTreeMap::new();
-    for (topic_place, topic) in request.topics.iter().enumerate() {
+    for (topic_position, topic) in request.topics.iter().enumerate() {
         let found = topics.get(topic.name.as_str()).copied();
         let found = found.unwrap_or(Err(KafkaError::UNKNOWN_TOPIC_OR_PARTITION));
-        for (place, partition) in topic.partitions.iter().enumerate() {
+        for (position, partition) in topic.partitions.iter().enumerate() {
             match found.and_then(|found| offset(found, partition)) {
                 Ok(one) => stored.push(one),
                 Err(error) => {
-                    refusals.insert((topic_place, place), error);
+                    refusals.insert((topic_position, position), error);
                 }
             }
         }
@@ -69,27 +69,27 @@ pub(crate) async fn handle(
             if let Some(reset) = reset {
                 reset.record_ref(&stored);
             }
-            stored.map_err(|failure| said_in(version, group_error(&failure)))
+            stored.map_err(|failure| error_for_version(version, group_error(&failure)))
         }
         Ok(_) => Ok(()),
         Err(error) => Err(error),
     };
     let otherwise = outcome.err().unwrap_or(KafkaError::NONE);
     let topics = request.topics.into_iter().enumerate();
-    let answer = |topic_place, (place, partition): (usize, OffsetCommitRequestPartition)| {
-        let refused = refusals.get(&(topic_place, place));
+    let answer = |topic_position, (position, partition): (usize, OffsetCommitRequestPartition)| {
+        let refused = refusals.get(&(topic_position, position));
         OffsetCommitResponsePartition {
             partition_index: partition.partition_index,
             error_code: refused.copied().unwrap_or(otherwise),
         }
     };
-    let topics = topics.map(|(topic_place, topic)| OffsetCommitResponseTopic {
+    let topics = topics.map(|(topic_position, topic)| OffsetCommitResponseTopic {
         name: topic.name,
         partitions: topic
             .partitions
             .into_iter()
             .enumerate()
-            .map(|partition| answer(topic_place, partition))
+            .map(|partition| answer(topic_position, partition))
             .collect(),
     });
     OffsetCommitResponse {
@@ -105,9 +105,9 @@ fn audit_reset(
     refusals: &BTreeMap<(usize, usize), KafkaError>,
 ) -> AuditedChange {
     let mut change = cx.audit("reset_offsets", Resource::Group(&request.group_id));
-    for (topic_place, topic) in request.topics.iter().enumerate() {
-        for (place, partition) in topic.partitions.iter().enumerate() {
-            if !refusals.contains_key(&(topic_place, place)) {
+    for (topic_position, topic) in request.topics.iter().enumerate() {
+        for (position, partition) in topic.partitions.iter().enumerate() {
+            if !refusals.contains_key(&(topic_position, position)) {
                 let name = format!(
                     "{}/{}",
                     Resource::Topic(&topic.name),
@@ -138,7 +138,7 @@ fn refused(request: OffsetCommitRequest, error_code: KafkaError) -> OffsetCommit
 }
 
 /// Replaces `STALE_MEMBER_EPOCH` in request versions that predate member epochs.
-fn said_in(version: i16, error: KafkaError) -> KafkaError {
+fn error_for_version(version: i16, error: KafkaError) -> KafkaError {
     match error == KafkaError::STALE_MEMBER_EPOCH && version < EPOCHS_FROM {
         true => KafkaError::UNSUPPORTED_VERSION,
         false => error,

@@ -53,20 +53,20 @@ async fn delete(
     let mut deleted = BTreeSet::new();
     let mut refusals = BTreeMap::new();
     let topics = request.topics.iter().zip(&readership.is_read);
-    for (topic_place, (topic, is_read)) in topics.enumerate() {
+    for (topic_position, (topic, is_read)) in topics.enumerate() {
         let topic_id = match (allowed.check(&topic.name), is_read) {
             (Err(denied), _) => Err(denied),
             (Ok(()), true) => Err(KafkaError::GROUP_SUBSCRIBED_TO_TOPIC),
             (Ok(()), false) => topic_lookup::by_name(cx, &topic.name).await,
         };
         let found = topic_id.and_then(|topic_id| TopicExtent::of(cx, topic_id));
-        for (place, partition) in topic.partitions.iter().enumerate() {
+        for (position, partition) in topic.partitions.iter().enumerate() {
             match found.and_then(|topic| topic.partition(partition.partition_index)) {
                 Ok(partition) => {
                     deleted.insert(partition);
                 }
                 Err(error) => {
-                    refusals.insert((topic_place, place), error);
+                    refusals.insert((topic_position, position), error);
                 }
             }
         }
@@ -87,21 +87,21 @@ async fn delete(
             .await;
         change.record(outcome).map_err(code)?;
     }
-    let partition = |topic_place, (place, one): (usize, OffsetDeleteRequestPartition)| {
-        let refused = refusals.get(&(topic_place, place));
+    let partition = |topic_position, (position, one): (usize, OffsetDeleteRequestPartition)| {
+        let refused = refusals.get(&(topic_position, position));
         OffsetDeleteResponsePartition {
             partition_index: one.partition_index,
             error_code: refused.copied().unwrap_or(KafkaError::NONE),
         }
     };
     let topics = request.topics.into_iter().enumerate();
-    let topics = topics.map(|(topic_place, topic)| OffsetDeleteResponseTopic {
+    let topics = topics.map(|(topic_position, topic)| OffsetDeleteResponseTopic {
         name: topic.name,
         partitions: topic
             .partitions
             .into_iter()
             .enumerate()
-            .map(|one| partition(topic_place, one))
+            .map(|one| partition(topic_position, one))
             .collect(),
     });
     Ok(topics.collect())

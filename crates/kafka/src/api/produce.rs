@@ -24,8 +24,8 @@ use floe_kafka_codec::messages::{
 use floe_kafka_codec::{ApiKey, KafkaError};
 use floe_model::{Acks, TopicName};
 
-use crate::api::produce::validation::{Refusal, check};
-use crate::connection::request_budget::RequestRoom;
+use crate::api::produce::validation::{BatchRefusal, check};
+use crate::connection::request_budget::RequestBudget;
 use crate::context::RequestContext;
 use crate::errors::{NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT, RequestFamily, kafka_error};
 use crate::lookup::leader_hints::LeaderHints;
@@ -45,7 +45,7 @@ pub(crate) enum Outcome {
 enum BegunPartition {
     /// The batch was passed to the broker. Its result is the next one in order.
     Offered(PartitionKey),
-    Refused(Refusal),
+    Refused(BatchRefusal),
     /// This node's ACLs deny the write, but they may be stale.
     Denied,
     /// The topic is not in this node's metadata, which may be stale.
@@ -60,13 +60,13 @@ struct BegunTopic {
 /// The memory that one connection's produce requests hold.
 pub(crate) struct Producer {
     account: Arc<ProducerAccount>,
-    room: RequestRoom,
+    budget: RequestBudget,
 }
 
 impl Producer {
-    pub(crate) fn new(room: RequestRoom) -> Self {
+    pub(crate) fn new(budget: RequestBudget) -> Self {
         let account = Arc::default();
-        Self { account, room }
+        Self { account, budget }
     }
 
     /// Waits until the node has memory for the request, or the request times out.
@@ -76,7 +76,7 @@ impl Producer {
         request: &ProduceRequest,
     ) -> ProduceAdmission {
         let (size_bytes, timeout_ms) = (records_bytes(request), timeout_ms(request));
-        let free_bytes = || self.room.free_bytes();
+        let free_bytes = || self.budget.free_bytes();
         let broker = cx.broker();
         broker
             .admit_produce(&self.account, size_bytes, timeout_ms, free_bytes)
@@ -124,7 +124,7 @@ pub(crate) fn begin(
                 _ if !is_allowed => BegunPartition::Denied,
                 (Err(refusal), ..) => BegunPartition::Refused(refusal.clone()),
                 (Ok(_), Err(_), _) => {
-                    BegunPartition::Refused(Refusal::of(KafkaError::INVALID_TOPIC_EXCEPTION))
+                    BegunPartition::Refused(BatchRefusal::of(KafkaError::INVALID_TOPIC_EXCEPTION))
                 }
                 (Ok(_), Ok(name), None) => BegunPartition::Unknown(name.clone()),
                 (Ok(_), Ok(_), Some(topic_id)) => {
@@ -173,15 +173,15 @@ fn release_frame(parts: &mut [ProducePart], all_bytes: usize) {
     }
 }
 
-fn acks_of(request: &ProduceRequest) -> Result<Acks, Refusal> {
+fn acks_of(request: &ProduceRequest) -> Result<Acks, BatchRefusal> {
     if request.transactional_id.is_some() {
-        return Err(Refusal::new(NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT));
+        return Err(BatchRefusal::new(NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT));
     }
     match request.acks {
         -1 => Ok(Acks::Quorum),
         1 => Ok(Acks::Leader),
         0 => Ok(Acks::None),
-        _ => Err(Refusal::of(KafkaError::INVALID_REQUIRED_ACKS)),
+        _ => Err(BatchRefusal::of(KafkaError::INVALID_REQUIRED_ACKS)),
     }
 }
 
@@ -189,8 +189,8 @@ fn part_of(
     version: i16,
     key: Option<PartitionKey>,
     partition: ProducePartition,
-) -> Result<ProducePart, Refusal> {
-    let key = key.ok_or_else(|| Refusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION))?;
+) -> Result<ProducePart, BatchRefusal> {
+    let key = key.ok_or_else(|| BatchRefusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION))?;
     let batch = check(partition.records, version)?;
     Ok(ProducePart {
         key,
@@ -230,7 +230,7 @@ async fn settle(
                     // The write turned out to be allowed, but the batch was already dropped, so
                     // make the client retry.
                     let error = denied.unwrap_or(KafkaError::NOT_LEADER_OR_FOLLOWER);
-                    refused(&Refusal::of(error))
+                    refused(&BatchRefusal::of(error))
                 }
                 BegunPartition::Unknown(name) => refused(&unknown(&cx, name).await),
             };
@@ -273,7 +273,7 @@ fn answer(
     hints: &mut LeaderHints<'_>,
 ) -> ProducePartitionResponse {
     match outcome {
-        Ok(produced) => placed(cx, key, &produced),
+        Ok(produced) => appended_response(cx, key, &produced),
         Err(failure) => {
             let mut response = refused(&refusal(&failure));
             response.current_leader = hints.of(&failure);
@@ -285,7 +285,7 @@ fn answer(
     }
 }
 
-fn placed(
+fn appended_response(
     cx: &RequestContext,
     key: PartitionKey,
     produced: &ProduceReceipt,
@@ -300,9 +300,9 @@ fn placed(
     }
 }
 
-fn refusal(failure: &Error) -> Refusal {
+fn refusal(failure: &Error) -> BatchRefusal {
     let error = kafka_error(failure, RequestFamily::Produce);
-    let mut refusal = Refusal::new(error, failure.to_string());
+    let mut refusal = BatchRefusal::new(error, failure.to_string());
     if let Error::InvalidBatch { fault, .. } = failure
         && let BatchFault::Records { indexes, .. } = &**fault
     {
@@ -314,7 +314,7 @@ fn refusal(failure: &Error) -> Refusal {
     refusal
 }
 
-fn refused(refusal: &Refusal) -> ProducePartitionResponse {
+fn refused(refusal: &BatchRefusal) -> ProducePartitionResponse {
     let record_errors = refusal
         .records
         .iter()
@@ -333,16 +333,18 @@ fn refused(refusal: &Refusal) -> ProducePartitionResponse {
 
 /// Returns the error for a topic that was unknown when the request arrived, after asking the
 /// controller.
-async fn unknown(cx: &RequestContext, name: TopicName) -> Refusal {
+async fn unknown(cx: &RequestContext, name: TopicName) -> BatchRefusal {
     let request = floe_broker::api::TopicsRequest {
         names: Some(vec![name]),
         auto_create: false,
     };
     match cx.broker().topics(request).await {
-        Ok(found) if found.topics.is_empty() => Refusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
+        Ok(found) if found.topics.is_empty() => {
+            BatchRefusal::of(KafkaError::UNKNOWN_TOPIC_OR_PARTITION)
+        }
         // The topic exists, but the batch was already dropped, so make the client retry.
-        Ok(_) => Refusal::of(KafkaError::NOT_LEADER_OR_FOLLOWER),
-        Err(failure) => Refusal::of(kafka_error(&failure, RequestFamily::Produce)),
+        Ok(_) => BatchRefusal::of(KafkaError::NOT_LEADER_OR_FOLLOWER),
+        Err(failure) => BatchRefusal::of(kafka_error(&failure, RequestFamily::Produce)),
     }
 }
 

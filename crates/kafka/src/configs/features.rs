@@ -14,7 +14,7 @@ const METADATA_VERSION: i16 = 25;
 const METADATA_VERSION_MIN: i16 = 7;
 
 /// Adds the `metadata.version` feature to an ApiVersions response.
-pub(crate) fn told(response: ApiVersionsResponse) -> ApiVersionsResponse {
+pub(crate) fn with_release(response: ApiVersionsResponse) -> ApiVersionsResponse {
     let name = || "metadata.version".to_owned();
     ApiVersionsResponse {
         supported_features: vec![SupportedFeatureKey {

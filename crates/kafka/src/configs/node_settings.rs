@@ -66,7 +66,7 @@ const FIXED: &[(&str, ConfigType, &str, &str)] = &[
 pub(crate) fn node_settings(cx: &RequestContext) -> Vec<NodeSetting> {
     let config = cx.broker().config();
     let mut settings = configured(cx, config);
-    settings.extend(place(cx, config));
+    settings.extend(identity(cx, config));
     settings.extend(of_groups(config));
     settings.extend(replication_throttle::settings(cx, Some(config.node_id)));
     settings.push(authorizer(cx));
@@ -220,7 +220,7 @@ fn configured(cx: &RequestContext, config: &NodeConfig) -> Vec<NodeSetting> {
 }
 
 /// The settings for the node's identity and location.
-fn place(cx: &RequestContext, config: &NodeConfig) -> [NodeSetting; 5] {
+fn identity(cx: &RequestContext, config: &NodeConfig) -> [NodeSetting; 5] {
     let set = |name, kind, value, doc| NodeSetting {
         name,
         value,

@@ -14,14 +14,14 @@ pub(crate) struct Addresses {
 }
 
 /// Counts one connection towards its address until it is dropped.
-pub(crate) struct AddressPlace {
+pub(crate) struct AddressPermit {
     addresses: Addresses,
     address: IpAddr,
 }
 
 impl Addresses {
     /// Counts a new connection. Returns `None` if its address already has `max` connections.
-    pub(crate) fn enter(&self, address: IpAddr, max: usize) -> Option<AddressPlace> {
+    pub(crate) fn enter(&self, address: IpAddr, max: usize) -> Option<AddressPermit> {
         let address = address.to_canonical();
         let mut counts = self.counts.lock();
         let count = counts.entry(address).or_default();
@@ -30,14 +30,14 @@ impl Addresses {
         }
         *count += 1;
         drop(counts);
-        Some(AddressPlace {
+        Some(AddressPermit {
             addresses: self.clone(),
             address,
         })
     }
 }
 
-impl Drop for AddressPlace {
+impl Drop for AddressPermit {
     fn drop(&mut self) {
         let mut counts = self.addresses.counts.lock();
         if let Some(count) = counts.get_mut(&self.address) {

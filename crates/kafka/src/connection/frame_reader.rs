@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use crate::GatewayLimits;
-use crate::connection::request_budget::{RequestRoom, SMALL_BYTES_MAX};
+use crate::connection::request_budget::{RequestBudget, SMALL_BYTES_MAX};
 
 /// How many bytes of a frame are read before it acquires memory from the budget. A small frame fits
 /// entirely.
@@ -52,33 +52,34 @@ pub(crate) enum ReadEnd {
 /// The body of a frame, and its share of the request budget.
 pub(crate) struct RequestFrame {
     pub(crate) bytes: Bytes,
-    pub(crate) room: OwnedSemaphorePermit,
+    pub(crate) budget: OwnedSemaphorePermit,
 }
 
 /// Reads the requests of one connection.
 pub(crate) struct FrameReader<R> {
     stream: R,
-    room: RequestRoom,
+    budget: RequestBudget,
     /// A private budget that replaces the shared one until the client has authenticated.
-    own_room: Option<RequestRoom>,
+    own_budget: Option<RequestBudget>,
     limits: GatewayLimits,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    pub(crate) fn new(stream: R, room: RequestRoom, limits: GatewayLimits) -> Self {
+    pub(crate) fn new(stream: R, budget: RequestBudget, limits: GatewayLimits) -> Self {
         Self {
             stream,
-            room,
-            own_room: None,
+            budget,
+            own_budget: None,
             limits,
         }
     }
 
     /// Gives an unauthenticated client a private budget. Otherwise it could exhaust the shared
     /// budget by starting frames and never finishing them.
-    pub(crate) fn keep_apart(&mut self, is_stranger: bool) {
-        if is_stranger != self.own_room.is_some() {
-            self.own_room = is_stranger.then(|| RequestRoom::of_stranger(&self.limits));
+    pub(crate) fn use_own_budget(&mut self, is_unauthenticated: bool) {
+        if is_unauthenticated != self.own_budget.is_some() {
+            self.own_budget =
+                is_unauthenticated.then(|| RequestBudget::for_unauthenticated(&self.limits));
         }
     }
 
@@ -116,8 +117,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     pub(crate) async fn body(&mut self, size: usize) -> Result<RequestFrame, ReadEnd> {
         let mut frame = BytesMut::with_capacity(size.min(TRUSTED_BYTES));
         self.fill(&mut frame, size.min(TRUSTED_BYTES), size).await?;
-        let room = self.own_room.as_ref().unwrap_or(&self.room);
-        let room = room.acquire(size, &frame).await;
+        let budget = self.own_budget.as_ref().unwrap_or(&self.budget);
+        let budget = budget.acquire(size, &frame).await;
         // The budget covers this memory, so reserve it now. Growing by doubling would cost extra
         // copies.
         let ordinary = size.min(self.limits.first_frame_bytes_max);
@@ -125,7 +126,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.fill(&mut frame, size, size).await?;
         Ok(RequestFrame {
             bytes: frame.freeze(),
-            room,
+            budget,
         })
     }
 
@@ -176,8 +177,8 @@ mod tests {
     use super::*;
 
     fn reader(bytes: &[u8], limits: GatewayLimits) -> FrameReader<std::io::Cursor<Vec<u8>>> {
-        let room = RequestRoom::new(&limits);
-        FrameReader::new(std::io::Cursor::new(bytes.to_vec()), room, limits)
+        let budget = RequestBudget::new(&limits);
+        FrameReader::new(std::io::Cursor::new(bytes.to_vec()), budget, limits)
     }
 
     #[tokio::test]
@@ -196,7 +197,7 @@ mod tests {
         sent.extend(&body);
         let (client, server) = tokio::io::duplex(1000);
         let limits = GatewayLimits::default();
-        let mut reader = FrameReader::new(server, RequestRoom::new(&limits), limits);
+        let mut reader = FrameReader::new(server, RequestBudget::new(&limits), limits);
         let mut client = client;
         let write = tokio::io::AsyncWriteExt::write_all(&mut client, &sent);
         let read = async {

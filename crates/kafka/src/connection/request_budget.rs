@@ -17,7 +17,7 @@ pub(crate) const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// The three budgets. Clones share them.
 #[derive(Clone)]
-pub(crate) struct RequestRoom {
+pub(crate) struct RequestBudget {
     small: Arc<Semaphore>,
     ordinary: Arc<Semaphore>,
     /// Large enough for one frame of the largest size.
@@ -25,7 +25,7 @@ pub(crate) struct RequestRoom {
     ordinary_bytes_max: usize,
 }
 
-impl RequestRoom {
+impl RequestBudget {
     pub(crate) fn new(limits: &GatewayLimits) -> Self {
         Self {
             small: Arc::new(Semaphore::new(limits.in_progress_bytes_max)),
@@ -36,7 +36,7 @@ impl RequestRoom {
     }
 
     /// Creates the private budget of an unauthenticated connection, which fits exactly one frame.
-    pub(crate) fn of_stranger(limits: &GatewayLimits) -> Self {
+    pub(crate) fn for_unauthenticated(limits: &GatewayLimits) -> Self {
         let all = Arc::new(Semaphore::new(limits.login_frame_bytes_max));
         Self {
             small: Arc::clone(&all),
@@ -54,13 +54,13 @@ impl RequestRoom {
     /// Waits until the budget has `size` bytes for a frame whose first bytes are `begun`.
     pub(crate) async fn acquire(&self, size: usize, begun: &[u8]) -> OwnedSemaphorePermit {
         let has_records = begun.starts_with(&ApiKey::Produce.number().to_be_bytes());
-        let room = match size {
+        let budget = match size {
             ..=SMALL_BYTES_MAX if !has_records => &self.small,
             _ if size <= self.ordinary_bytes_max => &self.ordinary,
             _ => &self.large,
         };
         let permits = u32::try_from(size).unwrap_or(u32::MAX);
-        let acquired = Arc::clone(room).acquire_many_owned(permits).await;
+        let acquired = Arc::clone(budget).acquire_many_owned(permits).await;
         acquired.expect("the budget's semaphore is never closed")
     }
 }
@@ -76,13 +76,13 @@ mod tests {
     #[tokio::test]
     async fn small_requests_pass_while_those_with_records_wait() {
         let limits = GatewayLimits::default();
-        let room = RequestRoom::new(&limits);
+        let budget = RequestBudget::new(&limits);
         let produce = ApiKey::Produce.number().to_be_bytes();
         let heartbeat = ApiKey::Heartbeat.number().to_be_bytes();
-        let is_free = |size, begun| room.acquire(size, begun).now_or_never().is_some();
+        let is_free = |size, begun| budget.acquire(size, begun).now_or_never().is_some();
 
-        let _large = room.acquire(limits.frame_bytes_max, &produce).await;
-        let _ordinary = room
+        let _large = budget.acquire(limits.frame_bytes_max, &produce).await;
+        let _ordinary = budget
             .ordinary
             .acquire_many(u32::try_from(limits.in_progress_bytes_max).unwrap())
             .await;

@@ -14,7 +14,7 @@ const TOPICS_MAX: usize = 1_000;
 #[derive(Default)]
 pub(crate) struct MissingTopics {
     /// Locked only for one read.
-    told: Mutex<BTreeSet<TopicName>>,
+    logged: Mutex<BTreeSet<TopicName>>,
 }
 
 impl MissingTopics {
@@ -32,8 +32,8 @@ impl MissingTopics {
     }
 
     fn is_first(&self, topic: &TopicName) -> bool {
-        let mut told = self.told.lock();
-        told.len() < TOPICS_MAX && told.insert(topic.clone())
+        let mut logged = self.logged.lock();
+        logged.len() < TOPICS_MAX && logged.insert(topic.clone())
     }
 }
 
@@ -51,7 +51,7 @@ mod tests {
             missing.is_first(&topic)
         };
         assert!(is_first(0) && !is_first(0));
-        let told = (0..2 * TOPICS_MAX).filter(|&number| is_first(number));
-        assert_eq!(told.count(), TOPICS_MAX - 1);
+        let logged = (0..2 * TOPICS_MAX).filter(|&number| is_first(number));
+        assert_eq!(logged.count(), TOPICS_MAX - 1);
     }
 }

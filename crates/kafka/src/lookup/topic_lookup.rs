@@ -56,8 +56,8 @@ impl<'a> TopicNames<'a> {
 
     /// `None` for a topic that is deleted.
     pub(crate) fn of(&mut self, topic_id: TopicId) -> Option<&TopicName> {
-        let look = || Some(self.cx.broker().topic_with_id(&topic_id)?.name);
-        self.known.entry(topic_id).or_insert_with(look).as_ref()
+        let look_up = || Some(self.cx.broker().topic_with_id(&topic_id)?.name);
+        self.known.entry(topic_id).or_insert_with(look_up).as_ref()
     }
 }
 

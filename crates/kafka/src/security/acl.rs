@@ -51,7 +51,7 @@ pub(crate) fn operation_bit(operation: Operation) -> i32 {
 
 /// An ACL with the fields of Kafka's messages.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct WireRule {
+pub(crate) struct WireAcl {
     pub(crate) resource_type: i8,
     pub(crate) resource_name: String,
     pub(crate) pattern_type: i8,
@@ -61,7 +61,7 @@ pub(crate) struct WireRule {
     pub(crate) permission_type: i8,
 }
 
-impl From<&Acl> for WireRule {
+impl From<&Acl> for WireAcl {
     fn from(rule: &Acl) -> Self {
         let (resource_name, pattern_type) = match &rule.name {
             NamePattern::Any => (EVERY.to_owned(), LITERAL),
@@ -178,7 +178,7 @@ fn canonical_host(host: String) -> String {
 
 /// An ACL filter. A field that is absent matches everything.
 #[derive(Clone, Debug)]
-pub(crate) struct RuleFilter {
+pub(crate) struct AclFilter {
     resource_type: i8,
     resource_name: Option<String>,
     pattern_type: i8,
@@ -188,7 +188,7 @@ pub(crate) struct RuleFilter {
     permission_type: i8,
 }
 
-impl From<DescribeAclsRequest> for RuleFilter {
+impl From<DescribeAclsRequest> for AclFilter {
     fn from(request: DescribeAclsRequest) -> Self {
         Self {
             resource_type: request.resource_type_filter,
@@ -202,7 +202,7 @@ impl From<DescribeAclsRequest> for RuleFilter {
     }
 }
 
-impl From<DeleteAclsFilter> for RuleFilter {
+impl From<DeleteAclsFilter> for AclFilter {
     fn from(filter: DeleteAclsFilter) -> Self {
         Self {
             resource_type: filter.resource_type_filter,
@@ -216,7 +216,7 @@ impl From<DeleteAclsFilter> for RuleFilter {
     }
 }
 
-impl RuleFilter {
+impl AclFilter {
     /// Rejects a filter with unknown codes, which could never match anything.
     pub(crate) fn check(&self) -> Result<(), AdminError> {
         let is_known = [
@@ -233,7 +233,7 @@ impl RuleFilter {
         }
     }
 
-    pub(crate) fn fits(&self, rule: &WireRule) -> bool {
+    pub(crate) fn fits(&self, rule: &WireAcl) -> bool {
         let is = |wanted: i8, found: i8| wanted == ANY || wanted == found;
         let is_named = |wanted: &Option<String>, found: &str| {
             wanted.as_deref().is_none_or(|wanted| wanted == found)
@@ -246,7 +246,7 @@ impl RuleFilter {
             && is(self.permission_type, rule.permission_type)
     }
 
-    fn fits_name(&self, rule: &WireRule) -> bool {
+    fn fits_name(&self, rule: &WireAcl) -> bool {
         let found = rule.resource_name.as_str();
         match (self.pattern_type, self.resource_name.as_deref()) {
             (ANY | MATCH, None) => true,
@@ -282,7 +282,7 @@ mod tests {
     fn a_rule_comes_back_as_it_was_made() {
         for (name, pattern) in [("*", LITERAL), ("orders", LITERAL), ("team-", PREFIXED)] {
             let wanted = wanted(name, pattern, "User:a,b=c", "10.0.0.1");
-            let told = WireRule::from(&rule(&wanted).unwrap());
+            let told = WireAcl::from(&rule(&wanted).unwrap());
             assert_eq!(
                 (
                     told.resource_name,
@@ -315,7 +315,7 @@ mod tests {
 
     #[test]
     fn filters_choose_as_kafkas_do() {
-        let filter = |name: Option<&str>, pattern_type| RuleFilter {
+        let filter = |name: Option<&str>, pattern_type| AclFilter {
             resource_type: ANY,
             resource_name: name.map(str::to_owned),
             pattern_type,
@@ -330,10 +330,10 @@ mod tests {
             ("ord", PREFIXED),
             ("x", PREFIXED),
         ];
-        let found = |filter: RuleFilter| {
+        let found = |filter: AclFilter| {
             let fits = |&(name, pattern): &(&str, i8)| {
                 let wanted = wanted(name, pattern, "User:alice", "*");
-                filter.fits(&WireRule::from(&rule(&wanted).unwrap()))
+                filter.fits(&WireAcl::from(&rule(&wanted).unwrap()))
             };
             rules.map(|rule| fits(&rule))
         };

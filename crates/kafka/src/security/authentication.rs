@@ -55,7 +55,7 @@ impl SaslMechanism {
 }
 
 enum Stage {
-    Stranger,
+    Unauthenticated,
     /// The mechanism is agreed on.
     Agreed(Exchange),
     /// The server has answered the first message.
@@ -111,7 +111,7 @@ pub(crate) struct Login {
     session: Option<Session>,
     is_encrypted: bool,
     /// Held while the connection is unauthenticated and the cluster requires authentication.
-    place: Option<UnauthenticatedSlot>,
+    slot: Option<UnauthenticatedSlot>,
     /// The time by which an unauthenticated client must authenticate.
     deadline: Duration,
     /// The port's TLS configuration, if the user authenticated over a plaintext connection.
@@ -121,14 +121,14 @@ pub(crate) struct Login {
 impl Login {
     pub(crate) fn new(
         is_encrypted: bool,
-        place: Option<UnauthenticatedSlot>,
+        slot: Option<UnauthenticatedSlot>,
         deadline: Duration,
     ) -> Self {
         Self {
-            stage: Stage::Stranger,
+            stage: Stage::Unauthenticated,
             session: None,
             is_encrypted,
-            place,
+            slot,
             deadline,
             unused_tls: None,
         }
@@ -137,16 +137,16 @@ impl Login {
     /// Starts the authentication deadline of an anonymous connection once the cluster requires
     /// authentication, even if the connection is older. The client has `limit` to authenticate, and
     /// `end` is cancelled if the connection is evicted in favour of a newer one.
-    pub(crate) fn follow_closing(
+    pub(crate) fn update_login_deadline(
         &mut self,
         cx: &RequestContext,
         end: &CancellationToken,
         limit: Duration,
     ) {
         if cx.principal.user.is_some() || !cx.broker().seems_closed() {
-            self.place = None;
-        } else if self.place.is_none() {
-            self.place = Some(cx.shared.strangers.enter(end.clone()));
+            self.slot = None;
+        } else if self.slot.is_none() {
+            self.slot = Some(cx.shared.strangers.enter(end.clone()));
             self.deadline = cx.env().clock.now() + limit;
         }
     }
@@ -154,14 +154,14 @@ impl Login {
     /// Returns the time left to authenticate, or `None` if the connection has no such deadline.
     pub(crate) fn time_left(&self, now: Duration) -> Option<Duration> {
         let left = || self.deadline.saturating_sub(now);
-        self.place.as_ref().map(|_| left())
+        self.slot.as_ref().map(|_| left())
     }
 
     /// Handles a frame that belongs to the SASL exchange, or decides whether its request may be
     /// served.
     pub(crate) async fn admit(&mut self, cx: &mut RequestContext, frame: &Bytes) -> Admission {
-        if let Some(place) = &mut self.place {
-            place.mark_active();
+        if let Some(slot) = &mut self.slot {
+            slot.mark_active();
         }
         if let Some(exchange) = self.unframed() {
             return Admission::Answered(self.take_token(cx, exchange, frame).await);
@@ -178,22 +178,22 @@ impl Login {
         cx.note_client_id(received.header.client_id.as_deref());
         match (&self.stage, received.header.api()) {
             (Stage::Over, _) => Admission::Answered(Answer::Close),
-            _ if cx.principal.has_session_ended() => self.turn_away(cx, SESSION_ENDED),
+            _ if cx.principal.has_session_ended() => self.reject(cx, SESSION_ENDED),
             (Stage::User, _) => self.admit_user(cx, received),
-            (Stage::Stranger, Some(ApiKey::SaslHandshake)) => {
+            (Stage::Unauthenticated, Some(ApiKey::SaslHandshake)) => {
                 Admission::Answered(self.agree(cx, &received))
             }
             // ApiVersions is always allowed: every client starts with it, and it reveals only the
             // supported versions.
-            (Stage::Stranger, Some(ApiKey::ApiVersions)) => Admission::Request(received),
+            (Stage::Unauthenticated, Some(ApiKey::ApiVersions)) => Admission::Request(received),
             // A connection that has a user without SASL was authenticated by its client
             // certificate.
-            (Stage::Stranger, _) if cx.is_open() || cx.principal.user.is_some() => {
+            (Stage::Unauthenticated, _) if cx.is_open() || cx.principal.user.is_some() => {
                 Admission::Request(received)
             }
-            (Stage::Stranger, _) => match cx.admits_strangers(self.deadline).await {
+            (Stage::Unauthenticated, _) => match cx.admits_anonymous(self.deadline).await {
                 true => Admission::Request(received),
-                false => self.turn_away(cx, "the cluster is closed to clients that do not log in"),
+                false => self.reject(cx, "the cluster is closed to clients that do not log in"),
             },
             (
                 &(Stage::Agreed(exchange) | Stage::Begun(exchange, _)),
@@ -218,7 +218,7 @@ impl Login {
                 return Admission::Answered(self.agree(cx, &received));
             }
             if now >= ends_at {
-                return self.turn_away(cx, "its login has ended, and it did not log in anew");
+                return self.reject(cx, "its login has ended, and it did not log in anew");
             }
         }
         match self
@@ -226,7 +226,7 @@ impl Login {
             .as_ref()
             .is_some_and(|tls| tls.is_required())
         {
-            true => self.turn_away(cx, "the port now requires TLS: use SASL_SSL"),
+            true => self.reject(cx, "the port now requires TLS: use SASL_SSL"),
             false => Admission::Request(received),
         }
     }
@@ -240,7 +240,7 @@ impl Login {
         }
     }
 
-    fn turn_away(&mut self, cx: &RequestContext, why: &str) -> Admission {
+    fn reject(&mut self, cx: &RequestContext, why: &str) -> Admission {
         cx.audit_failed_authentication(cx.principal.user.as_ref().map(UserName::as_str), why);
         self.stage = Stage::Over;
         Admission::Answered(Answer::Close)
@@ -313,8 +313,8 @@ impl Login {
             self.stage = Stage::Over;
             return Answer::Close;
         };
-        let told = self.take(cx, exchange, &request.auth_bytes.0).await;
-        let (is_over, response) = match told {
+        let reply = self.take(cx, exchange, &request.auth_bytes.0).await;
+        let (is_over, response) = match reply {
             LoginReply::Bytes(bytes) => {
                 let auth_bytes = bytes.into();
                 let lifetime = match self.stage {
@@ -406,7 +406,7 @@ impl Login {
                         .map(|lifetime| now + lifetime),
                 });
                 self.stage = Stage::User;
-                self.place = None;
+                self.slot = None;
                 LoginReply::Bytes(answer)
             }
             Step::Refused { user, reason } => {
@@ -528,7 +528,7 @@ fn last(answer: Answer) -> Answer {
 impl RequestContext {
     /// Whether anonymous clients are served. Waits until the node has current metadata, at most
     /// until `deadline`.
-    async fn admits_strangers(&self, deadline: Duration) -> bool {
+    async fn admits_anonymous(&self, deadline: Duration) -> bool {
         let left = deadline.saturating_sub(self.env().clock.now());
         let phase = tokio::time::timeout(left, self.broker().known_access_phase()).await;
         matches!(phase, Ok(Phase::Open | Phase::Prepared))

@@ -22,52 +22,52 @@ use crate::errors::{RequestFamily, kafka_error};
 
 /// The permissions that an API requires.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ApiNeeds {
+pub(crate) struct ApiPermissions {
     /// The operation required on the cluster. Without it, the whole request is denied.
     cluster: Option<Operation>,
     /// The operation required on each group in the request.
     group: Option<Operation>,
     /// The permission required on each topic in the request.
-    topic: Option<TopicNeed>,
+    topic: Option<TopicPermission>,
     /// The family of the API, which determines the retriable error code.
     asked: RequestFamily,
     /// Additional conditions, as text for the documentation.
-    besides: &'static str,
+    notes: &'static str,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum TopicNeed {
+enum TopicPermission {
     OnTopic(Operation),
     /// The operation on the topic, or the same operation on the cluster.
     OnTopicOrCluster(Operation),
     ToDelete,
 }
 
-const NOTHING: ApiNeeds = ApiNeeds {
+const NOTHING: ApiPermissions = ApiPermissions {
     cluster: None,
     group: None,
     topic: None,
     asked: RequestFamily::Admin,
-    besides: "",
+    notes: "",
 };
 
-const fn on_topic(operation: Operation, asked: RequestFamily) -> ApiNeeds {
-    ApiNeeds {
-        topic: Some(TopicNeed::OnTopic(operation)),
+const fn on_topic(operation: Operation, asked: RequestFamily) -> ApiPermissions {
+    ApiPermissions {
+        topic: Some(TopicPermission::OnTopic(operation)),
         asked,
         ..NOTHING
     }
 }
 
-const fn on_cluster(operation: Operation) -> ApiNeeds {
-    ApiNeeds {
+const fn on_cluster(operation: Operation) -> ApiPermissions {
+    ApiPermissions {
         cluster: Some(operation),
         ..NOTHING
     }
 }
 
-const fn on_group(operation: Operation) -> ApiNeeds {
-    ApiNeeds {
+const fn on_group(operation: Operation) -> ApiPermissions {
+    ApiPermissions {
         group: Some(operation),
         asked: RequestFamily::Group,
         ..NOTHING
@@ -76,7 +76,7 @@ const fn on_group(operation: Operation) -> ApiNeeds {
 
 /// Returns the permissions that an API requires.
 #[expect(clippy::too_many_lines, reason = "one table")]
-fn of(api: ApiKey) -> ApiNeeds {
+fn of(api: ApiKey) -> ApiPermissions {
     use Operation as O;
     match api {
         ApiKey::ApiVersions
@@ -84,8 +84,8 @@ fn of(api: ApiKey) -> ApiNeeds {
         | ApiKey::SaslAuthenticate
         // Floe has no transactions, so this reveals nothing.
         | ApiKey::ListTransactions => NOTHING,
-        ApiKey::DescribeCluster => ApiNeeds {
-            besides: "Describe on the cluster, to see the authorized operations",
+        ApiKey::DescribeCluster => ApiPermissions {
+            notes: "Describe on the cluster, to see the authorized operations",
             ..NOTHING
         },
         ApiKey::Produce => on_topic(O::Write, RequestFamily::Produce),
@@ -93,63 +93,63 @@ fn of(api: ApiKey) -> ApiNeeds {
         ApiKey::DescribeProducers => on_topic(O::Read, RequestFamily::Admin),
         ApiKey::ListOffsets | ApiKey::OffsetForLeaderEpoch => on_topic(O::Describe, RequestFamily::Read),
         ApiKey::DescribeTopicPartitions => on_topic(O::Describe, RequestFamily::Admin),
-        ApiKey::Metadata => ApiNeeds {
-            besides: "Create on the topic or the cluster, to create a missing topic",
+        ApiKey::Metadata => ApiPermissions {
+            notes: "Create on the topic or the cluster, to create a missing topic",
             ..on_topic(O::Describe, RequestFamily::Read)
         },
-        ApiKey::InitProducerId => ApiNeeds {
-            besides: "IdempotentWrite on the cluster, or Write on any topic",
+        ApiKey::InitProducerId => ApiPermissions {
+            notes: "IdempotentWrite on the cluster, or Write on any topic",
             asked: RequestFamily::Produce,
             ..NOTHING
         },
-        ApiKey::CreateTopics => ApiNeeds {
-            topic: Some(TopicNeed::OnTopicOrCluster(O::Create)),
-            besides: "DescribeConfigs on the topic, to get its settings in the response",
+        ApiKey::CreateTopics => ApiPermissions {
+            topic: Some(TopicPermission::OnTopicOrCluster(O::Create)),
+            notes: "DescribeConfigs on the topic, to get its settings in the response",
             ..NOTHING
         },
-        ApiKey::DeleteTopics => ApiNeeds {
-            topic: Some(TopicNeed::ToDelete),
+        ApiKey::DeleteTopics => ApiPermissions {
+            topic: Some(TopicPermission::ToDelete),
             ..NOTHING
         },
         ApiKey::DeleteRecords => on_topic(O::Delete, RequestFamily::Admin),
         ApiKey::CreatePartitions => on_topic(O::Alter, RequestFamily::Admin),
-        ApiKey::DescribeConfigs => ApiNeeds {
+        ApiKey::DescribeConfigs => ApiPermissions {
             group: Some(O::DescribeConfigs),
-            besides: "DescribeConfigs on the cluster, for node settings",
+            notes: "DescribeConfigs on the cluster, for node settings",
             ..on_topic(O::DescribeConfigs, RequestFamily::Admin)
         },
-        ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => ApiNeeds {
+        ApiKey::AlterConfigs | ApiKey::IncrementalAlterConfigs => ApiPermissions {
             group: Some(O::AlterConfigs),
-            besides: "AlterConfigs on the cluster, for node settings",
+            notes: "AlterConfigs on the cluster, for node settings",
             ..on_topic(O::AlterConfigs, RequestFamily::Admin)
         },
         ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::Heartbeat | ApiKey::LeaveGroup => {
             on_group(O::Read)
         }
-        ApiKey::ConsumerGroupHeartbeat => ApiNeeds {
+        ApiKey::ConsumerGroupHeartbeat => ApiPermissions {
             group: Some(O::Read),
             ..on_topic(O::Describe, RequestFamily::Group)
         },
-        ApiKey::OffsetCommit => ApiNeeds {
+        ApiKey::OffsetCommit => ApiPermissions {
             group: Some(O::Read),
             ..on_topic(O::Read, RequestFamily::Group)
         },
-        ApiKey::OffsetFetch => ApiNeeds {
+        ApiKey::OffsetFetch => ApiPermissions {
             group: Some(O::Describe),
             ..on_topic(O::Describe, RequestFamily::Group)
         },
         ApiKey::FindCoordinator | ApiKey::DescribeGroups => on_group(O::Describe),
-        ApiKey::ConsumerGroupDescribe => ApiNeeds {
+        ApiKey::ConsumerGroupDescribe => ApiPermissions {
             group: Some(O::Describe),
             ..on_topic(O::Describe, RequestFamily::Group)
         },
-        ApiKey::ListGroups => ApiNeeds {
-            besides: "Describe on the cluster lists all groups; otherwise, each group requires Describe",
+        ApiKey::ListGroups => ApiPermissions {
+            notes: "Describe on the cluster lists all groups; otherwise, each group requires Describe",
             asked: RequestFamily::Group,
             ..NOTHING
         },
         ApiKey::DeleteGroups => on_group(O::Delete),
-        ApiKey::OffsetDelete => ApiNeeds {
+        ApiKey::OffsetDelete => ApiPermissions {
             group: Some(O::Delete),
             ..on_topic(O::Read, RequestFamily::Group)
         },
@@ -163,8 +163,8 @@ fn of(api: ApiKey) -> ApiNeeds {
         | ApiKey::ElectLeaders
         | ApiKey::AlterPartitionReassignments
         | ApiKey::UnregisterBroker => on_cluster(O::Alter),
-        ApiKey::AlterUserScramCredentials => ApiNeeds {
-            besides: "Users need no permission to change their own password",
+        ApiKey::AlterUserScramCredentials => ApiPermissions {
+            notes: "Users need no permission to change their own password",
             ..on_cluster(O::Alter)
         },
         ApiKey::ListConfigResources | ApiKey::DescribeClientQuotas => {
@@ -176,24 +176,26 @@ fn of(api: ApiKey) -> ApiNeeds {
 
 /// Returns the Markdown table of required permissions in `docs/security.md`.
 #[must_use]
-pub fn needs_table() -> String {
+pub fn permissions_table() -> String {
     let mut table = "| API | on the cluster | on each group | on each topic | notes |\n\
                      |---|---|---|---|---|\n"
         .to_owned();
     let name = |operation: Option<Operation>| operation.map_or("", Operation::name);
     for &api in SERVED {
-        let needs = of(api);
-        let topic = match needs.topic {
+        let required = of(api);
+        let topic = match required.topic {
             None => String::new(),
-            Some(TopicNeed::OnTopic(operation)) => operation.name().to_owned(),
-            Some(TopicNeed::OnTopicOrCluster(operation)) => {
+            Some(TopicPermission::OnTopic(operation)) => operation.name().to_owned(),
+            Some(TopicPermission::OnTopicOrCluster(operation)) => {
                 format!("{operation}, or {operation} on the cluster")
             }
-            Some(TopicNeed::ToDelete) => "Delete and Describe, or Delete on the cluster".to_owned(),
+            Some(TopicPermission::ToDelete) => {
+                "Delete and Describe, or Delete on the cluster".to_owned()
+            }
         };
-        let (cluster, group) = (name(needs.cluster), name(needs.group));
-        let besides = needs.besides;
-        let row = format!("| {api:?} | {cluster} | {group} | {topic} | {besides} |\n");
+        let (cluster, group) = (name(required.cluster), name(required.group));
+        let notes = required.notes;
+        let row = format!("| {api:?} | {cluster} | {group} | {topic} | {notes} |\n");
         table.push_str(&row);
     }
     table
@@ -238,8 +240,8 @@ impl RequestContext {
 
     /// Checks the permission that an API requires on the cluster.
     pub(crate) async fn may_use(&self, api: ApiKey) -> Result<(), KafkaError> {
-        let needs = of(api);
-        let asked = match (needs.cluster, api) {
+        let required = of(api);
+        let asked = match (required.cluster, api) {
             _ if self.is_open() => return Ok(()),
             (Some(operation), _) => vec![RequiredPermission::On(operation, Resource::Cluster)],
             (None, ApiKey::InitProducerId) => vec![
@@ -249,13 +251,13 @@ impl RequestContext {
             (None, _) => return Ok(()),
         };
         let authorized = self.broker().authorize_one(&self.principal, &asked).await;
-        authorized.map_err(|denial| refusal(&denial, ResourceKind::Cluster, needs.asked))
+        authorized.map_err(|denial| refusal(&denial, ResourceKind::Cluster, required.asked))
     }
 
     /// Checks the permission that an API requires on a group.
     pub(crate) async fn may_use_group(&self, api: ApiKey, group: &str) -> Result<(), KafkaError> {
-        let needs = of(api);
-        let Some(operation) = needs.group.filter(|_| !self.is_open()) else {
+        let required = of(api);
+        let Some(operation) = required.group.filter(|_| !self.is_open()) else {
             return Ok(());
         };
         let group = Resource::Group(group);
@@ -263,7 +265,7 @@ impl RequestContext {
             .broker()
             .authorize(&self.principal, operation, group)
             .await;
-        authorized.map_err(|denial| refusal(&denial, ResourceKind::Group, needs.asked))
+        authorized.map_err(|denial| refusal(&denial, ResourceKind::Group, required.asked))
     }
 
     /// Checks the permission that an API requires on each topic in a request.
@@ -276,14 +278,14 @@ impl RequestContext {
             return std::future::ready(AllowedTopics::all()).boxed();
         }
         let names: BTreeSet<&str> = names.into_iter().collect();
-        self.judge_topics(of(api), names).boxed()
+        self.authorize_topics(of(api), names).boxed()
     }
 
     /// Whether this node's current ACLs allow writing to a topic. A denial may be stale, and must
     /// be confirmed with [`may_use_topics`](Self::may_use_topics).
     pub(crate) fn may_write_for_now(&self, topic: &str) -> bool {
-        let need = RequiredPermission::On(Operation::Write, Resource::Topic(topic));
-        self.is_open() || self.broker().allows_for_now(&self.principal, need)
+        let permission = RequiredPermission::On(Operation::Write, Resource::Topic(topic));
+        self.is_open() || self.broker().allows_for_now(&self.principal, permission)
     }
 
     /// Checks the permission to describe or alter the configuration of a resource.
@@ -313,31 +315,35 @@ impl RequestContext {
     }
 
     /// Checks the permission to create a missing topic automatically.
-    pub(crate) async fn may_make_topic(&self, name: &str) -> Result<(), KafkaError> {
+    pub(crate) async fn may_create_topic(&self, name: &str) -> Result<(), KafkaError> {
         if self.is_open() {
             return Ok(());
         }
-        let needs = ApiNeeds {
-            topic: Some(TopicNeed::OnTopicOrCluster(Operation::Create)),
+        let required = ApiPermissions {
+            topic: Some(TopicPermission::OnTopicOrCluster(Operation::Create)),
             ..of(ApiKey::Metadata)
         };
-        self.judge_topics(needs, BTreeSet::from([name]))
+        self.authorize_topics(required, BTreeSet::from([name]))
             .await
             .are_all()
     }
 
-    async fn judge_topics(&self, needs: ApiNeeds, names: BTreeSet<&str>) -> AllowedTopics {
+    async fn authorize_topics(
+        &self,
+        required: ApiPermissions,
+        names: BTreeSet<&str>,
+    ) -> AllowedTopics {
         // If the table has no topic permission for this API, the handler has a bug. Fail closed.
-        let need = needs.topic;
-        let need = need.unwrap_or(TopicNeed::OnTopic(Operation::ClusterAction));
-        let asked = names.iter().map(|&name| match need {
-            TopicNeed::OnTopic(operation) => {
+        let permission = required.topic;
+        let permission = permission.unwrap_or(TopicPermission::OnTopic(Operation::ClusterAction));
+        let asked = names.iter().map(|&name| match permission {
+            TopicPermission::OnTopic(operation) => {
                 RequiredPermission::On(operation, Resource::Topic(name))
             }
-            TopicNeed::OnTopicOrCluster(operation) => {
+            TopicPermission::OnTopicOrCluster(operation) => {
                 RequiredPermission::OnResourceOrCluster(operation, Resource::Topic(name))
             }
-            TopicNeed::ToDelete => RequiredPermission::DeleteTopic(name),
+            TopicPermission::ToDelete => RequiredPermission::DeleteTopic(name),
         });
         let asked: Vec<_> = asked.collect();
         match self.broker().authorize_each(&self.principal, &asked).await {
@@ -346,13 +352,13 @@ impl RequestContext {
                 are_met,
                 is_certain,
             } => {
-                let judged = names.into_iter().zip(are_met);
-                let denied = judged.filter(|(_, is_met)| !is_met);
+                let outcomes = names.into_iter().zip(are_met);
+                let denied = outcomes.filter(|(_, is_met)| !is_met);
                 AllowedTopics {
                     denied: denied.map(|(name, _)| name.to_owned()).collect(),
                     error: match is_certain {
                         true => KafkaError::TOPIC_AUTHORIZATION_FAILED,
-                        false => kafka_error(&Error::NotController(None), needs.asked),
+                        false => kafka_error(&Error::NotController(None), required.asked),
                     },
                 }
             }

@@ -60,7 +60,7 @@ pub(crate) struct KnownBounds {
 pub(crate) struct PartitionFetch {
     pub(crate) partition: FetchedPartition,
     pub(crate) position: Position,
-    pub(crate) told: Option<KnownBounds>,
+    pub(crate) reported: Option<KnownBounds>,
 }
 
 /// The full set of partitions to read, after applying a request to its session.
@@ -76,14 +76,14 @@ pub(crate) struct SessionFetch {
 pub(crate) struct Outcome {
     pub(crate) partition: FetchedPartition,
     /// `None` after an error, so that the next response includes the partition again.
-    pub(crate) told: Option<KnownBounds>,
+    pub(crate) reported: Option<KnownBounds>,
     pub(crate) had_records: bool,
 }
 
 #[derive(Clone, Copy)]
 struct Entry {
     position: Position,
-    told: Option<KnownBounds>,
+    reported: Option<KnownBounds>,
     /// Increases whenever the partition returns records, so that other partitions are read first
     /// next time.
     turn: u64,
@@ -137,14 +137,14 @@ impl FetchSessions {
     }
 
     /// Records what a response reports to the client of a session.
-    pub(crate) fn tell(&self, session_id: i32, outcomes: Vec<Outcome>) {
+    pub(crate) fn record_response(&self, session_id: i32, outcomes: Vec<Outcome>) {
         let mut cache = self.cache.lock();
         let Some(session) = cache.sessions.get_mut(&session_id) else {
             return;
         };
         for outcome in outcomes {
             if let Some(entry) = session.partitions.get_mut(&outcome.partition) {
-                entry.told = outcome.told;
+                entry.reported = outcome.reported;
                 if outcome.had_records {
                     session.turns += 1;
                     entry.turn = session.turns;
@@ -173,7 +173,7 @@ impl Cache {
 
     /// Evicts idle sessions until a new session with this many partitions fits. Returns `None` if
     /// it cannot fit.
-    fn make_room(&mut self, partitions: usize, now: Duration) -> Option<()> {
+    fn evict_for(&mut self, partitions: usize, now: Duration) -> Option<()> {
         while self.sessions.len() >= SESSIONS_MAX || self.partitions + partitions > PARTITIONS_MAX {
             let sessions = self.sessions.iter();
             let (&id, oldest) = sessions.min_by_key(|(_, session)| session.used_at)?;
@@ -195,7 +195,7 @@ impl Cache {
         if wanted.is_empty() {
             return None;
         }
-        self.make_room(wanted.len(), now)?;
+        self.evict_for(wanted.len(), now)?;
         let partitions: BTreeMap<_, _> = wanted
             .iter()
             .zip(0..)
@@ -241,8 +241,8 @@ impl Cache {
             return Ok(SessionFetch { session_id, wanted });
         }
         // If the session no longer fits, it ends and the client falls back to full fetches.
-        let room = self.make_room(session.partitions.len(), now);
-        room.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
+        let evicted = self.evict_for(session.partitions.len(), now);
+        evicted.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
         session.epoch = session.epoch.checked_add(1).unwrap_or(1);
         session.used_at = now;
         let wanted = session.wanted();
@@ -278,7 +278,7 @@ impl Session {
             .map(|(partition, entry)| PartitionFetch {
                 partition: partition.clone(),
                 position: entry.position,
-                told: entry.told,
+                reported: entry.reported,
             });
         wanted.collect()
     }
@@ -288,7 +288,7 @@ impl Entry {
     fn new(position: Position, turn: u64) -> Self {
         Self {
             position,
-            told: None,
+            reported: None,
             turn,
         }
     }
@@ -309,7 +309,7 @@ fn all_of(request: &FetchRequest, has_ids: bool) -> Vec<PartitionFetch> {
         wanted.extend(topic.partitions.iter().map(|partition| PartitionFetch {
             partition: (name.clone(), partition.partition),
             position: position(partition),
-            told: None,
+            reported: None,
         }));
     }
     wanted

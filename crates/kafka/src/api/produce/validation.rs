@@ -18,7 +18,7 @@ const LENGTH_END: usize = 12;
 
 /// Why the records for a partition were rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct BatchRefusal {
     pub(crate) error: KafkaError,
     /// The error message.
     pub(crate) text: Option<Arc<str>>,
@@ -26,7 +26,7 @@ pub(crate) struct Refusal {
     pub(crate) records: Vec<i32>,
 }
 
-impl Refusal {
+impl BatchRefusal {
     pub(crate) fn of(error: KafkaError) -> Self {
         Self {
             error,
@@ -44,8 +44,8 @@ impl Refusal {
 }
 
 /// Checks that `records` is exactly one valid batch, and returns it.
-pub(crate) fn check(records: Option<Bytes>, version: i16) -> Result<Bytes, Refusal> {
-    let invalid = |text: &str| Refusal::new(KafkaError::INVALID_RECORD, text);
+pub(crate) fn check(records: Option<Bytes>, version: i16) -> Result<Bytes, BatchRefusal> {
+    let invalid = |text: &str| BatchRefusal::new(KafkaError::INVALID_RECORD, text);
     let records = records.filter(|records| !records.is_empty());
     let records = records.ok_or_else(|| invalid("the request contains no record batch"))?;
     // The magic byte has the same position in every message format.
@@ -68,7 +68,7 @@ pub(crate) fn check(records: Option<Bytes>, version: i16) -> Result<Bytes, Refus
         return Err(invalid("clients may not send control batches"));
     }
     if header.is_transactional() {
-        return Err(Refusal::new(NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT));
+        return Err(BatchRefusal::new(NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT));
     }
     if header.has_producer() && header.base_sequence.0 < 0 {
         return Err(invalid(
@@ -77,18 +77,21 @@ pub(crate) fn check(records: Option<Bytes>, version: i16) -> Result<Bytes, Refus
     }
     if header.timestamp_type() == TimestampType::LogAppendTime {
         let text = "clients may not set the timestamp type to LogAppendTime";
-        return Err(Refusal::new(KafkaError::INVALID_TIMESTAMP, text));
+        return Err(BatchRefusal::new(KafkaError::INVALID_TIMESTAMP, text));
     }
     match header.compression() {
         Err(_) => Err(invalid("unknown compression")),
         Ok(Compression::Zstd) if version < ZSTD_FROM => {
             let text = "zstd needs Produce version 7 or later";
-            Err(Refusal::new(KafkaError::UNSUPPORTED_COMPRESSION_TYPE, text))
+            Err(BatchRefusal::new(
+                KafkaError::UNSUPPORTED_COMPRESSION_TYPE,
+                text,
+            ))
         }
         Ok(_) => Ok(records),
     }
 }
 
-fn corrupt(text: &str) -> Refusal {
-    Refusal::new(KafkaError::CORRUPT_MESSAGE, text)
+fn corrupt(text: &str) -> BatchRefusal {
+    BatchRefusal::new(KafkaError::CORRUPT_MESSAGE, text)
 }

@@ -73,15 +73,15 @@ fn a_partition_that_gave_records_is_read_last() {
     let first = fixture
         .open(0, &request(0, 0, vec![topic("t", &[0, 1])]))
         .unwrap();
-    let told = KnownBounds {
+    let reported = KnownBounds {
         high_watermark: 5,
         log_start_offset: 0,
     };
-    fixture.sessions.tell(
+    fixture.sessions.record_response(
         first.session_id,
         vec![Outcome {
             partition: first.wanted[0].partition.clone(),
-            told: Some(told),
+            reported: Some(reported),
             had_records: true,
         }],
     );
@@ -89,7 +89,7 @@ fn a_partition_that_gave_records_is_read_last() {
         .open(0, &request(first.session_id, 1, Vec::new()))
         .unwrap();
     assert_eq!(indexes(&next), [1, 0]);
-    assert_eq!(next.wanted[1].told, Some(told));
+    assert_eq!(next.wanted[1].reported, Some(reported));
 }
 
 #[test]
