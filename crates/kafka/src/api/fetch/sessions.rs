@@ -112,7 +112,7 @@ pub(crate) struct FetchSessions {
 }
 
 impl FetchSessions {
-    /// Finds, makes or ends the session of a request.
+    /// Finds, creates or closes the session of a request.
     pub(crate) fn open(
         &self,
         request: &FetchRequest,

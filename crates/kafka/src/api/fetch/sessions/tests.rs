@@ -166,7 +166,7 @@ fn a_partition_that_finds_no_room_in_its_session_is_read_without_one() {
     let more = request(id, 1, vec![topic("small", &[1])]);
     let refused = fixture.open(2, &more);
     assert_eq!(refused, Err(KafkaError::FETCH_SESSION_ID_NOT_FOUND));
-    // So the client begins anew: it gets all that it names, each time.
+    // The client falls back to full fetches, which return every partition that it names.
     let full = fixture.open(2, &small(&[0, 1])).unwrap();
     assert_eq!((full.session_id, indexes(&full)), (0, vec![0, 1]));
     let later = fixture.open(120, &small(&[0, 1])).unwrap();
