@@ -457,7 +457,7 @@ async fn a_prepared_cluster_serves_everybody_and_lists_what_it_would_refuse() {
         let mut listed = listed.iter();
         listed.any(|one| {
             let resource = one.resource == "topic 'orders'";
-            one.asker == principal && one.operation == operation && resource
+            one.principal == principal && one.operation == operation && resource
         })
     };
     assert!(has("User:ANONYMOUS", Operation::Write) && has("User:alice", Operation::Read));
