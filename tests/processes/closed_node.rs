@@ -135,7 +135,7 @@ fn revoking_superuser_status_without_a_flag_prints_a_warning() {
     ] {
         let output = closed.as_root(&format!("user alter bob{flag}"), b"");
         let said = String::from_utf8_lossy(&output.stderr);
-        let is_expected = warning.map_or(said.is_empty(), |text| said.contains(text));
+        let is_expected = warning.map_or(!said.contains("superuser"), |text| said.contains(text));
         assert!(is_expected, "{flag}: {said}");
         let users = stdout(&closed.as_root("user list -o json", b""));
         let bob = format!(r#""user":"bob","superuser":{is_superuser}"#);

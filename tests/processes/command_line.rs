@@ -178,7 +178,7 @@ fn a_group_is_moved_only_to_offsets_that_exist_and_a_new_one_is_pointed_out() {
     let (offset, said) = seek("readers", "99");
     assert_eq!(offset, 3, "{said}");
     assert!(
-        said.contains("from 0 to 3") && said.contains("99"),
+        said.contains("offsets 0 to 3") && said.contains("99"),
         "{said}"
     );
     assert!(said.contains("new group 'readers'"), "{said}");
