@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -137,7 +138,7 @@ impl VfsFile for WatchedFile {
         self.file.len_bytes()
     }
 
-    fn evict_from_cache(&self) {
+    fn evict_from_cache(&self, _range: Range<u64>) {
         self.cache.evictions.fetch_add(1, Ordering::Relaxed);
     }
 }
