@@ -178,7 +178,7 @@ async fn kinds_of_groups_do_not_mix_until_the_group_is_empty_and_share_its_offse
     // Until the group is recorded as empty, who comes is told to wait, not to go.
     let ask = |broker: Broker| {
         let native = native.clone();
-        async move { Ok(broker.join_group(native).await?) }
+        async move { broker.join_group(native).await }
     };
     somewhere(&cluster, ask).await.unwrap();
     assert_eq!(
