@@ -310,11 +310,15 @@ pub(crate) fn client_responses() -> Vec<ClientApiResponse> {
         ClientApiResponse::DescribeAccess(Ok(access_report())),
         ClientApiResponse::AlterAccess(Ok(())),
         ClientApiResponse::DescribeUser(Ok(access_report())),
-        ClientApiResponse::ListAcls(Ok(AclListing {
-            acls: vec![range_acl()],
-            quotas: Vec::new(),
-        })),
+        ClientApiResponse::ListAcls(Ok(acl_listing())),
     ]
+}
+
+fn acl_listing() -> AclListing {
+    AclListing {
+        acls: vec![range_acl()],
+        quotas: Vec::new(),
+    }
 }
 
 fn range_acl() -> Acl {

@@ -1,5 +1,10 @@
 //! Changes that the gateway refuses before they reach the broker must still appear in the audit log.
 
+#![allow(
+    clippy::needless_update,
+    reason = "the macro does not know the other fields"
+)]
+
 use std::sync::Arc;
 
 use floe_kafka_codec::messages::*;
@@ -16,11 +21,7 @@ macro_rules! message {
     };
 }
 
-#[allow(
-    clippy::needless_update,
-    reason = "the macro does not know the other fields"
-)]
-async fn send_invalid_changes(client: &mut Client) {
+async fn send_invalid_config_changes(client: &mut Client) {
     let config = message!(IncrementalAlterableConfig {
         name: "ssl.key.password",
         value: "hunter2".to_owned()
@@ -53,6 +54,9 @@ async fn send_invalid_changes(client: &mut Client) {
             }),
         )
         .await;
+}
+
+async fn send_invalid_topic_changes(client: &mut Client) {
     let topic = message!(CreatableTopic { name: "a b" });
     client
         .call(5, &message!(CreateTopicsRequest { topics: [topic] }))
@@ -98,6 +102,9 @@ async fn send_invalid_changes(client: &mut Client) {
             &message!(AlterPartitionReassignmentsRequest { topics: [topic] }),
         )
         .await;
+}
+
+async fn send_other_invalid_changes(client: &mut Client) {
     client
         .call(0, &message!(OffsetDeleteRequest { group_id: "g" }))
         .await;
@@ -148,7 +155,10 @@ async fn every_refused_change_is_audited_once_as_a_failure() {
     let _logging = tracing::subscriber::set_default(subscriber.finish());
     let server = Server::start().await;
     server.close(&[]).await;
-    send_invalid_changes(&mut server.connect_as(ADMIN).await).await;
+    let mut admin = server.connect_as(ADMIN).await;
+    send_invalid_config_changes(&mut admin).await;
+    send_invalid_topic_changes(&mut admin).await;
+    send_other_invalid_changes(&mut admin).await;
     server.stop().await;
 
     let log = std::fs::read_to_string(log.path()).unwrap();
