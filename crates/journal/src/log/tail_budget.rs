@@ -24,8 +24,8 @@ const SHARE_BYTES_MIN: u64 = 256 << 10;
 /// the size.
 const WRITE_CHUNK_BYTES_MIN: u64 = 256 << 10;
 pub(crate) const WRITE_CHUNK_BYTES_MAX: u64 = 1 << 20;
-/// The chunk size while a backlog builds up. Each sync waits for a journal write of up to 4 MiB, so
-/// with smaller chunks the segments could never keep up with the journal.
+/// The largest chunk size while a backlog builds up. Each sync waits for a journal write of up to
+/// 4 MiB, so with smaller chunks the segments could never keep up with the journal.
 const WRITE_CHUNK_BYTES_BACKLOG: u64 = 8 << 20;
 
 /// The budget of one node.
@@ -104,7 +104,8 @@ impl TailBudget {
     /// larger chunks give better throughput.
     pub(crate) fn chunk_bytes(&self) -> u64 {
         if self.gathered_bytes() > 2 * self.gathered_bytes_max {
-            return WRITE_CHUNK_BYTES_BACKLOG;
+            let quarter_bytes = self.gathered_bytes_max / 4;
+            return quarter_bytes.clamp(WRITE_CHUNK_BYTES_MAX, WRITE_CHUNK_BYTES_BACKLOG);
         }
         let is_behind =
             self.gathered_bytes() > self.gathered_bytes_max + self.gathered_bytes_max / 8;
