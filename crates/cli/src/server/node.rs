@@ -90,6 +90,16 @@ fn follow_files(
     tls
 }
 
+/// Raises the process's limit of open files, and gives the segments their share of it.
+fn raise_file_limits(config: &mut NodeConfig) {
+    if let Err(error) = lift_open_files_limit() {
+        tracing::warn!(%error, "cannot raise the open files limit, which restricts the number of client connections");
+    }
+    // Segments may use an eighth of the file descriptors, which leaves most of them for connections.
+    let share = usize::try_from(open_files_limit() / 8).unwrap_or(usize::MAX);
+    config.journal.segment_files_open = config.journal.segment_files_open.max(share);
+}
+
 impl RunningNode {
     /// Starts the node. The Kafka and HTTP ports are bound first, so that a port conflict is found before any
     /// data is touched.
@@ -99,12 +109,7 @@ impl RunningNode {
         frontends: FrontendConfig,
         env: &Env,
     ) -> Result<Self, CommandError> {
-        if let Err(error) = lift_open_files_limit() {
-            tracing::warn!(%error, "cannot raise the open files limit, which restricts the number of client connections");
-        }
-        // Segments may use an eighth of the file descriptors, which leaves most of them for connections.
-        let share = usize::try_from(open_files_limit() / 8).unwrap_or(usize::MAX);
-        config.journal.segment_files_open = config.journal.segment_files_open.max(share);
+        raise_file_limits(&mut config);
         let mut tasks = Vec::new();
         let tls = frontends.tls.map(|tls| follow_files(tls, env, &mut tasks));
         let env = &tls

@@ -193,7 +193,7 @@ impl Login {
             }
             (Stage::Unauthenticated, _) => match cx.admits_anonymous(self.deadline).await {
                 true => Admission::Request(received),
-                false => self.reject(cx, "the cluster is closed to clients that do not log in"),
+                false => self.reject(cx, "the cluster requires authentication"),
             },
             (
                 &(Stage::Agreed(exchange) | Stage::Begun(exchange, _)),
