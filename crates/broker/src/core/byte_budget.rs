@@ -34,7 +34,7 @@ impl ByteBudget {
     pub(crate) async fn wait(&self, bytes: usize) -> OwnedSemaphorePermit {
         let permits = Arc::clone(&self.permits);
         let taken = permits.acquire_many_owned(self.wanted(bytes)).await;
-        taken.expect("nobody closes the semaphore")
+        taken.expect("the semaphore is never closed")
     }
 
     /// Whether `taken` has at least the permits that a request for `bytes` would get.

@@ -23,7 +23,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-/// Deletes the offsets that groups without members have not updated within the retention time.
+/// Deletes the expired offsets of empty groups. An offset expires when its last commit is older than the retention time.
 async fn expire_offsets(core: &Core, coordinator: &Coordinator, moment: Moment) {
     let Ok(epoch) = coordinator.replica.serving_epoch() else {
         return;

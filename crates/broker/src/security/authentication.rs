@@ -79,9 +79,9 @@ impl Broker {
         to_hex(&self.core.env.rng.bytes16())
     }
 
-    /// Whether a proof that failed against the credential `used` is definitely wrong. If a newer credential may
-    /// exist, the caller should close the connection instead of rejecting the client, which then retries. The call
-    /// includes the delay against guessing.
+    /// Returns `true` if a SCRAM proof that failed against the credential `used` is definitely wrong. Returns `false`
+    /// if a newer credential may exist; the caller should then close the connection, so that the client retries.
+    /// The call sleeps to slow down password guessing.
     pub async fn is_refused_for_sure(
         &self,
         user: &str,

@@ -218,7 +218,10 @@ impl Login {
                 return Admission::Answered(self.agree(cx, &received));
             }
             if now >= ends_at {
-                return self.reject(cx, "its login has ended, and it did not log in anew");
+                return self.reject(
+                    cx,
+                    "the session has expired, and the client did not re-authenticate",
+                );
             }
         }
         match self
