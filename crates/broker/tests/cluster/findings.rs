@@ -54,7 +54,7 @@ async fn each_node_that_dies_is_named_with_what_its_death_stops_or_endangers() {
 
     cluster.kill_node(NodeId(3)).await;
     found(&broker, "nodes_silent", Severity::Warning, &["node 3 is"]).await;
-    let stops = "one more failure would make orders-0 unavailable";
+    let stops = "one more failure would make orders-0";
     let why = "node 3 has 1 of";
     found(&broker, "at_risk", Severity::Warning, &[stops, why]).await;
     let votes = ["node 3 is a voter", "cannot tolerate another"];

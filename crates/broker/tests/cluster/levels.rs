@@ -101,7 +101,10 @@ async fn a_dead_node_is_left_behind_only_when_it_is_named() {
         "{refused}"
     );
     let refused = upgrade(&cluster, 2, &[1, 3]).await.unwrap_err();
-    assert!(refused.to_string().contains("node 1 is alive"), "{refused}");
+    assert!(
+        refused.to_string().contains("node 1 is running"),
+        "{refused}"
+    );
     assert_eq!(
         upgrade(&cluster, 2, &[3]).await.unwrap().level,
         Level::NEWEST
