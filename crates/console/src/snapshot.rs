@@ -4,20 +4,23 @@
 //! console costs nothing. Large clusters are polled less often. A value that cannot be fetched is reported as
 //! unknown, with the reason.
 
+mod offset_requests;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use floe_broker::Broker;
 use floe_client::{
-    AccessFault, Admin, Client, ClientBuilder, ClusterInfo, Error, ErrorKind, GroupListing,
-    GroupName, GroupPhase, GroupPositions, NodeId, NodeInfo, NodeState, Offset, PartitionKey,
-    PositionsRequest, TopicId, TopicInfo,
+    AccessFault, Admin, Client, ClientBuilder, ClusterInfo, Error, GroupListing, GroupName,
+    GroupPhase, GroupPositions, NodeInfo, NodeState, Offset, PartitionKey, TopicId, TopicInfo,
 };
 use floe_env::Env;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, watch};
 
+pub(crate) use self::offset_requests::ask_ends;
+use self::offset_requests::{Positions, ask_positions, leaders, sums};
 use crate::documents::{Diagnosis, NodeRow, Summary};
 use crate::history::History;
 use crate::lag::{GroupLag, Point};
@@ -353,147 +356,6 @@ impl Poller {
             .times
             .extend(told.filter_map(|(place, time)| Some((place, time?))));
     }
-}
-
-/// The committed offsets of the groups whose coordinators answered.
-struct Positions {
-    told: Vec<GroupPositions>,
-    /// Groups whose coordinators run an older build that cannot report offsets.
-    listed: Vec<GroupListing>,
-    /// The coordinators that did not answer, with the reason.
-    unreachable: BTreeMap<Option<NodeId>, &'static str>,
-}
-
-impl Positions {
-    fn missing(&self) -> Option<String> {
-        let (node, why) = self.unreachable.iter().next()?;
-        Some(match node {
-            Some(node) => format!("node {node}, which coordinates some of them, {why}"),
-            None => "some of them currently have no coordinator".to_owned(),
-        })
-    }
-}
-
-async fn ask_positions(admin: &Admin, cluster: &ClusterInfo, alive: &[NodeInfo]) -> Positions {
-    let coordinators: BTreeSet<_> = cluster.coordinators.iter().copied().collect();
-    let asked = coordinators.into_iter().map(|coordinator| async move {
-        let node = alive.iter().find(|node| Some(node.node) == coordinator);
-        let answer = match node {
-            Some(node) => Some(all_positions(admin, &node.client_addr).await),
-            None => None,
-        };
-        (coordinator, answer)
-    });
-    let mut positions = Positions {
-        told: Vec::new(),
-        listed: Vec::new(),
-        unreachable: BTreeMap::new(),
-    };
-    let mut has_older = false;
-    for (coordinator, answer) in futures::future::join_all(asked).await {
-        match answer {
-            Some(Ok(told)) => positions.told.extend(told),
-            Some(Err(error)) if error.kind() == ErrorKind::Incompatible => {
-                has_older = true;
-                let why = "runs an older build that cannot report offsets";
-                positions.unreachable.insert(coordinator, why);
-            }
-            Some(Err(_)) | None => {
-                positions.unreachable.insert(coordinator, "is unreachable");
-            }
-        }
-    }
-    if has_older && let Ok(list) = admin.groups().await {
-        positions.listed = list.groups;
-    }
-    positions
-}
-
-async fn all_positions(admin: &Admin, addr: &str) -> Result<Vec<GroupPositions>, Error> {
-    let mut groups: Vec<GroupPositions> = Vec::new();
-    loop {
-        let request = PositionsRequest {
-            groups: None,
-            after: groups.last().map(|last| last.group.clone()),
-        };
-        let page = admin.group_positions(addr, request).await?;
-        let is_over = !page.has_more || page.groups.is_empty();
-        groups.extend(page.groups);
-        if is_over {
-            return Ok(groups);
-        }
-    }
-}
-
-/// The address of each partition's leader, if the leader is reachable.
-fn leaders<'a>(alive: &'a [NodeInfo], topics: &[TopicInfo]) -> HashMap<PartitionKey, &'a str> {
-    let addrs: HashMap<_, _> = alive
-        .iter()
-        .map(|node| (node.node, node.client_addr.as_str()))
-        .collect();
-    let partitions = topics.iter().flat_map(|topic| {
-        let topic_id = topic.topic_id;
-        topic.partitions.iter().map(move |info| (topic_id, info))
-    });
-    let led = partitions.filter_map(|(topic_id, info)| {
-        let key = PartitionKey {
-            topic_id,
-            partition: info.partition,
-        };
-        Some((key, *addrs.get(&info.leader?)?))
-    });
-    led.collect()
-}
-
-/// The end offset of each partition. The leader is queried if the node that described the topic has no
-/// replica.
-pub(crate) async fn ask_ends(
-    admin: &Admin,
-    alive: &[NodeInfo],
-    topics: &[TopicInfo],
-) -> HashMap<PartitionKey, i64> {
-    let mut ends = HashMap::new();
-    let mut unknown: BTreeMap<&str, Vec<PartitionKey>> = BTreeMap::new();
-    let mut leaders_known = None;
-    for topic in topics {
-        for info in &topic.partitions {
-            let key = PartitionKey {
-                topic_id: topic.topic_id,
-                partition: info.partition,
-            };
-            if let Some(end) = info.high_watermark {
-                ends.insert(key, end.0);
-                continue;
-            }
-            let leaders = leaders_known.get_or_insert_with(|| leaders(alive, topics));
-            if let Some(addr) = leaders.get(&key) {
-                unknown.entry(addr).or_default().push(key);
-            }
-        }
-    }
-    let asked = unknown.iter().map(|(addr, keys)| async move {
-        let told = admin.ends_led_by(addr, keys).await;
-        told.unwrap_or_default()
-    });
-    for told in futures::future::join_all(asked).await {
-        ends.extend(told.into_iter().map(|(key, end)| (key, end.0)));
-    }
-    ends
-}
-
-/// The sum of each topic's end offsets. A topic is omitted if any of its end offsets is unknown.
-fn sums(topics: &[TopicInfo], ends: &HashMap<PartitionKey, i64>) -> HashMap<TopicId, i64> {
-    let sum = |topic: &TopicInfo| {
-        let ends = topic.partitions.iter().map(|info| {
-            ends.get(&PartitionKey {
-                topic_id: topic.topic_id,
-                partition: info.partition,
-            })
-        });
-        let sum = ends.sum::<Option<i64>>()?;
-        Some((topic.topic_id, sum))
-    };
-    topics.iter().filter_map(sum).collect()
 }
 
 /// The data of one poll that is needed to compute the lag of groups.
