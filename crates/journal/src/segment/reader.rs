@@ -71,7 +71,7 @@ pub(crate) fn scan(
                     // A large entry is read exactly, with the next header, so that no part of it is read twice.
                     chunk_bytes = match needed > CHUNK_BYTES / 4 {
                         true => needed + HEADER_BYTES,
-                        false => CHUNK_BYTES,
+                        false => CHUNK_BYTES - HEADER_BYTES,
                     };
                     break;
                 }

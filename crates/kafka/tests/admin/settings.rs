@@ -106,7 +106,7 @@ async fn a_setting_is_reported_with_value_source_synonyms_type_and_meaning() {
         .map(|one| (one.name.as_str(), one.source))
         .collect();
     assert_eq!(synonyms, [("log.retention.ms", 5)]);
-    assert!(plain.documentation.unwrap().contains("Milliseconds"));
+    assert!(plain.documentation.unwrap().contains("milliseconds"));
     assert!(!plain.read_only && !plain.is_sensitive);
 
     let edited = edit(&mut client, &[("retention.ms", 0, Some("1000"))], false).await;

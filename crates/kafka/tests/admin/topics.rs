@@ -125,7 +125,7 @@ async fn a_topic_that_cannot_be_made_is_refused_with_its_own_code_and_words() {
         (
             replicated(2),
             KafkaError::INVALID_REPLICATION_FACTOR,
-            "1 to 1",
+            "between 1 and 1",
         ),
         (
             with_setting("a", "retention.hours", Some("1")),
