@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use floe_metadata::{Command, MetadataEffect, State};
-use floe_model::{LeaderEpoch, Offset, RequestId};
+use floe_model::{LeaderEpoch, NodeId, Offset, RequestId};
 use floe_raft::RaftGroup;
 use floe_rpc::{PartitionKey, StoreHealth};
 
@@ -83,6 +83,9 @@ impl Broker {
             StoreHealth::Full => reasons.push(NotReadyReason::DiskFull),
             StoreHealth::Failed => reasons.push(NotReadyReason::StoreFailed),
         }
+        if core.is_disk_hanging() {
+            reasons.push(NotReadyReason::DiskHangs);
+        }
         if core.draining.is_cancelled() {
             reasons.push(NotReadyReason::Draining);
         }
@@ -138,10 +141,33 @@ impl Broker {
         Ok(())
     }
 
+    /// Whether clients must get their metadata from another node. A node whose disk hangs cannot follow the
+    /// metadata log, so it would name outdated leaders until the disk recovers. It keeps answering if no other
+    /// node could.
+    #[must_use]
+    pub fn is_metadata_frozen(&self) -> bool {
+        let core = &self.core;
+        let can_answer = |node: NodeId| {
+            let known = core.cluster.peer_facts.get(node);
+            core.is_alive(node) && known.is_some_and(|known| known.facts.is_fit)
+        };
+        core.is_disk_hanging() && core.peers().into_iter().any(can_answer)
+    }
+
+    /// Like [`Self::check_serving`], for a request that any node can answer from its metadata. The error makes
+    /// the client try another node.
+    pub(crate) fn check_serving_metadata(&self) -> Result<(), Error> {
+        self.check_serving()?;
+        match self.is_metadata_frozen() {
+            true => Err(Error::StorageFailed),
+            false => Ok(()),
+        }
+    }
+
     /// The start of an admin operation: checks that the node is serving, and returns metadata that
     /// includes every change acknowledged before this call.
     pub(crate) async fn confirmed_metadata(&self) -> Result<Arc<State>, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await
     }
 

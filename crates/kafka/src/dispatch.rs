@@ -158,6 +158,17 @@ pub(crate) async fn begin(
         };
         return std::future::ready(answer).boxed();
     }
+    // These responses have no error code that redirects a client, but a closed connection does.
+    let is_lookup = matches!(
+        api,
+        ApiKey::Metadata
+            | ApiKey::FindCoordinator
+            | ApiKey::DescribeCluster
+            | ApiKey::DescribeTopicPartitions
+    );
+    if is_lookup && cx.broker().is_metadata_frozen() {
+        return std::future::ready(Answer::Close).boxed();
+    }
     if api == ApiKey::Produce {
         return begin_produce(&cx, received, producer).await;
     }

@@ -24,7 +24,7 @@ impl Broker {
     /// # Errors
     /// The node belongs to no cluster yet, or is stopping.
     pub async fn describe_cluster(&self) -> Result<ClusterInfo, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let state = self.core.metadata.state();
         let formation = state.formation().ok_or(Error::NotController(None))?;
         Ok(ClusterInfo {
@@ -96,6 +96,11 @@ impl Broker {
 impl Core {
     pub(crate) fn is_alive(&self, node: NodeId) -> bool {
         node == self.config.node_id || !self.raft.suspects(node)
+    }
+
+    /// Whether the journal has waited so long for one write that this node has given up its leaderships.
+    pub(crate) fn is_disk_hanging(&self) -> bool {
+        self.journal.writing_for() >= self.config.raft.disk_hangs_after
     }
 
     pub(crate) fn store_health(&self) -> StoreHealth {

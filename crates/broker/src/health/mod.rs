@@ -91,7 +91,7 @@ async fn sample(core: Arc<Core>) {
 }
 
 impl Core {
-    fn peers(&self) -> Vec<NodeId> {
+    pub(crate) fn peers(&self) -> Vec<NodeId> {
         self.raft.watch_nodes().borrow().keys().copied().collect()
     }
 

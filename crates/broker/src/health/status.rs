@@ -55,6 +55,8 @@ pub enum NotReadyReason {
     },
     /// The disk is full, and this node leads partitions that cannot be written now.
     DiskFull,
+    /// The disk has stopped completing writes.
+    DiskHangs,
     /// The store failed.
     StoreFailed,
     /// The node is stopping.

@@ -40,7 +40,7 @@ impl Broker {
         nodes: Option<Vec<NodeId>>,
         limit: Duration,
     ) -> Result<bool, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let topic_id = self.current_topic(topic).await?;
         let partition = TopicIdPartition {
             topic_id,

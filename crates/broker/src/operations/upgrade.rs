@@ -122,7 +122,7 @@ impl Broker {
     /// # Errors
     /// Some nodes prevent the upgrade. The error names them.
     pub async fn upgrade_cluster(&self, request: UpgradeCluster) -> Result<ClusterLevel, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let core = &self.core;
         let newest = core.config.level_newest;
         let without: BTreeSet<NodeId> = request.without.into_iter().collect();

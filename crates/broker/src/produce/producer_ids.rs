@@ -26,7 +26,7 @@ impl Broker {
     /// # Errors
     /// The controller did not answer, or no ids are left.
     pub async fn init_producer(&self) -> Result<ProducerIdentity, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let ids = &self.core.produce.producer_ids;
         let taken = ids.lock().next();
         let id = match taken {

@@ -56,7 +56,7 @@ impl Broker {
         principal: &Principal,
         mut edits: Vec<AccessChange>,
     ) -> Result<(), Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         self.await_level(Level::ACCESS).await;
         let confirmed = self.confirmed_for(principal, &edits).await;
         let access = confirmed.inspect_err(|failure| {

@@ -31,7 +31,7 @@ impl Broker {
     /// # Errors
     /// The node is stopping, or a missing topic could not be created.
     pub async fn topics(&self, request: TopicsRequest) -> Result<Topics, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         if let Some(names) = &request.names {
             let creates = self.core.config.auto_create_topics.unwrap_or(false);
             self.find_missing(names, request.auto_create && creates)
@@ -60,7 +60,7 @@ impl Broker {
     /// # Errors
     /// The node is stopping, or the topic could not be created.
     pub async fn create_for_kafka(&self, name: &TopicName) -> Result<(), Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let creates = self.core.config.creates_topics_for_kafka();
         self.find_missing(std::slice::from_ref(name), creates).await
     }
@@ -71,7 +71,7 @@ impl Broker {
     /// The topic exists, its layout or settings are invalid, or the request timed out. After a timeout the topic
     /// may still be created.
     pub async fn create_topic(&self, request: CreateTopic) -> Result<TopicInfo, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         refuse_reserved(&request.name)?;
         let limit = Duration::from_millis(request.timeout_ms.into()).min(TIMEOUT_MAX);
         tokio::time::timeout(limit, self.create(request, limit))
@@ -167,7 +167,7 @@ impl Broker {
     /// # Errors
     /// The topic does not exist, the change is invalid, or the request timed out.
     pub async fn alter_topic(&self, request: AlterTopic) -> Result<TopicInfo, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let topic_id = self.current_topic(&request.name).await?;
         let command = self.topic_alteration(topic_id, request.configs, request.partitions);
         let controller = &self.core.controller;
@@ -183,7 +183,7 @@ impl Broker {
     /// # Errors
     /// The topic does not exist, or the controller did not respond.
     pub async fn delete_topic(&self, topic: TopicName) -> Result<TopicId, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let topic_id = self.current_topic(&topic).await?;
         self.delete_topic_with_id(topic_id).await?;
         Ok(topic_id)
@@ -194,7 +194,7 @@ impl Broker {
     /// # Errors
     /// The topic or partition does not exist.
     pub async fn elect_leaders(&self, request: ElectLeaders) -> Result<u32, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let state = self.core.metadata.state();
         let topics: Vec<&Topic> = match &request.topic {
             Some(name) => vec![

@@ -84,7 +84,7 @@ impl Broker {
     /// # Errors
     /// The topic does not exist.
     pub async fn newest_topic_config(&self, name: &TopicName) -> Result<TopicConfig, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let confirmed = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await;
         let state = match confirmed {
             Ok(confirmed) => confirmed,
@@ -103,7 +103,7 @@ impl Broker {
     /// # Errors
     /// The topic exists, its layout or settings are invalid, or the controller did not respond.
     pub async fn make_topic(&self, plan: TopicPlan, intent: Intent) -> Result<PlannedTopic, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         refuse_reserved(&plan.name)?;
         let ours = TopicId(self.core.env.rng.bytes16());
         let command = self.creation(ours, plan);
@@ -141,7 +141,7 @@ impl Broker {
         nodes: Option<Vec<Vec<NodeId>>>,
         intent: Intent,
     ) -> Result<(), Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let topic_id = self.current_topic(name).await?;
         let command = match nodes {
             Some(nodes) => Command::AddPartitionsAt {
@@ -167,7 +167,7 @@ impl Broker {
         edits: BTreeMap<String, ConfigEdit>,
         intent: Intent,
     ) -> Result<(), Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let topic_id = self.current_topic(name).await?;
         let command = Command::EditTopicConfig {
             topic_id,
@@ -183,7 +183,7 @@ impl Broker {
     /// # Errors
     /// The topic does not exist, or the controller did not respond.
     pub async fn delete_topic_with_id(&self, topic_id: TopicId) -> Result<TopicName, Error> {
-        self.check_serving()?;
+        self.check_serving_metadata()?;
         let mut state = self.core.metadata.state();
         if state.topic(&topic_id).is_none() {
             state = self.core.confirmer.confirm(METADATA_TIMEOUT / 4).await?;

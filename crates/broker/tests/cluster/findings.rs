@@ -1,5 +1,7 @@
 //! What nodes find wrong: each fault is planted and must be named, with who has it.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use floe_broker::{Broker, NodeConfig, NotReadyReason};
 use floe_model::{Level, NodeId, Offset};
@@ -183,5 +185,36 @@ async fn a_node_whose_build_holds_the_level_is_named() {
     let older = ["node 3 runs an older build", "level 1"];
     found(&broker, "old_builds", Severity::Warning, &older).await;
     assert_eq!(finding(&cluster.broker(3), "old_builds"), None);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_whose_disk_hangs_reports_it_and_sends_clients_to_other_nodes() {
+    let tune = |config: &mut NodeConfig| config.raft.disk_hangs_after = Duration::from_secs(2);
+    let cluster = Cluster::start_with(3, tune).await;
+    let controller = cluster.broker(1).controller().unwrap();
+    let victim = cluster.ids().into_iter().find(|id| *id != controller);
+    let victim = victim.unwrap();
+    let (hung, healthy) = (cluster.broker(victim.0), cluster.broker(controller.0));
+    let topic = create_topic(&healthy, "orders", 1).await;
+    let key = key_of(&topic, 0);
+    cluster.slow_disk(victim, Duration::from_secs(5));
+    let write = async { cluster.produce(key, &batch(&["a"], None)).await };
+    let observe = async {
+        found(&hung, "disk_hangs", Severity::Error, &["disk has stopped"]).await;
+        eventually("the node refuses metadata requests", || async {
+            hung.status().not_ready.contains(&NotReadyReason::DiskHangs)
+                && hung.is_metadata_frozen()
+                && hung.describe_cluster().await.is_err_and(|error| error.is_retriable())
+        })
+        .await;
+        assert!(healthy.describe_cluster().await.is_ok());
+        cluster.heal();
+    };
+    tokio::join!(write, observe);
+    eventually("the node answers again", || async {
+        hung.describe_cluster().await.is_ok()
+    })
+    .await;
     cluster.stop().await;
 }

@@ -90,6 +90,8 @@ pub(crate) enum Finding {
     },
     /// A write or sync failed: the node serves nothing until it is restarted.
     StoreFailed(NodeId),
+    /// A journal write has not completed for several seconds.
+    DiskHangs(NodeId),
     /// The free disk space is below `storage.disk_reserve`.
     DiskFull {
         /// The node.
@@ -176,6 +178,7 @@ impl Finding {
             | Self::ControllerUnreachable { .. }
             | Self::OffsetsBeyondEnd { .. }
             | Self::StoreFailed(_)
+            | Self::DiskHangs(_)
             | Self::RecordsLost { .. }
             | Self::DiskFull { leads: true, .. }
             | Self::JournalFull { leads: true, .. }
@@ -227,6 +230,7 @@ impl Finding {
             Self::NodesUnreachable(_) => "nodes_silent",
             Self::FewReplicas { .. } => "few_replicas",
             Self::StoreFailed(_) => "store_failed",
+            Self::DiskHangs(_) => "disk_hangs",
             Self::DiskFull { .. } => "disk_full",
             Self::JournalFull { .. } => "journal_full",
             Self::ReplicasDamaged { .. } => "replicas_damaged",
@@ -245,6 +249,7 @@ impl Finding {
     pub(super) fn node(&self) -> Option<NodeId> {
         match self {
             Self::StoreFailed(node)
+            | Self::DiskHangs(node)
             | Self::WaitingForSeed { node, .. }
             | Self::PeerUnresolved { node, .. }
             | Self::ControllerUnreachable { node, .. }

@@ -30,6 +30,7 @@ pub(super) fn check(core: &Core, state: &State) -> Vec<Finding> {
         let disk = core.disk_use();
         check_disk(node, disk.size_bytes, disk.free_bytes)
     }));
+    findings.extend(core.is_disk_hanging().then_some(Finding::DiskHangs(node)));
     findings.extend(check_damage(core, state));
     findings.extend(check_dates(core));
     findings.extend(check_offsets(core));

@@ -75,6 +75,7 @@ pub(super) fn of(finding: &Finding) -> Message {
             possible,
         } => few_replicas(topics, *replicas, *possible),
         Finding::StoreFailed(node) => store_failed(*node),
+        Finding::DiskHangs(node) => disk_hangs(*node),
         Finding::DiskFull { node, leads } => disk_full(*node, *leads),
         Finding::JournalFull { node, leads } => journal_full(*node, *leads),
         Finding::ReplicasDamaged { node, replicas } => replicas_damaged(*node, *replicas),
@@ -381,6 +382,13 @@ fn store_failed(node: NodeId) -> Message {
     Message::new(
         format!("node {node} could not write to its disk and has stopped serving"),
         "repair the disk, then restart the node; its log names the affected file",
+    )
+}
+
+fn disk_hangs(node: NodeId) -> Message {
+    Message::new(
+        format!("node {node}'s disk has stopped completing writes"),
+        "check the disk and the kernel log; the node resumes automatically when the write completes",
     )
 }
 
