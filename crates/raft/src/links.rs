@@ -121,6 +121,15 @@ impl Links {
         self.links.lock().get(&node).map(|(_, link)| link.clone())
     }
 
+    /// The last time at which the link to any peer was saturated.
+    pub(crate) fn saturated_at(&self) -> Option<std::time::Duration> {
+        let links = self.links.lock();
+        links
+            .values()
+            .filter_map(|(_, link)| link.saturated_at())
+            .max()
+    }
+
     pub(crate) fn target(&self, node: NodeId) -> Option<PeerTarget> {
         let links = self.links.lock();
         links.get(&node).map(|(target, _)| target.clone())

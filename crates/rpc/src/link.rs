@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use floe_env::Env;
 use floe_model::limits::FRAME_BYTES_MAX;
-use floe_model::{NodeId, NodeUuid};
+use floe_model::{NodeId, NodeUuid, RaftGroupId};
 use parking_lot::Mutex;
 use tarpc::client::RpcError;
 use tokio::sync::mpsc::error::TrySendError;
@@ -30,7 +30,7 @@ use tokio::time::timeout as within;
 use tokio_util::sync::CancellationToken;
 
 use crate::link::connection::LinkConnection;
-use crate::link::pump::{Pump, QueuedAppend, Waiter};
+use crate::link::pump::{AppendQueues, Pump, QueuedAppend, Waiter};
 use crate::{
     AppendEntries, AppendReply, CallError, CallStub, Channel, Context, LinkLimits, PeerApiClient,
     PeerApiRequest, PeerApiResponse, PeerIdentity, Refusal,
@@ -111,7 +111,9 @@ struct LinkCore {
     control: Arc<LinkConnection>,
     data: Arc<LinkConnection>,
     bulk: Arc<LinkConnection>,
+    urgent_appends: mpsc::Sender<QueuedAppend>,
     appends: mpsc::Sender<QueuedAppend>,
+    saturated_at: watch::Receiver<Option<Duration>>,
     /// The remaining memory budget for appends, with one permit per byte.
     budget: Arc<Semaphore>,
     budget_bytes: usize,
@@ -133,7 +135,10 @@ impl PeerLink {
         let connection = |channel| Arc::new(LinkConnection::new(channel));
         let [control, data, bulk] =
             [Channel::Control, Channel::Data, Channel::Bulk].map(connection);
-        let (appends, queue) = mpsc::channel(APPENDS_QUEUED_MAX);
+        let (urgent_appends, urgent) = mpsc::channel(APPENDS_QUEUED_MAX);
+        let (appends, records) = mpsc::channel(APPENDS_QUEUED_MAX);
+        let queues = AppendQueues { urgent, records };
+        let (saturation, saturated_at) = watch::channel(None);
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
         for connection in [&control, &data, &bulk] {
@@ -141,7 +146,13 @@ impl PeerLink {
             let (target, stop) = (target.clone(), stop.clone());
             tasks.spawn(async move { connection.keep(&env, &me, &target, &stop).await });
         }
-        let pump = Pump::new(Arc::clone(&data), limits, env.clock.clone(), queue);
+        let pump = Pump::new(
+            Arc::clone(&data),
+            limits,
+            env.clock.clone(),
+            queues,
+            saturation,
+        );
         let pump_stop = stop.clone();
         tasks.spawn(async move { pump.run(&pump_stop).await });
         let budget_bytes = limits.append_bytes.min(Semaphore::MAX_PERMITS);
@@ -149,7 +160,9 @@ impl PeerLink {
             control,
             data,
             bulk,
+            urgent_appends,
             appends,
+            saturated_at,
             budget: Arc::new(Semaphore::new(budget_bytes)),
             budget_bytes,
             stop,
@@ -160,7 +173,7 @@ impl PeerLink {
         }
     }
 
-    /// Queues an append behind all earlier appends of this link, before returning the future.
+    /// Queues an append behind all earlier appends of its group, before returning the future.
     ///
     /// Appends of many groups share one call and its outcome, so the receiver must not let one
     /// group delay the others for long. While the link is down this fails immediately, and the
@@ -186,6 +199,10 @@ impl PeerLink {
         let share = Arc::clone(&self.shared.budget)
             .try_acquire_many_owned(share)
             .map_err(|_| LinkError::Full)?;
+        let queue = match request.route.group < RaftGroupId::PARTITIONS_FIRST {
+            true => &self.shared.urgent_appends,
+            false => &self.shared.appends,
+        };
         let (reply, outcome) = oneshot::channel();
         let queued = QueuedAppend {
             request,
@@ -195,11 +212,18 @@ impl PeerLink {
                 _share: share,
             },
         };
-        match self.shared.appends.try_send(queued) {
+        match queue.try_send(queued) {
             Ok(()) => Ok(outcome),
             Err(TrySendError::Full(_)) => Err(LinkError::Full),
             Err(TrySendError::Closed(_)) => Err(LinkError::Down),
         }
+    }
+
+    /// The last time at which the link was saturated: it delivered appends, but more slowly than
+    /// they were queued.
+    #[must_use]
+    pub fn saturated_at(&self) -> Option<Duration> {
+        *self.shared.saturated_at.borrow()
     }
 
     /// Makes a call on the control connection, such as

@@ -205,7 +205,10 @@ async fn a_node_whose_disk_hangs_reports_it_and_sends_clients_to_other_nodes() {
         eventually("the node refuses metadata requests", || async {
             hung.status().not_ready.contains(&NotReadyReason::DiskHangs)
                 && hung.is_metadata_frozen()
-                && hung.describe_cluster().await.is_err_and(|error| error.is_retriable())
+                && hung
+                    .describe_cluster()
+                    .await
+                    .is_err_and(|error| error.is_retriable())
         })
         .await;
         assert!(healthy.describe_cluster().await.is_ok());

@@ -18,6 +18,19 @@ use crate::replica::Replica;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A leader counts as stuck if it has unanswered proposals and applies nothing for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
+/// The same limit while a link is saturated. Appends then wait in its queue for many seconds, and
+/// an election would only discard that work.
+const STUCK_AFTER_SATURATED: Duration = Duration::from_secs(30);
+/// A link counts as saturated for this long after its last slow call.
+const SATURATED_FOR: Duration = Duration::from_secs(5);
+
+/// How long a leader may go without applying anything.
+fn patience(now: Duration, saturated_at: Option<Duration>) -> Duration {
+    match saturated_at.is_some_and(|at| now < at + SATURATED_FOR) {
+        true => STUCK_AFTER_SATURATED,
+        false => STUCK_AFTER,
+    }
+}
 
 impl NodeCore {
     /// Registers a group as having unanswered proposals.
@@ -56,8 +69,9 @@ pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
         let waiting: Vec<_> = core.waiting.lock().iter().copied().collect();
+        let limit = patience(core.now(), core.links.saturated_at());
         for group in waiting {
-            check_progress(&core, group, &mut marks);
+            check_progress(&core, group, limit, &mut marks);
         }
     }
 }
@@ -65,6 +79,7 @@ pub(crate) async fn watch_progress(core: Arc<NodeCore>) {
 fn check_progress(
     core: &NodeCore,
     group: RaftGroupId,
+    limit: Duration,
     marks: &mut BTreeMap<RaftGroupId, ProgressMark>,
 ) {
     let now = core.now();
@@ -84,7 +99,7 @@ fn check_progress(
     if quiet || mark.applied != applied {
         (mark.applied, mark.since) = (applied, now);
     }
-    let stuck = now.saturating_sub(mark.since) >= STUCK_AFTER;
+    let stuck = now.saturating_sub(mark.since) >= limit;
     if stuck != std::mem::replace(&mut mark.stuck, stuck) {
         if stuck {
             tracing::warn!(%group, "proposals are not being committed; suspending leadership");
@@ -101,5 +116,18 @@ fn check_progress(
         if !core.is_quiet(&replica) {
             core.note_waiting(&replica);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_waits_longer_only_while_a_link_keeps_delivering_slowly() {
+        let at = Duration::from_secs(100);
+        assert_eq!(patience(at, None), STUCK_AFTER);
+        assert_eq!(patience(at + STUCK_AFTER, Some(at)), STUCK_AFTER_SATURATED);
+        assert_eq!(patience(at + SATURATED_FOR, Some(at)), STUCK_AFTER);
     }
 }

@@ -5,8 +5,12 @@
 //! window, which keeps a link with a long round-trip time busy. The limit for full calls increases
 //! while they complete quickly, and decreases otherwise.
 //!
+//! Appends of the metadata and of committed offsets overtake queued records, so that the cluster
+//! stays manageable while producers saturate the link.
+//!
 //! Invariants:
-//! - On one connection, the receiver starts appends in the order in which they were queued.
+//! - On one connection, the receiver starts the appends of a group in the order in which they were
+//!   queued.
 //! - Each append gets exactly one reply or error.
 //! - The queue and the calls in flight together stay within the link's memory budget.
 
@@ -16,11 +20,13 @@ use std::time::Duration;
 use floe_env::Clock;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::link::connection::{LinkConnection, PeerStub};
-use crate::{AppendEntries, AppendReply, CallError, LinkError, LinkLimits, PeerCalls};
+use crate::{
+    AppendEntries, AppendOutcome, AppendReply, CallError, LinkError, LinkLimits, PeerCalls,
+};
 
 /// A full call that takes longer than this indicates a saturated link, where more calls would only
 /// time out.
@@ -47,6 +53,34 @@ impl Waiter {
     }
 }
 
+/// The appends that wait for the pump.
+pub(crate) struct AppendQueues {
+    /// Appends of the metadata and of the offsets partitions, which are sent first.
+    pub(crate) urgent: mpsc::Receiver<QueuedAppend>,
+    pub(crate) records: mpsc::Receiver<QueuedAppend>,
+}
+
+impl AppendQueues {
+    /// Returns `None` when the link is dropped, which closes both queues together.
+    async fn recv(&mut self) -> Option<QueuedAppend> {
+        tokio::select! {
+            biased;
+            queued = self.urgent.recv() => queued,
+            queued = self.records.recv() => queued,
+        }
+    }
+
+    fn try_recv(&mut self) -> Option<QueuedAppend> {
+        let queued = self.urgent.try_recv();
+        queued.or_else(|_| self.records.try_recv()).ok()
+    }
+
+    fn close(&mut self) {
+        self.urgent.close();
+        self.records.close();
+    }
+}
+
 /// The sending end of the data connection.
 pub(crate) struct Pump {
     connection: Arc<LinkConnection>,
@@ -54,7 +88,9 @@ pub(crate) struct Pump {
     clock: Arc<dyn Clock>,
     /// The current limit on calls in flight for sending a full call.
     full_calls: usize,
-    queue: mpsc::Receiver<QueuedAppend>,
+    /// When a full call last succeeded slowly.
+    saturated_at: watch::Sender<Option<Duration>>,
+    queue: AppendQueues,
     /// The appends for the next call. Only the last of them can push it over the size limit.
     gathered: Vec<QueuedAppend>,
     gathered_bytes: usize,
@@ -65,13 +101,15 @@ impl Pump {
         connection: Arc<LinkConnection>,
         limits: LinkLimits,
         clock: Arc<dyn Clock>,
-        queue: mpsc::Receiver<QueuedAppend>,
+        queue: AppendQueues,
+        saturated_at: watch::Sender<Option<Duration>>,
     ) -> Self {
         Self {
             connection,
             limits,
             clock,
             full_calls: limits.append_calls,
+            saturated_at,
             queue,
             gathered: Vec::new(),
             gathered_bytes: 0,
@@ -102,9 +140,9 @@ impl Pump {
             tokio::select! {
                 // Polling the calls first also starts them in order.
                 biased;
-                Some(full_call_sent_at) = calls.next(), if !calls.is_empty() => {
+                Some((full_call_sent_at, has_appended)) = calls.next(), if !calls.is_empty() => {
                     if let Some(sent_at) = full_call_sent_at {
-                        self.adjust_window(sent_at);
+                        self.adjust_window(sent_at, has_appended);
                     }
                 }
                 ready = self.connection.ready(), if may_send => match ready {
@@ -114,10 +152,7 @@ impl Pump {
                         let (requests, waiters) = self.batch();
                         let sent_at = is_full.then(|| self.clock.now());
                         let call = send(stub.with_timeout(timeout), requests, waiters);
-                        calls.push(async move {
-                            call.await;
-                            sent_at
-                        });
+                        calls.push(async move { (sent_at, call.await) });
                     }
                     Err(error) => self.fail_queued(&error),
                 },
@@ -139,8 +174,13 @@ impl Pump {
         self.gathered.push(queued);
     }
 
-    fn adjust_window(&mut self, sent_at: Duration) {
-        let calls = match self.clock.now().saturating_sub(sent_at) < CONGESTED_AFTER {
+    fn adjust_window(&mut self, sent_at: Duration, has_appended: bool) {
+        let now = self.clock.now();
+        let is_quick = now.saturating_sub(sent_at) < CONGESTED_AFTER;
+        if has_appended && !is_quick {
+            self.saturated_at.send_replace(Some(now));
+        }
+        let calls = match is_quick {
             true => self.full_calls + 1,
             false => self.full_calls.saturating_sub(1),
         };
@@ -151,7 +191,7 @@ impl Pump {
 
     fn gather_queued(&mut self) {
         while !self.is_call_full()
-            && let Ok(queued) = self.queue.try_recv()
+            && let Some(queued) = self.queue.try_recv()
         {
             self.gather(queued);
         }
@@ -172,23 +212,27 @@ impl Pump {
 
     fn fail_queued(&mut self, error: &LinkError) {
         self.gathered_bytes = 0;
-        let queued = std::iter::from_fn(|| self.queue.try_recv().ok());
+        let queued = std::iter::from_fn(|| self.queue.try_recv());
         for queued in self.gathered.drain(..).chain(queued) {
             queued.waiter.complete(Err(error.clone()));
         }
     }
 }
 
-async fn send(stub: PeerStub, requests: Vec<AppendEntries>, waiters: Vec<Waiter>) {
+/// Makes one call. Returns whether the peer stored any of the appends.
+async fn send(stub: PeerStub, requests: Vec<AppendEntries>, waiters: Vec<Waiter>) -> bool {
     let context = crate::call::context(stub.timeout());
     let answered = PeerCalls::from(stub.clone())
         .append(context, requests)
         .await;
     match answered.map_err(CallError::from) {
         Ok(replies) if replies.len() == waiters.len() => {
+            let mut has_appended = false;
             for (waiter, reply) in waiters.into_iter().zip(replies) {
+                has_appended |= reply.outcome == AppendOutcome::Appended;
                 waiter.complete(Ok(reply));
             }
+            return has_appended;
         }
         Ok(_) => {
             stub.end_connection();
@@ -196,6 +240,7 @@ async fn send(stub: PeerStub, requests: Vec<AppendEntries>, waiters: Vec<Waiter>
         }
         Err(error) => fail(waiters, &LinkError::from(error)),
     }
+    false
 }
 
 fn fail(waiters: Vec<Waiter>, error: &LinkError) {

@@ -219,6 +219,32 @@ async fn more_full_calls_are_in_flight_after_quick_replies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_link_reports_saturation_and_sends_the_metadata_before_queued_records() {
+    let node = peer_node("127.0.0.1:0", identity(2), |channel, request| async move {
+        tokio::time::sleep(Duration::from_millis(450)).await;
+        answer(channel, request).await
+    })
+    .await;
+    let limits = LinkLimits {
+        call_bytes: append(1, 0).size_bytes(),
+        ..LinkLimits::default()
+    };
+    let link = link_to(&node.addr.to_string(), 2, limits);
+    assert_eq!(link.saturated_at(), None);
+    let partition = RaftGroupId::PARTITIONS_FIRST.0;
+    let mut records: Vec<_> = (0..40).map(|n| link.append(append(partition, n))).collect();
+    let last = records.pop().unwrap();
+    let metadata = link.append(append(RaftGroupId::METADATA.0, 0));
+    tokio::select! {
+        _ = last => panic!("the metadata waited behind all records"),
+        reply = metadata => assert!(reply.is_ok()),
+    }
+    eventually("the link is saturated", || link.saturated_at().is_some()).await;
+    link.shutdown().await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stuck_peer_fills_the_link_and_no_more() {
     let node = peer_node("127.0.0.1:0", identity(2), |_, _| pending()).await;
     let limits = LinkLimits {
