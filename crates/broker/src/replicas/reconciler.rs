@@ -151,6 +151,9 @@ impl Reconciler {
                     tracing::error!(%group, %replica, %damage, "the replica is damaged and will be rebuilt from the other replicas");
                     damaged.push((group, replica));
                 }
+                Err(error) if is_deleted(&error) => {
+                    tracing::debug!(group = %assigned.group, "the replica is already deleted");
+                }
                 Err(error) => {
                     tracing::error!(group = %assigned.group, %error, "could not open the replica")
                 }
@@ -245,4 +248,15 @@ impl Reconciler {
             }
         }
     }
+}
+
+/// Whether the journal has deleted the replica. A restarted node sees this while it replays older metadata.
+fn is_deleted(error: &OpenRaftGroupError) -> bool {
+    matches!(
+        error,
+        OpenRaftGroupError::Store {
+            source: floe_journal::StoreError::Deleted(_),
+            ..
+        }
+    )
 }

@@ -401,7 +401,7 @@ fn rule_advice(denial: &str) -> Option<String> {
     let is_whole = matches!(resource, "the cluster" | "any topic") || resource.ends_with('\'');
     is_whole.then(|| {
         let (user, resource) = (quoted(user), acl::flag_of(resource));
-        format!("a superuser can allow it:  floe acl add --allow {user} --operation {operation} {resource}")
+        format!("unless a deny ACL matches, a superuser can allow it:  floe acl add --allow {user} --operation {operation} {resource}")
     })
 }
 

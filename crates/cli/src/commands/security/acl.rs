@@ -139,7 +139,10 @@ async fn edit(args: RuleArgs, edit: fn(Acl) -> AclEdit) -> Result<(), CommandErr
                 name,
                 ..
             } = RuleRow::new(unknown);
-            let what = format!("no such ACL: {permission} {user} {operation} on {resource} {name}");
+            let what = format!(
+                "no such ACL: {permission} {user} {operation} on {resource} {name} from host {}",
+                unknown.host
+            );
             return Err(CommandError::new(ExitStatus::NotFound, what).next(format!(
                 "list the ACLs:  floe acl list{}",
                 connection.here()
