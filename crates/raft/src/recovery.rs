@@ -4,10 +4,10 @@
 //! [`Throttle`] for the whole node, and by a window of unacknowledged bytes for each peer.
 //!
 //! Invariants:
-//! - A replica that commits are waiting for is never throttled, and never queues behind a throttled one.
-//! - All groups together have at most one window in flight to a peer on each of its two lanes (one for throttled
-//!   and one for unthrottled entries), so recovery cannot fill the link's queue and does not hold
-//!   more memory when more groups recover.
+//! - If the leader cannot commit without a replica, the entries for that replica are never throttled, and never wait
+//!   behind throttled entries.
+//! - Each peer has two windows, one for throttled and one for unthrottled entries, and all Raft groups share them.
+//!   Recovery therefore cannot fill the connection's send queue, and uses no more memory when more groups recover.
 
 mod latencies;
 mod progress;
@@ -27,29 +27,33 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 pub(crate) use progress::{CommitStall, LogGrowth};
 pub(crate) use throttle::Throttle;
 
-/// The size of one recovery append while producers are active. It is small because their appends queue behind it.
+/// The size of a chunk (the entries in one append to a recovering replica) while producers are active. It is small
+/// because the producers' appends may have to wait until the chunk has been sent.
 pub(crate) const CHUNK_BYTES: usize = 240 << 10;
-/// The size of one recovery append on a node without producers.
+/// The size of one append to a recovering replica while no producers are writing to this node.
 const LARGE_CHUNK_BYTES: usize = 1000 << 10;
 
-/// The window begins at this size, and never shrinks below it.
+/// The initial and minimum size of the window, which limits the unacknowledged recovery bytes sent to one peer.
 const WINDOW_BYTES_MIN: usize = 2 << 20;
-/// A chunk that takes longer has queued on a saturated link, where it delays heartbeats and other partitions.
+/// If a replica takes this long to acknowledge a chunk of entries, the network link counts as saturated. The window
+/// then shrinks, because chunks that queue on the link delay heartbeats and the appends of other partitions.
 const CONGESTED_AFTER: Duration = Duration::from_millis(400);
 
 /// The recovery limits of one node.
 pub(crate) struct Recovery {
     pub(crate) throttle: Throttle,
     window_bytes: usize,
-    /// The lanes that are in use, keyed by peer and by whether they are throttled.
+    /// The flow control state that is in use, keyed by the peer and by whether the entries are throttled.
     lanes: Mutex<BTreeMap<(NodeId, bool), Weak<Lane>>>,
 }
 
 /// Flow control for the recovery appends that are in flight to one peer.
 struct Lane {
-    /// Held from before a read until the chunk fits the window, so that only one chunk waits in memory.
+    /// Locked before a chunk is read from disk, and unlocked once the window has room for that chunk. At most one
+    /// unsent chunk therefore waits in memory.
     reading: tokio::sync::Mutex<()>,
-    /// Has `window_bytes_max` permits. While the window is smaller, each byte takes more than one.
+    /// Limits the unacknowledged bytes. The semaphore always has `window_bytes_max` permits in total. To enforce a
+    /// smaller window, a chunk acquires proportionally more than one permit per byte.
     window: Arc<Semaphore>,
     window_bytes_max: usize,
     /// The current size of the window.
@@ -60,11 +64,11 @@ struct Lane {
 pub(crate) struct Chunk {
     pub(crate) entries: Vec<Entry>,
     pub(crate) is_throttled: bool,
-    /// Must be kept until the replica has answered.
+    /// The chunk's reservation in the peer's window. The sender must keep it until the replica has responded.
     pub(crate) share: WindowShare,
 }
 
-/// A chunk's share of its peer's window.
+/// The bytes that one chunk occupies in the window of unacknowledged bytes for its peer.
 pub(crate) struct WindowShare {
     _bytes: OwnedSemaphorePermit,
     size_bytes: usize,
@@ -72,7 +76,8 @@ pub(crate) struct WindowShare {
 }
 
 impl WindowShare {
-    /// Frees the share, and grows or shrinks the window by it.
+    /// Releases the chunk's bytes after the replica has responded. The window grows by the chunk's size if `latency` is
+    /// below [`CONGESTED_AFTER`], and shrinks by the chunk's size otherwise.
     pub(crate) fn answered(self, latency: Duration) {
         let mut window_bytes = self.lane.window_bytes.lock();
         let next = match latency < CONGESTED_AFTER {
@@ -92,7 +97,8 @@ impl Recovery {
         }
     }
 
-    /// Waits until a chunk may be sent to `peer`, and reads it. `read` gets the largest size in bytes.
+    /// Reads the next chunk of entries for `peer`, and returns it once it may be sent. The function `read` reads the
+    /// entries, and its argument is the maximum size of the chunk in bytes.
     ///
     /// # Errors
     /// The error of `read`.

@@ -46,10 +46,17 @@ pub struct ClientPort<'a> {
 
 /// Serves a native client until it disconnects or `stop` is cancelled. Uses TLS if the port has it.
 ///
-/// `make_handler` turns the caller's identity into a handler such as `move |context, request|
-/// service.clone().serve().serve(context, request)`. Handlers start in arrival order, and run
-/// concurrently from their first await. `memory_wanted` returns a future that resolves when other
-/// connections wait for reply memory. A client that does not read its replies is then disconnected.
+/// - `connection` is the accepted connection, before any handshake.
+/// - `port` describes the listening port, including its TLS and authentication settings.
+/// - `limits` bounds the requests in progress, and how long the client may leave a reply unread.
+/// - `make_handler` receives the client's identity and returns the request handler, such as
+///   `move |context, request| service.clone().serve().serve(context, request)`. The handler is
+///   called for each request in arrival order. After their first await, the calls run concurrently.
+/// - `memory_wanted` lets the server reclaim the memory that unread replies occupy. It returns a
+///   future that resolves when other connections are waiting for memory for their own replies. If
+///   this client has left a reply unread for `limits.taking_limit` and that future resolves, the
+///   client is disconnected.
+/// - `stop` closes the connection when it is cancelled.
 ///
 /// # Errors
 /// The handshake failed, the connection broke, or the client sent malformed data or did not read

@@ -71,7 +71,8 @@ impl Broker {
         let metadata = self.core.raft.group(RaftGroupId::METADATA);
         let metadata = metadata
             .filter(|raft| {
-                // After a restart, the view's applied index is unset until the next entry is applied.
+                // Report the metadata state only if it is known to match the log's applied index. After a restart, the
+                // published state (`MetadataView`) has no applied index until the node applies another entry.
                 let applied = raft.log().progress().applied.map(|id| id.index);
                 self.core.metadata.view().applied == applied
             })

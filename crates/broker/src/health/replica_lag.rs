@@ -14,12 +14,16 @@ use floe_raft::{RaftGroup, RoleState};
 
 use crate::core::Core;
 
-/// A follower lags once it has missed its target in this many consecutive samples.
+/// The number of consecutive misses after which a follower counts as lagging.
+///
+/// The leader samples each follower's progress once per second. It remembers the index at which its own log ended at
+/// an earlier sample (`Follower::target`). A miss is a sample in which the follower has not yet replicated that index.
 const MISSES_MAX: u32 = 5;
-/// The lower threshold that applies while the leader cannot serve, because producers are then waiting for the
-/// follower.
+/// Replaces `MISSES_MAX` while the leader cannot serve requests. It is lower because producers are then waiting for the
+/// follower to catch up.
 const MISSES_MAX_UNAVAILABLE: u32 = 2;
-/// A lagging follower rejoins when it reaches a target with fewer misses than this.
+/// A lagging follower counts as in sync again when it needs fewer than this many extra samples to replicate up to
+/// `Follower::target`, the index at which the leader's log ended at an earlier sample.
 const MISSES_TO_REJOIN: u32 = 2;
 /// For how many samples a former leader keeps reporting, which gives its successor time to take over.
 const HANDOVER_SAMPLES: u32 = 2;

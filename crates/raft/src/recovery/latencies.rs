@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 const BUCKETS: usize = 160;
-/// Each bucket is this much wider than the one before.
+/// The factor by which each bucket of the histogram is wider than the previous bucket.
 const GROWTH: f64 = 1.1;
 /// The upper bound of the first bucket.
 const FIRST_S: f64 = 20e-6;
 
-/// Counts of latencies by size.
+/// A histogram of latencies, with buckets that grow exponentially.
 pub(super) struct Latencies {
     counts: [u32; BUCKETS],
     total: u32,
@@ -34,7 +34,8 @@ impl Latencies {
         self.total
     }
 
-    /// The 98th percentile in seconds. The 99th would blame recovery for every rare stall of the machine.
+    /// The 98th percentile in seconds. The 99th percentile is not used because rare stalls of the machine would raise
+    /// it, and the throttle would then slow down a replica recovery that did not cause those stalls.
     pub(super) fn p98_s(&self) -> f64 {
         let mut above = self.total / 50;
         let found = self.counts.iter().rposition(|&count| {

@@ -1,4 +1,7 @@
-//! Observes a log during a recovery, to find the chunks that must not be throttled.
+//! Decides when the entries that a leader sends to a new or lagging replica must bypass the recovery throttle.
+//!
+//! The leader sends these entries in chunks, one per append. A chunk bypasses the throttle if it only makes up for
+//! new writes to the log ([`LogGrowth`]), or if the leader is unable to commit entries ([`CommitStall`]).
 
 use std::time::Duration;
 
@@ -6,20 +9,24 @@ use floe_model::LogId;
 
 use super::CHUNK_BYTES;
 
-/// An entry that is uncommitted for this long means that the other replicas cannot commit it.
+/// If an entry stays uncommitted for this long, the leader assumes that it cannot commit without the lagging replica.
 const STALLED_AFTER: Duration = Duration::from_millis(300);
 
-/// The bytes that a log has grown by during a recovery. That many bytes bypass the throttle, because the
-/// recovery of a partition that is written faster than the throttle allows would otherwise never end.
+/// Tracks how much the leader's log grows while a replica catches up. For each byte of growth, one byte may be sent to
+/// the replica without throttling. Otherwise, the replica would never catch up if producers wrote faster than the
+/// throttle's rate.
 #[derive(Default)]
 pub(crate) struct LogGrowth {
     log_bytes: Option<u64>,
-    /// Negative after a chunk that was larger than the credit.
+    /// How many bytes may still be sent to the replica without throttling: the growth of the log, minus the bytes
+    /// already sent on this credit. The value is negative if a chunk was larger than the remaining credit, and later
+    /// growth then repays the difference.
     credit_bytes: i64,
 }
 
 impl LogGrowth {
-    /// Whether the next chunk bypasses the throttle, now that the log has this size.
+    /// Adds the log's growth since the previous call to the credit, given the log's current size `log_bytes`. Returns
+    /// whether the credit is large enough to send the next chunk without throttling.
     pub(crate) fn covers_chunk(&mut self, log_bytes: u64) -> bool {
         let before = self.log_bytes.replace(log_bytes).unwrap_or(log_bytes);
         let grown_bytes = log_bytes.saturating_sub(before);
@@ -27,7 +34,8 @@ impl LogGrowth {
         self.credit_bytes >= CHUNK_BYTES as i64
     }
 
-    /// Notes a chunk that bypassed the throttle. Chunks that did so for another reason use no credit.
+    /// Subtracts an unthrottled chunk of `size_bytes` from the credit. If the credit was too small for a chunk, the
+    /// chunk bypassed the throttle for another reason, such as stalled commits, and the credit is left unchanged.
     pub(crate) fn spend(&mut self, size_bytes: u64) {
         if self.credit_bytes >= CHUNK_BYTES as i64 {
             self.credit_bytes = self.credit_bytes.saturating_sub_unsigned(size_bytes);
@@ -39,7 +47,7 @@ impl LogGrowth {
 /// a full or stuck disk.
 #[derive(Default)]
 pub(crate) struct CommitStall {
-    /// An entry that was uncommitted, and when that was seen.
+    /// The uncommitted entry that is being watched, and the time at which the watch began.
     waiting: Option<(LogId, Duration)>,
 }
 

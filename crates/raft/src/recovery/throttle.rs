@@ -1,13 +1,13 @@
 //! Limits the rate of replica recovery on one node, so that producers keep their latency.
 //!
-//! A node without producers is not limited. Otherwise the throttle compares the commit latency during recovery
-//! with a baseline, and lowers or raises the rate. The baseline is measured whenever no recovery runs, and a
-//! long recovery pauses from time to time to refresh it. All nodes pause in the same part of the wall clock's
-//! period, because the recovery that one node sends also delays the commits of the others.
+//! While no producers write to the node, only an operator's limit applies. Otherwise the throttle compares the commit
+//! latency during recovery with a baseline latency, and lowers or raises the rate. The baseline is measured whenever no
+//! recovery runs, and a long recovery pauses periodically so that the baseline can be measured again. All nodes pause
+//! at the same wall-clock times, because one node's recovery traffic also delays the commits of the other nodes.
 //!
 //! Invariants:
-//! - Chunks get their turns in the order in which they asked.
-//! - The rate never falls below a floor, except by an operator's ceiling.
+//! - Chunks of entries pass the throttle in the order in which they started to wait.
+//! - The rate never falls below `RATE_MIN`, unless an operator has set a lower limit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,20 +28,23 @@ const SLOWDOWN_MAX: f64 = 2.0;
 const UNNOTICED_S: f64 = 0.001;
 /// The rate is adjusted at most this often.
 const ADJUSTED_EVERY: Duration = Duration::from_secs(1);
-/// The fewest samples for a meaningful percentile. With fewer commits in [`SAMPLED_FOR_MAX`], the rate doubles.
+/// The minimum number of commit latencies from which a percentile is computed. If fewer commits occur within
+/// [`SAMPLED_FOR_MAX`], the recovery rate doubles.
 const SAMPLES_MIN: u32 = 100;
 const SAMPLED_FOR_MAX: Duration = Duration::from_secs(3);
-/// The baseline is replaced by newer samples at most this often. It must forget an earlier overload completely,
-/// or a few of those samples would set its 98th percentile.
+/// The baseline (the commit latency without recovery) is recomputed at most this often. Older samples are discarded
+/// completely, because even a few samples from an earlier overload would determine the 98th percentile.
 const BASELINE_RENEWED_EVERY: Duration = Duration::from_secs(3);
-/// A node that has committed no records for this long has no producers.
+/// If a node has committed no records for this long, the throttle assumes that no producers are active.
 const NO_PRODUCERS_AFTER: Duration = Duration::from_secs(2);
-/// Recovery pauses for the first part of each period.
+/// Recovery pauses for [`PAUSE`] at the start of each period of this length, so that the commit latency without
+/// recovery can be measured.
 const PERIOD: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(500);
-/// A recovery that has sent nothing for this long has ended.
+/// If no chunk has been sent for this long, the throttle assumes that the recovery has ended.
 const ENDED_AFTER: Duration = Duration::from_secs(5);
-/// How much unused time may be spent later, to make up for timers that fire late.
+/// If a chunk is sent late, the next chunk may be sent earlier by up to this much. Timers that fire late therefore do
+/// not lower the rate.
 const BURST: Duration = Duration::from_millis(2);
 
 /// The throttle of one node.
@@ -60,11 +63,11 @@ pub(crate) struct Turn<'a> {
     _first_in_queue: tokio::sync::MutexGuard<'a, ()>,
 }
 
-/// A reading of both clocks.
+/// The current time according to the monotonic clock and the wall clock.
 #[derive(Clone, Copy)]
 struct Moment {
     now: Duration,
-    /// The wall clock's position in [`PERIOD`].
+    /// The wall-clock time modulo [`PERIOD`].
     in_period: Duration,
 }
 
@@ -72,7 +75,7 @@ struct State {
     bytes_per_s: f64,
     /// The operator's limit in bytes per second.
     ceiling: Option<f64>,
-    /// When the next chunk may be sent; `None` before the first.
+    /// When the next chunk may be sent. `None` if no chunk has been sent since the limit was last changed.
     free_at: Option<Duration>,
     committed_at: Option<Duration>,
     adjusted_at: Duration,
@@ -80,7 +83,7 @@ struct State {
     sent_bytes: u64,
     /// The 98th percentile of commit latency without recovery.
     baseline_s: Option<f64>,
-    /// The samples for the next baseline, and when the first of them was taken.
+    /// The commit latencies measured without recovery since `resting_since`. They determine the next `baseline_s`.
     resting: Latencies,
     resting_since: Duration,
     recovering: Latencies,
@@ -107,7 +110,7 @@ impl Throttle {
         }
     }
 
-    /// Notes how long an entry of records took from its proposal to its commit.
+    /// Records the commit latency of one entry of produced records: the time from its proposal to its commit.
     pub(crate) fn committed(&self, latency: Duration) {
         let moment = self.moment();
         self.state.lock().committed(latency, moment);
@@ -144,7 +147,7 @@ impl Throttle {
 }
 
 impl Turn<'_> {
-    /// Ends the turn, and delays the next one by the time that this many bytes take at the current rate.
+    /// Ends the turn. The next chunk must wait for as long as sending `size_bytes` takes at the current rate.
     pub(super) fn charge(self, size_bytes: u64) {
         let now = self.throttle.clock.now();
         self.throttle.state.lock().charge(size_bytes, now);
@@ -179,7 +182,7 @@ impl State {
     /// The time until the next chunk may be sent.
     fn wait(&self, moment: Moment) -> Duration {
         let paid = self.free_at.unwrap_or_default().saturating_sub(moment.now);
-        // The first chunk does not wait for the pause to end, so a short recovery is not delayed.
+        // The first chunk of a recovery ignores the periodic pause, so that a short recovery is not delayed.
         match self.has_producers(moment.now) && self.is_recovering(moment.now) {
             true => paid.max(PAUSE.saturating_sub(moment.in_period)),
             false => paid,
