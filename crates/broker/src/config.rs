@@ -129,6 +129,8 @@ pub struct RaftTimings {
     pub suspect_after: Duration,
     /// How long a leader may be without contact to a majority before it stops serving.
     pub fence_after: Duration,
+    /// How long one journal write may take before the node treats its disk as hanging.
+    pub disk_hangs_after: Duration,
     /// The limit on unacknowledged bytes of replica recovery to one peer.
     pub recovery_window_bytes: usize,
 }
@@ -139,6 +141,7 @@ impl Default for RaftTimings {
             beat_interval: Duration::from_millis(150),
             suspect_after: Duration::from_millis(500),
             fence_after: Duration::from_millis(600),
+            disk_hangs_after: Duration::from_secs(7),
             recovery_window_bytes: 16 << 20,
         }
     }

@@ -306,6 +306,7 @@ fn raft_config(config: &NodeConfig) -> RaftConfig {
         beat_interval: config.raft.beat_interval,
         suspect_after: config.raft.suspect_after,
         fence_after: config.raft.fence_after,
+        disk_hangs_after: config.raft.disk_hangs_after,
         recovery_window_bytes: config.raft.recovery_window_bytes,
         ..RaftConfig::new(config.node_id)
     }
