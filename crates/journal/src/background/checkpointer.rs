@@ -18,9 +18,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use floe_env::OpenMode;
-use floe_model::{Offset, RaftGroupId};
+use floe_model::RaftGroupId;
 
-use crate::LogKind;
 use crate::background::checkpoint_image::{CheckpointImage, GrowingImage};
 use crate::background::segment_write::WriteOutcome;
 use crate::io_failure::IoFailure;
@@ -39,14 +38,6 @@ struct UnsyncedFiles {
     files: BTreeSet<String>,
     unsynced_bytes: u64,
     new_names: bool,
-}
-
-impl UnsyncedFiles {
-    fn is_new_empty_partition(&self) -> bool {
-        self.new_names
-            && self.group.kind == LogKind::Data
-            && self.group.lock().tail.end().next_offset == Offset(0)
-    }
 }
 
 /// Tracks unsynced files and the progress of the current checkpoint.
@@ -113,15 +104,11 @@ impl Checkpointer {
     }
 
     /// Syncs the most recently written group if it has at least one chunk of unsynced bytes.
-    /// A new partition without records is synced at once too, because a checkpoint would otherwise
-    /// have to sync thousands of newly created topics in one burst.
     /// Returns whether a group was synced.
     pub(crate) fn sync_large(&mut self, node: &Node) -> Result<bool, IoFailure> {
         let is_large = |id: &RaftGroupId| {
             let dirty = self.dirty.get(id);
-            dirty.is_some_and(|dirty| {
-                dirty.unsynced_bytes >= node.budget.chunk_bytes() || dirty.is_new_empty_partition()
-            })
+            dirty.is_some_and(|dirty| dirty.unsynced_bytes >= node.budget.chunk_bytes())
         };
         let Some(id) = self.latest.take().filter(is_large) else {
             return Ok(false);
