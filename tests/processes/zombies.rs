@@ -138,10 +138,8 @@ async fn a_member_that_sleeps_past_its_session_neither_commits_nor_reads_as_owne
         })
         .await;
         zombie.signal("STOP");
-        eventually_within(LIMIT, "the first member stops", async || {
-            zombie.is_stopped()
-        })
-        .await;
+        let is_stopped = async || zombie.is_stopped();
+        eventually_within(LIMIT, "the first member stops", is_stopped).await;
         if committed(&client).await.values().sum::<i64>() < i64::from(produced) {
             break;
         }
