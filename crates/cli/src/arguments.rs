@@ -63,12 +63,14 @@ impl ConnectArgs {
     }
 }
 
-/// The flags to append to a suggested command so that it uses the same cluster and credentials as this one.
+/// The connection flags to append to a command that a message suggests, so that the suggested command uses the same
+/// cluster and credentials as the running command.
 pub(crate) fn here(server: &str) -> String {
     if let Some(flag) = ["--local", "--profile"].into_iter().find_map(repeated) {
         return flag;
     }
-    // If `FLOE_SERVER` is set, repeat the address: the variable may have been set only for this one command.
+    // If `FLOE_SERVER` is set, put even the default address into the suggested command, because the variable may have
+    // been set only for the running command.
     let is_implied = server == DEFAULT_SERVER && std::env::var_os("FLOE_SERVER").is_none();
     let server = match is_implied {
         true => String::new(),
@@ -80,13 +82,13 @@ pub(crate) fn here(server: &str) -> String {
         .collect()
 }
 
-/// Repeats a flag and its value from the command line, quoted for the shell.
+/// Returns `flag` and its value as the user typed them, quoted for the shell, or `None` if the flag was not given.
 fn repeated(flag: &str) -> Option<String> {
     typed(flag).map(|value| format!(" {flag} {}", quoted(&value)))
 }
 
-/// The value of a flag on the command line. Environment variables are ignored, because a suggested command
-/// inherits them anyway.
+/// The value of `flag` on the command line. Environment variables are ignored, because the caller builds a command to
+/// suggest to the user, and that command inherits the environment anyway.
 pub(crate) fn typed(flag: &str) -> Option<String> {
     typed_in(flag, std::env::args())
 }

@@ -30,8 +30,8 @@ use crate::server::config;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
-/// Openraft allocates large queues for every Raft group and rarely uses them. With the system allocator, the
-/// resulting fragmentation and huge pages would keep that memory resident.
+/// The program uses mimalloc because Openraft allocates large queues for every Raft group and rarely uses them. With
+/// the system allocator, fragmentation and huge pages would keep the unused queues in resident memory.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

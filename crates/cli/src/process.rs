@@ -1,4 +1,4 @@
-//! The environment and the signals of this process, which most commands need.
+//! Sets up what most commands need from the process: the real `Env` (clock, disk and network) and signal handlers.
 
 use floe_env::{Env, is_hangup_ignored};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -14,11 +14,11 @@ pub(crate) fn real_env() -> Result<Env, CommandError> {
     })
 }
 
-/// SIGTERM, SIGINT and SIGHUP, one at a time.
+/// Receives the signals SIGTERM, SIGINT and SIGHUP, one at a time.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// `None` if SIGHUP is ignored, as under `nohup`.
+    /// The receiver for SIGHUP, or `None` if the process ignores SIGHUP, as it does under `nohup`.
     hangup: Option<Signal>,
 }
 

@@ -65,7 +65,8 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    /// Starts the task that polls the cluster for a viewer, with that viewer's credentials.
+    /// Creates the API for one user of the web console, and starts the task that polls the cluster with that user's
+    /// credentials.
     pub(crate) fn start(
         broker: &Broker,
         options: ConsoleOptions,
@@ -192,7 +193,8 @@ impl Api {
         points.collect()
     }
 
-    /// Adds the common fields to `value`: this node's time, the snapshot's time, and what the console allows.
+    /// Adds to `value` the fields that all API responses share: this node's current time, the time of the cluster
+    /// snapshot, and which actions the console allows.
     fn document(&self, snapshot: &ClusterSnapshot, mut value: Value) -> Document {
         if let Value::Object(fields) = &mut value {
             let now_ms = self.poller.env.clock.wall_ms();

@@ -1,7 +1,8 @@
 //! Audits the requests of the console's API.
 //!
-//! The console carries out a request as a native client, so the node that serves it logs the console's address.
-//! The line written here adds the address of the browser or program that sent the request.
+//! The console executes an HTTP request by sending its own request to the cluster through Floe's client library, so
+//! the node that serves that request logs the console's address. This module logs a line with the address of the
+//! browser or program that sent the HTTP request.
 
 use floe_access::{Principal, Resource};
 use floe_broker::{AuditedChange, Broker};
@@ -10,7 +11,8 @@ use serde_json::Value;
 
 use crate::error::ApiError;
 
-/// The fields of a request body that are logged. Topic settings are logged with the resulting native request.
+/// The fields of an HTTP request body that go into the audit log. Topic settings are left out, because they are
+/// logged with the request that the console sends to the cluster.
 const LOGGED_FIELDS: [&str; 5] = ["topic", "partition", "partitions", "replication", "to"];
 
 /// Starts the audit record of a request, if it is an administrative change.
@@ -35,7 +37,8 @@ pub(crate) fn begin(
         (&Method::POST, ["leaders"]) => ("elect_leaders", Resource::Cluster),
         _ => return None,
     };
-    // Only these actions support `preview`. Setting it on another request must not suppress the audit record.
+    // Only these two actions support `preview` (a dry run). Setting `preview` on any other action must not suppress
+    // the audit record.
     let has_preview = matches!(action, "delete_records" | "reset_offsets");
     let mut change = AuditedChange::begin(principal, action, resource);
     for name in LOGGED_FIELDS {
@@ -46,7 +49,8 @@ pub(crate) fn begin(
     Some(change.unless(has_preview && body["preview"] == true))
 }
 
-/// Logs the outcome of a change, and the denial of any request.
+/// Writes the audit log entry for a finished request: the outcome if the request was an administrative change, and
+/// the denial if access was denied.
 pub(crate) fn finish(
     broker: &Broker,
     principal: &Principal,

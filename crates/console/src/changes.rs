@@ -180,7 +180,8 @@ impl Api {
     async fn seek(&self, admin: &Admin, seek: &Seek) -> Result<Value, ApiError> {
         let group = match admin.describe_group(seek.group.as_str()).await {
             Ok(group) => Some(group),
-            // A missing group is created, so that its first member starts at these offsets.
+            // The group does not exist yet. Resetting the offsets creates the group, so that its first member starts
+            // at the new offsets.
             Err(error) if error.kind() == floe_client::ErrorKind::NotFound => None,
             Err(error) => return Err(error.into()),
         };
@@ -276,7 +277,8 @@ fn header(header: NewHeader) -> Header {
     }
 }
 
-/// Copies a record for resending. It is partitioned by its key, or keeps its partition if it has no key.
+/// Copies a consumed record so that it can be produced again. The copy is partitioned by its key. A copy without a
+/// key goes to the original record's partition.
 fn again(message: Message) -> Record {
     let partition = message.key.is_none().then_some(message.partition);
     Record {

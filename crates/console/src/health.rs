@@ -33,7 +33,7 @@ pub(crate) async fn answer(
     }
 }
 
-/// Returns 200 while the event loop is responsive and the store has not failed.
+/// Returns 200 while the node's event loop is responsive and its storage has not failed.
 fn livez(broker: &Broker) -> Document {
     let alive = broker.is_alive();
     let status = if alive {
@@ -62,8 +62,8 @@ fn readyz(broker: &Broker, tells_reasons: bool) -> Document {
     )
 }
 
-/// Returns 200 if the node can stop safely now, and otherwise 503 with the reasons. With `claimed_by`, the
-/// node also reserves its turn, so that no other node gets a 200 in the meantime.
+/// Returns 200 if the node can stop safely now, and otherwise 503 with the reasons. If `claimed_by` is set, the node
+/// also reserves the right to stop next, and no other node answers 200 while that reservation lasts.
 async fn stopz(broker: &Broker, claimed_by: Option<&Principal>) -> Document {
     let node = format!("node {}", broker.node_id());
     let claim = claimed_by.map(|principal| AuditedChange::begin(principal, "stop_node", node));

@@ -12,7 +12,8 @@ use crate::snapshot::GroupSnapshot;
 const HISTORY: Duration = Duration::from_secs(15 * 60);
 /// Between two points of a chart.
 const STEP: Duration = Duration::from_secs(10);
-/// Every snapshot of this period is kept, to compute rates and trends.
+/// Samples younger than this are all kept, to compute rates and trends. Older samples are thinned out to one per
+/// `STEP`.
 const RECENT: Duration = Duration::from_secs(35);
 /// The shortest period over which a rate is computed.
 const RATE_MIN: Duration = Duration::from_secs(4);
@@ -42,7 +43,8 @@ struct Mark {
     offset: Offset,
     /// When the group reached this offset.
     since: Duration,
-    /// Since when the partition has had unread records at this offset.
+    /// The time since which the group has had unread records in the partition while its committed offset stayed at
+    /// `offset`.
     waits_since: Option<Duration>,
 }
 
@@ -86,8 +88,8 @@ impl GroupHistory {
 }
 
 impl History {
-    /// Records the sum of each topic's end offsets, and forgets groups that have not been seen for a long
-    /// time.
+    /// Records the sum of each topic's end offsets. Also removes the history of consumer groups that have not been
+    /// seen for a long time.
     pub(crate) fn note_ends(&mut self, now: Duration, ends: HashMap<TopicId, i64>) {
         self.topics.push(now, ends);
         self.groups

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-/// A group keeps up if its oldest unread record is at most this old. Members commit about once per second.
+/// A consumer group counts as keeping up if its oldest unread record is at most this old. The limit allows for
+/// members committing only about once per second.
 const SOON_MS: i64 = 10_000;
 /// A group is stalled if it has unread records and its committed offset has not changed for this long.
 pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(60);

@@ -121,7 +121,8 @@ async fn show(
     }
 }
 
-/// Builds a record event. Its id is a cursor from which the browser resumes after a reconnect.
+/// Builds the server-sent event for one record. The event's id encodes the consumer's position in each partition, so
+/// that the browser can resume there after a reconnect.
 fn record(message: &Message, consumer: &Consumer) -> Event {
     let places = consumer.assignment().into_iter();
     let places = places.filter_map(|place| Some((place.partition, consumer.position(&place)?)));

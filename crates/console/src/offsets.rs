@@ -6,8 +6,8 @@ use floe_client::{Admin, Error, Offset, PartitionIndex, Start};
 
 use crate::LogPosition;
 
-/// The offset of `place` in every partition. A time after the last record maps to the end offset. The caller
-/// must first convert `LogPosition::Ago` to an absolute time.
+/// Resolves the log position `place` to an offset in every partition. A timestamp after a partition's last record
+/// resolves to the end offset. The caller must first convert `LogPosition::Ago` to an absolute time.
 ///
 /// # Errors
 /// `NotFound`, `Unavailable`.

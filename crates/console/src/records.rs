@@ -28,13 +28,15 @@ const RECORDS_MAX: usize = 1000;
 const SHOWN_BYTES: usize = 16 << 10;
 /// Headers that a list shows.
 const SHOWN_HEADERS: usize = 32;
-/// The maximum number of partitions, so that the cursor fits into a URL.
+/// The maximum number of partitions that one request can read. The paging cursor holds an offset per partition, and
+/// must fit into a URL.
 const PARTITIONS_MAX: usize = 500;
 /// A byte limit so small that a read returns only the batch that contains the record.
 const ONE_BATCH: usize = 1;
 const READ_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// A record in a list. Long fields are truncated, and their full length is added.
+/// A record as the API's record list shows it. A long key or value is truncated, and its full length is given in a
+/// separate field.
 #[derive(Serialize)]
 struct ShownRecord<'a> {
     #[serde(flatten)]
@@ -122,8 +124,8 @@ impl Api {
                 };
                 Some(index.ok_or_else(missing)?)
             }
-            // Search the partition that Floe's and Java's partitioners choose for this key. Other clients may
-            // differ.
+            // Search only the partition that Floe's client and Kafka's Java client choose for this key. Other clients
+            // may send the key to a different partition.
             (None, Some(key)) if request.parameter("everywhere").is_none() => {
                 Some(partition_for_key(key, partition_count))
             }

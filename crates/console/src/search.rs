@@ -1,8 +1,8 @@
 //! Searches a topic's records in bounded steps, backwards from the end or forwards from a position.
 //!
-//! Each partition is read in small ranges. The search always continues in those partitions that could still
-//! hold a closer record than the ones found, so that a step returns records in timestamp order across
-//! partitions.
+//! Each partition is read in small offset ranges. The search always continues in the partitions that could still hold
+//! a record closer in time to the start position than the records found so far. Each step therefore returns records
+//! in timestamp order across partitions.
 
 use std::time::Duration;
 
@@ -17,19 +17,23 @@ use crate::cursor::Cursor;
 
 /// The maximum number of concurrent searches.
 pub(crate) const AT_ONCE: usize = 2;
-/// The byte and time limits of one step.
+/// A search runs in steps that each return one page of results. These are the byte and time limits of one step.
 const STEP_BYTES: usize = 32 << 20;
 const STEP_TIME: Duration = Duration::from_secs(1);
-/// The target size of one range. It is small because scanning a range blocks producers on the same thread.
+/// The target size of one offset range that a search reads from a partition. The size is small because scanning the
+/// range blocks producers that are served by the same thread.
 const RANGE_BYTES: usize = 128 << 10;
-/// The number of records in the first backward range, without and with a filter.
+/// How many records a backward search reads from a partition at first: `FIRST_RANGE` without a filter, and
+/// `FIRST_RANGE_OF_SEARCH` with a filter.
 const FIRST_RANGE: i64 = 16;
 const FIRST_RANGE_OF_SEARCH: i64 = 100;
 const RANGE_MAX: i64 = 100_000;
-/// The number of partitions that are read concurrently, without and with a filter.
+/// How many partitions are read concurrently: `PARTITIONS_AT_ONCE` without a filter, and
+/// `PARTITIONS_AT_ONCE_OF_SEARCH` with a filter.
 const PARTITIONS_AT_ONCE: usize = 16;
 const PARTITIONS_AT_ONCE_OF_SEARCH: usize = 1;
-/// A search sleeps this many times as long as it reads, to leave CPU time for producers and consumers.
+/// A search sleeps for the time that it spent reading multiplied by this factor, to leave CPU time for producers and
+/// consumers.
 const REST: u32 = 9;
 /// The timeout for one read from a partition.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,7 +88,7 @@ struct ScanRange {
     stop: Offset,
     /// The timestamp of the last scanned record.
     reached_ms: Option<i64>,
-    /// The number of records to read in the next backward range.
+    /// How many records the next read of this partition covers when the search runs backwards.
     length: i64,
 }
 
@@ -109,7 +113,7 @@ struct ScanResult {
 pub(crate) struct SearchPage {
     /// The matching records in timestamp order, closest to the start position first.
     pub(crate) messages: Vec<Message>,
-    /// Where the next step starts, or `None` if the search is complete.
+    /// The offsets at which the next page of the search starts, or `None` if the search is complete.
     pub(crate) next: Option<Cursor>,
     /// Records looked at.
     pub(crate) records: u64,
@@ -128,8 +132,8 @@ pub(crate) struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Reads until `limit` records are found, all records are scanned, or the step's limits are reached.
-    /// `places` holds the start and stop offset of each partition.
+    /// Runs one step of the search, which reads until `limit` records are found, all records are scanned, or the byte
+    /// or time limit is reached. `places` holds the start and stop offset of each partition.
     pub(crate) async fn step(
         &self,
         places: impl IntoIterator<Item = (PartitionIndex, Offset, Offset)>,
@@ -167,8 +171,8 @@ impl Search<'_> {
             };
             let (due, rest): (Vec<_>, Vec<_>) = ranges.into_iter().partition(is_due);
             let is_spent = bytes >= STEP_BYTES || self.env.clock.now() >= deadline;
-            // A step reads at least one record even after its limits are reached, so that the search always
-            // advances.
+            // Stop at the byte or time limit only after at least one record has been read, so that every step of the
+            // search makes progress.
             if due.is_empty() || (is_spent && records > 0) {
                 ranges = due.into_iter().chain(rest).collect();
                 break;
@@ -206,8 +210,8 @@ impl Search<'_> {
         }
     }
 
-    /// Builds the page, and rewinds the cursor so that the next step finds the records beyond the limit
-    /// again.
+    /// Builds the page of results. If more records matched than the page can hold, rewinds the cursor so that the
+    /// next step of the search finds the surplus records again.
     fn finish(
         &self,
         mut ranges: Vec<ScanRange>,
@@ -307,7 +311,8 @@ impl Search<'_> {
     }
 }
 
-/// Estimates how many records fit into the next range.
+/// Estimates how many records fit into `RANGE_BYTES`, given that the last read returned `records` records in `bytes`
+/// bytes.
 fn longer(records: u64, bytes: usize) -> i64 {
     let records = i64::try_from(records).unwrap_or(RANGE_MAX).max(1);
     let size_bytes = i64::try_from(bytes).unwrap_or(i64::MAX) / records;

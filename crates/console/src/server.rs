@@ -98,8 +98,8 @@ struct Pages {
 }
 
 impl Pages {
-    /// Serves the health paths. Anyone may read the probe status. In a closed cluster, all else requires a
-    /// permission.
+    /// Serves the health and metrics endpoints. Anyone may read the status of the liveness and readiness probes. If
+    /// the cluster requires authentication, all other information requires a permission.
     async fn health(&self, request: &Request) -> Result<Document, Document> {
         let (method, path) = (request.method(), request.path());
         let operation = match path {
@@ -107,11 +107,13 @@ impl Pages {
             _ => Operation::Describe,
         };
         let may = self.viewers.authorize(request, operation);
-        // A probe must not wait for this node to receive the cluster's metadata.
+        // Liveness and readiness probes avoid the authorization check where possible, because that check waits until
+        // this node has received the cluster's metadata.
         let (tells_reasons, principal) = match path {
             "/livez" => (true, None),
             "/readyz" if self.broker.access().phase() != Phase::Closed => (true, None),
-            // A probe without credentials is served, so it is not a failed authentication.
+            // A readiness probe without credentials still gets its status. Skip the authorization check for it, so
+            // that the probe is not logged as a failed authentication.
             "/readyz" => (has_credentials(request) && may.await.is_ok(), None),
             _ => (true, Some(may.await?)),
         };

@@ -25,7 +25,8 @@ use crate::documents::{Diagnosis, NodeRow, Summary};
 use crate::history::History;
 use crate::lag::{GroupLag, Point};
 
-/// The bounds of the poll interval, which is one millisecond per partition and group position.
+/// The lower and upper bound of the poll interval. Within these bounds, the interval is one millisecond for each
+/// partition and each committed offset in the cluster.
 const POLL_INTERVAL_MIN: Duration = Duration::from_secs(2);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// Polling stops after this time without a request.
@@ -36,10 +37,11 @@ const STALE_AFTER: Duration = Duration::from_secs(15);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for each request to a node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum number of record timestamps requested from one node per poll. The largest lags come first.
+/// The maximum number of record timestamps requested from one node per poll. Timestamps for the partitions with the
+/// largest consumer lag are requested first.
 const TIMES_MAX: usize = 1000;
-/// How long a missing group is still shown before it counts as deleted, because its coordinator may be
-/// moving.
+/// How long the console keeps showing a consumer group that is missing from the poll results, before it treats the
+/// group as deleted. A group can be missing briefly while its coordinator moves to another node.
 const MISSED_FOR: Duration = Duration::from_secs(6);
 /// A group counts as unused after this time without members or commits.
 const UNUSED_AFTER_MS: i64 = 24 * 3600 * 1000;
@@ -106,10 +108,12 @@ pub(crate) struct Poller {
     builder: ClientBuilder,
     client: OnceCell<Client>,
     latest: watch::Sender<LatestPoll>,
-    /// The time of the last request, and the earliest time at which a usable snapshot may have been started.
+    /// Two times: when the last API request arrived, and the cutoff for stale snapshots. A snapshot whose poll began
+    /// before the cutoff counts as stale.
     wanted: Mutex<(Duration, Duration)>,
     wake: Notify,
-    /// Whether the viewer may describe the cluster, and the version of the ACLs for which that is known.
+    /// The cached result of a permission check: whether the console's user may describe the cluster, and the version
+    /// of the ACLs at the time of the check.
     permission: Mutex<Option<(bool, u64)>>,
     pub(crate) memory: Mutex<History>,
 }
@@ -135,7 +139,8 @@ impl Poller {
         }
     }
 
-    /// The native client, which connects on first use.
+    /// Returns the client (Floe's own client library) with which the console queries the cluster. The client connects
+    /// on first use.
     pub(crate) async fn client(&self) -> Result<&Client, Error> {
         let builder = self.builder.clone().from_env(self.env.clone());
         let connect = || builder.connect(&self.client_addr);
@@ -147,8 +152,8 @@ impl Poller {
         Ok(self.client().await?.admin().timeout(SNAPSHOT_TIMEOUT))
     }
 
-    /// The latest snapshot. If it is stale, waits for a new one, and falls back to the stale one after a
-    /// timeout.
+    /// Returns the latest snapshot of the cluster. If that snapshot is stale, waits for the next poll, and returns
+    /// the stale snapshot if the wait times out.
     pub(crate) async fn snapshot(&self) -> Result<Arc<ClusterSnapshot>, Option<Error>> {
         let now = self.env.clock.now();
         let since = {
@@ -174,7 +179,7 @@ impl Poller {
         self.wake.notify_one();
     }
 
-    /// Polls repeatedly while requests arrive. Runs until it is dropped.
+    /// Polls the cluster repeatedly for as long as API requests keep arriving. Runs until the future is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
         loop {
             let begun = self.env.clock.now();
@@ -259,7 +264,7 @@ impl Poller {
         })
     }
 
-    /// Requests the data that requires the Describe operation on the cluster, if the viewer has it.
+    /// Fetches the health of the nodes, if the console's user has the Describe permission on the cluster.
     async fn node_health(
         &self,
         admin: &Admin,
@@ -279,8 +284,9 @@ impl Poller {
         )
     }
 
-    /// Nodes log every denial, so the console tests the permission with one request, and repeats the test only
-    /// after the ACLs have changed. It cannot evaluate them itself: they can depend on its source address.
+    /// Whether the console's user has the Describe permission on the cluster. Nodes log every denied request, so the
+    /// console tests the permission with one request, and repeats the test only after the ACLs have changed. The
+    /// console cannot evaluate the ACLs locally, because they can depend on the source address of its connection.
     async fn may_describe_cluster(&self, admin: &Admin) -> bool {
         if !self.broker.seems_closed() {
             return true;
@@ -345,7 +351,8 @@ impl Poller {
             let places = places.into_iter().take(TIMES_MAX);
             let places: Vec<_> = places.map(|(_, key, offset)| (key, offset)).collect();
             let times = admin.record_times(addr, &places).await.unwrap_or_default();
-            // Match by position, because two groups can have different offsets in the same partition.
+            // Pair each timestamp with its request by list index rather than by partition, because two groups can
+            // have different offsets in the same partition.
             places.into_iter().zip(times)
         });
         let told = futures::future::join_all(asked).await;

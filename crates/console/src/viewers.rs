@@ -1,7 +1,7 @@
-//! Authenticates the viewers of the console, and keeps a native client for each of them.
+//! Authenticates the users of the web console (viewers), and keeps a Floe client for each of them.
 //!
-//! In a cluster that is not closed, all viewers share one anonymous client. An authenticated user has a separate
-//! client, so the cluster authorizes the user's requests like those of any other client.
+//! In a cluster that does not require authentication, all viewers share one anonymous client. An authenticated user
+//! has a separate client, so the cluster authorizes the user's requests like those of any other client.
 //!
 //! Invariants:
 //! - Passwords are accepted only over TLS, and reach other nodes only as SCRAM proofs.
@@ -26,14 +26,16 @@ use tokio_util::task::TaskTracker;
 use crate::ConsoleOptions;
 use crate::api::Api;
 
-/// Most users whose clients are kept; beyond that the least recently active one is dropped.
+/// The maximum number of users for whom the console caches a client. At this limit, the client of the least recently
+/// active user is dropped.
 const USERS_MAX: usize = 32;
-/// How long a request waits until this node knows whether the cluster is closed.
+/// How long an HTTP request waits for this node to learn whether the cluster requires authentication.
 const PHASE_LIMIT: Duration = Duration::from_secs(5);
-/// How many colons of an HTTP Basic header are tried as the end of the user name.
+/// An HTTP Basic header holds `name:password`, and both parts may contain colons. At most this many colons are tried
+/// as the separator.
 const COLONS_MAX: usize = 8;
 
-/// The viewers of the console, each with a client for its principal.
+/// The users of the web console, each with a client that sends requests to the cluster as that user.
 pub(crate) struct Viewers {
     broker: Broker,
     options: ConsoleOptions,
@@ -41,7 +43,8 @@ pub(crate) struct Viewers {
     stop: CancellationToken,
     tasks: TaskTracker,
     anonymous_api: Arc<Api>,
-    /// Keyed by the user and by whether a password was used. Held for one lookup or change.
+    /// The authenticated users, keyed by user name and by whether the user authenticated with a password. The lock is
+    /// held only for a single lookup or update.
     users: Mutex<BTreeMap<(UserName, bool), KnownUser>>,
 }
 
@@ -56,8 +59,11 @@ struct KnownUser {
     last_seen: Duration,
 }
 
-/// Audits a failed authentication when it is dropped. The server cancels a request whose client disconnects, and
-/// that must not let a client guess passwords unnoticed.
+/// A guard for one authentication attempt. Dropping the guard writes a failed authentication to the audit log, unless
+/// the attempt has succeeded.
+///
+/// The logging happens in `Drop` because the HTTP server cancels a request's future when the client disconnects.
+/// Without the guard, a client could guess passwords and avoid the audit log by disconnecting early.
 struct Attempt<'a> {
     broker: &'a Broker,
     address: IpAddr,
@@ -84,8 +90,8 @@ impl Viewers {
         tasks: &TaskTracker,
     ) -> Self {
         if env.net.tls(Port::Http).is_some() {
-            // Create the console's secret now, so that it reaches the other nodes before a viewer with a
-            // certificate needs it.
+            // The console uses a secret to authenticate on behalf of users who present a certificate. Create the
+            // secret now, so that the other nodes can verify it before the first such user arrives.
             let _created = broker.console_secret();
         }
         let (anonymous, never) = (Client::builder(), CancellationToken::new());
@@ -102,7 +108,8 @@ impl Viewers {
         }
     }
 
-    /// The principal of a request, and the API as that principal may use it.
+    /// Authenticates an HTTP request. Returns the request's principal, and the `Api` instance that queries the
+    /// cluster as that principal.
     pub(crate) async fn api(&self, request: &Request) -> Result<(Principal, Arc<Api>), Document> {
         if !self.is_closed().await {
             return Ok((principal_of(request, None), Arc::clone(&self.anonymous_api)));
@@ -113,8 +120,8 @@ impl Viewers {
             }
             Some(_) | None => self.log_in(request).await?,
         };
-        // The console's client connects from this node's address, so the cluster cannot apply ACLs that deny
-        // the viewer's address.
+        // Refuse a user whom an ACL denies by IP address. The cluster cannot enforce such an ACL here, because it
+        // sees the address of this node, from which the console connects, rather than the user's address.
         let principal = principal_of(request, Some(user));
         if self.broker.access().denies_by_address(&principal) {
             let error = format!(
@@ -149,7 +156,8 @@ impl Viewers {
         Ok(principal)
     }
 
-    /// Whether viewers must log in. Otherwise passwords are ignored, because they may be meant for a proxy.
+    /// Whether the cluster requires authentication, so that console users must log in. If it does not, the console
+    /// ignores any password in a request, because the password may be meant for a proxy.
     async fn is_closed(&self) -> bool {
         let phase = tokio::time::timeout(PHASE_LIMIT, self.broker.known_access_phase());
         match phase.await {
@@ -165,7 +173,8 @@ impl Viewers {
         let mut attempt = Attempt {
             broker: &self.broker,
             address: request.peer().address,
-            // Log only the shortest candidate name, because a longer one could contain part of the password.
+            // The header can be split into a name and a password at any of its colons. Log only the shortest possible
+            // name, because a longer name could contain part of the password.
             user: candidates.first().map(|(name, _)| name.as_str()),
             failure: Some("the request does not use TLS"),
         };
@@ -206,7 +215,8 @@ impl Viewers {
         }
     }
 
-    /// Finds the candidate that has the right password.
+    /// Authenticates the first valid pair among `candidates`, which are the possible ways to split an HTTP Basic
+    /// header into a user name and a password.
     async fn verify(
         &self,
         request: &Request,
@@ -234,7 +244,8 @@ impl Viewers {
         Err(refusal)
     }
 
-    /// The cached API of a user, if the user presents the same credentials and they are still valid.
+    /// Returns the cached `Api` instance of `user`, if the request has the same credentials as the cached entry and
+    /// those credentials are still valid.
     fn cached(
         &self,
         users: &mut BTreeMap<(UserName, bool), KnownUser>,
@@ -253,7 +264,8 @@ impl Viewers {
         })
     }
 
-    /// The API of a user who has just been authenticated, by a verified password or else by a certificate.
+    /// Returns or creates the `Api` instance of a user who has just been authenticated. `verified` holds the user's
+    /// password, or is `None` if the user presented a certificate.
     fn api_of(
         &self,
         request: &Request,
@@ -311,8 +323,8 @@ fn principal_of(request: &Request, user: Option<UserName>) -> Principal {
     Principal { user, ..anonymous }
 }
 
-/// The names and passwords that an HTTP Basic header can mean. A colon separates the two, but both may contain
-/// colons themselves.
+/// Decodes an HTTP Basic header into all the pairs of user name and password that it could stand for. There can be
+/// several pairs, because a colon separates the name from the password, but each may also contain colons.
 fn basic(header: &str) -> Option<Vec<(String, Secret)>> {
     let (scheme, encoded) = header.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {

@@ -30,7 +30,7 @@ impl Point {
         east.hypot(north) * EARTH_RADIUS_M
     }
 
-    /// The place `fraction` of the way to `other`.
+    /// The point that lies `fraction` of the way from this point to `other`.
     #[must_use]
     pub fn towards(self, other: Self, fraction: f64) -> Self {
         Self {
@@ -39,7 +39,7 @@ impl Point {
         }
     }
 
-    /// The place this many metres east and north.
+    /// The point that lies `east_m` metres east and `north_m` metres north of this point.
     #[must_use]
     pub fn shifted_m(self, east_m: f64, north_m: f64) -> Self {
         let metres_per_degree = EARTH_RADIUS_M.to_radians();
@@ -58,7 +58,7 @@ impl Point {
     }
 }
 
-/// A crossing or bend, as an index into the city.
+/// A street crossing or bend, as an index into the city's list of corners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Corner(u32);
 

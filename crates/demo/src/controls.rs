@@ -13,7 +13,7 @@ pub(crate) struct ControlRequest {
 pub(crate) enum Action {
     /// Kills a node with SIGKILL. The demo restarts it after a few seconds.
     Kill { node: u32 },
-    /// A group reads nothing until it is resumed.
+    /// Pauses or resumes a consumer group. A paused group reads no records.
     Pause { group: String, is_paused: bool },
 }
 

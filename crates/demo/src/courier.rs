@@ -16,7 +16,8 @@ const WAIT_S_MAX: u64 = 240;
 const WAIT_S_MIN: u64 = 30;
 /// Largest GPS error in either direction, metres.
 const GPS_NOISE_M: f64 = 4.0;
-/// The maximum number of seconds simulated before the start, so that couriers begin in different phases.
+/// Each courier is simulated for up to this many seconds before the demo starts, so that the couriers begin in
+/// different phases of their deliveries.
 const HEAD_START_S_MAX: u64 = 900;
 
 /// A courier on the road.
@@ -167,8 +168,8 @@ impl Courier {
     }
 }
 
-/// Advances `step_m` metres along `route`, from `done_m` metres into the segment `leg`. It stops at the
-/// route's end.
+/// Moves a courier `step_m` metres along `route`, but not past the route's end. The courier starts `done_m` metres
+/// into the route segment with index `leg`.
 fn ride(route: &[Point], leg: &mut usize, done_m: &mut f64, step_m: f64) -> (Point, u16) {
     *done_m += step_m;
     while *leg + 1 < route.len() {

@@ -1,7 +1,7 @@
 //! Detects failovers, whatever caused them, and measures the produce latency that they cause.
 //!
-//! A failover is detected by polling the leaders, so it is noticed with a delay. The latencies of the last
-//! few seconds are therefore kept, to measure it from its real start.
+//! A failover is detected by polling the partition leaders, so it is noticed with a delay. This module therefore
+//! keeps the produce latencies of the last few seconds, so that a failover can be measured from its real start.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::fleet::SLICE;
 use crate::nodes::NODES;
 
-/// How long latencies are kept. It exceeds the delay with which a failover is detected.
+/// How long produce latencies are kept. This period is longer than the delay with which a failover is detected.
 const KEPT: Duration = Duration::from_secs(3);
 /// The metadata can name a failed node as leader for up to this long.
 const BELIEVED: Duration = Duration::from_secs(1);
@@ -22,8 +22,8 @@ pub(crate) struct Leaders {
 }
 
 impl Leaders {
-    /// Records how many partitions each node leads. If a node has lost all its leaderships, returns the node
-    /// and the earliest time at which it may have failed.
+    /// Records how many partitions each node leads. If a node has lost all its leaderships, returns that node's id
+    /// and the earliest time at which the node may have failed.
     pub(crate) fn look(&mut self, counts: [u32; NODES], now: Duration) -> Option<(u32, Duration)> {
         // A response without any leader comes from a node that has no metadata yet.
         if counts.iter().all(|&count| count == 0) {
@@ -40,7 +40,7 @@ impl Leaders {
 /// How long positions waited for their acknowledgements.
 #[derive(Default)]
 pub(crate) struct Waits {
-    /// The send time and latency of each position in the last few seconds.
+    /// The send time and produce latency of each record (a courier's position) from the last few seconds.
     recent: VecDeque<(Duration, Duration)>,
     failed_at: Option<Duration>,
     last: Duration,
@@ -48,8 +48,7 @@ pub(crate) struct Waits {
 }
 
 impl Waits {
-    /// Records the acknowledgement of a position sent at `sent_at`. `failed_at` is the start of the last
-    /// failover.
+    /// Notes that a record sent at `sent_at` was acknowledged. `failed_at` is the start of the last failover.
     pub(crate) fn acknowledged(
         &mut self,
         sent_at: Duration,
@@ -62,7 +61,8 @@ impl Waits {
         let waited = now.saturating_sub(sent_at);
         self.recent.push_back((sent_at, waited));
         let Some(begun) = failed_at else { return };
-        // The positions of one slice are sent together, so the failover delays all of them.
+        // The records of each `SLICE` interval are sent together, so a failover that begins within the interval
+        // delays all of them.
         let is_hit = |at: Duration| at + SLICE >= begun;
         if self.failed_at != failed_at {
             self.failed_at = failed_at;

@@ -14,9 +14,10 @@ use crate::story::TOPIC;
 use crate::strip::LatencyChart;
 use crate::{DemoOptions, Positions};
 
-/// The interval between sends, which spreads each second's positions evenly over that second.
+/// The interval at which the couriers' position records are sent. Sending a small share at a time spreads each
+/// second's records evenly over that second.
 pub(crate) const SLICE: Duration = Duration::from_millis(20);
-/// The maximum number of unacknowledged positions. Sending waits at this limit.
+/// The maximum number of unacknowledged records (courier positions). Sending waits at this limit.
 const IN_FLIGHT_MAX: usize = 100_000;
 
 /// Running totals.
@@ -44,7 +45,7 @@ pub(crate) struct FleetAccount {
     pub(crate) acked: Audit,
 }
 
-/// Produces positions until `stop` is cancelled, then waits for those in flight.
+/// Produces the couriers' position records until `stop` is cancelled, then waits for the records in flight.
 pub(crate) async fn ride(
     env: &Env,
     client: &Client,

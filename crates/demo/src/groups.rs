@@ -16,7 +16,7 @@ pub(crate) use notifications::Notifications;
 
 use crate::Position;
 
-/// The results that a group computes from the positions.
+/// The results that one of the demo's consumer groups computes from the couriers' positions.
 #[derive(Debug)]
 pub(crate) enum Effects {
     /// Last position and ETA per order.

@@ -1,7 +1,7 @@
 //! The live map: a web page that shows couriers, groups and nodes, with buttons to pause a group and to kill
 //! a node.
 //!
-//! The demo process serves the page, so that it survives the failure of any node. One consumer and one task
+//! The demo process serves the page, so that the page stays available when any node fails. One consumer and one task
 //! serve all browsers, and nothing is consumed while no browser is connected.
 
 mod places;
@@ -125,7 +125,7 @@ impl Map {
         self.news.send_replace(Event::new("judging", "null"));
     }
 
-    /// Shows the verdict, if there is one, and closes the page's connections.
+    /// Shows the demo's final report in the browsers, if there is a report, and closes the browsers' connections.
     pub(crate) async fn end(mut self, report: Option<&Report>) {
         if let Some(report) = report {
             self.news.send_replace(Event::json("report", report));
@@ -176,7 +176,8 @@ impl Handler for Pages {
 impl Pages {
     async fn events(&self) -> Answer {
         let (viewer, events) = mpsc::channel(EVENTS_MAX);
-        // If the map has shut down, the sender is dropped, which ends the stream immediately.
+        // If the task that serves the browsers has stopped, this send fails and drops `viewer`, which ends the
+        // browser's event stream immediately.
         drop(self.arrivals.send(viewer).await);
         Answer::Events(events)
     }

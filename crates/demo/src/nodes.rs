@@ -55,8 +55,8 @@ pub(crate) struct Nodes {
     dir: PathBuf,
     env: Env,
     nodes: Vec<Node>,
-    /// Keeps the ports reserved. Otherwise a client that reconnects to a killed node could get that node's
-    /// port as its source port.
+    /// Keeps the nodes' ports reserved. Otherwise, while a killed node is down, the operating system could assign
+    /// that node's port as the source port of a reconnecting client.
     _ports: Vec<ReservedPort>,
 }
 
@@ -72,7 +72,7 @@ struct Node {
 }
 
 impl Nodes {
-    /// Starts all nodes; they serve a moment later.
+    /// Starts the process of every node, without waiting for the nodes to accept requests.
     pub(crate) fn start(program: &Path, env: &Env) -> Result<Self, NodesError> {
         let name = format!("floe-demo-{:016x}", env.rng.next_u64());
         let dir = std::env::temp_dir().join(name);
@@ -137,7 +137,7 @@ impl Nodes {
         node.map_or_else(String::new, |node| node.http_addr.clone())
     }
 
-    /// Kills a node at once (SIGKILL). `false` when it was not running.
+    /// Kills a node immediately with SIGKILL. Returns `false` if the node was not running.
     pub(crate) async fn kill(&mut self, id: u32) -> bool {
         let Some(node) = self.nodes.iter_mut().find(|node| node.id == id) else {
             return false;
@@ -149,7 +149,7 @@ impl Nodes {
         running && process.kill().await.is_ok()
     }
 
-    /// Starts a killed node again on its data.
+    /// Restarts a killed node with its existing data directory.
     pub(crate) fn restart(&mut self, id: u32) -> Result<(), NodesError> {
         match self
             .nodes
@@ -248,8 +248,8 @@ impl Nodes {
     }
 }
 
-/// Reads stderr to the end, so that the process never blocks on it. Returns the last unindented line that is
-/// not a log record, which says why the node cannot run.
+/// Reads a node's stderr to the end, so that the node never blocks on a full pipe. Returns the node's fatal error
+/// message, which is the last unindented line that is not a log record.
 async fn read_said(stderr: ChildStderr) -> String {
     let mut lines = BufReader::new(stderr).lines();
     let mut said = String::new();
@@ -266,7 +266,7 @@ impl Drop for Nodes {
         for node in &mut self.nodes {
             node.process = None;
         }
-        // A directory that cannot be removed is left to the system's temporary files.
+        // Ignore a failure to remove the directory, which then stays in the system's temporary directory.
         drop(self.env.vfs.remove_dir_all(&self.dir));
     }
 }

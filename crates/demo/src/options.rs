@@ -5,11 +5,12 @@ use std::time::Duration;
 /// Options of one run.
 #[derive(Clone, Debug)]
 pub struct DemoOptions {
-    /// How long the couriers send, in real time. `None` runs until the demo is stopped.
+    /// How long the couriers send positions, in real time. With `None`, they send until the demo is stopped.
     pub length: Option<Duration>,
     /// Number of couriers.
     pub couriers: u32,
-    /// Positions that each courier sends per real second. Each position is one simulated second.
+    /// How many positions each courier sends per second of real time. Each position advances the simulation by one
+    /// second.
     pub speed: f64,
     /// Seed of all movement.
     pub seed: u64,

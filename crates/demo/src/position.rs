@@ -6,13 +6,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// Took an order and rides to the restaurant.
+    /// The courier has accepted an order and is riding to the restaurant.
     ToRestaurant,
     /// Waits for the food.
     Waiting,
     /// Rides to the customer.
     ToCustomer,
-    /// Has delivered the order. This phase is reported exactly once per order.
+    /// The courier has delivered the order. This phase is reported exactly once per order.
     Delivered,
 }
 
@@ -21,7 +21,7 @@ pub enum Phase {
 pub struct Position {
     /// The courier, from 0.
     pub courier: u32,
-    /// Counts the courier's positions from 0 without gaps.
+    /// The sequence number of this position among the courier's positions. It starts at 0 and has no gaps.
     pub seq: u64,
     /// The simulated time in seconds. The analytics group aggregates it by minute.
     pub story_s: u64,

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use crate::groups::{Audit, Effects};
 use crate::position::Position;
 
-/// How long a group may take to catch up once the fleet has stopped.
+/// How long a consumer group may take to catch up after the couriers have stopped producing.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a group updates its lag.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
@@ -33,8 +33,8 @@ pub(crate) struct GroupAccount {
     pub(crate) unreadable: u64,
 }
 
-/// Consumes, unless paused, until every position in `target` has arrived. `target` is set when the couriers
-/// stop.
+/// Runs a group's consumer until it has received every record that `target` lists. `target` is set when the couriers
+/// stop producing. While the group is paused, the consumer reads nothing.
 pub(crate) async fn read(
     env: Env,
     client: Client,
@@ -106,8 +106,8 @@ pub(crate) async fn read(
     Ok(account)
 }
 
-/// Computes the lag from the end offsets, because a paused consumer gets no fetch responses that contain
-/// them.
+/// Computes a paused consumer's lag by requesting the end offsets. An active consumer learns the end offsets from
+/// fetch responses, but a paused consumer receives none.
 async fn lag_while_paused(consumer: &Consumer) -> Option<u64> {
     let ends = consumer.end_offsets().await.ok()?;
     let lags = ends.iter().map(|(partition, end)| {

@@ -13,7 +13,7 @@ pub struct Report {
     pub produced: u64,
     /// Positions acknowledged.
     pub acked: u64,
-    /// Acknowledged positions that a fresh read from the start does not return.
+    /// The number of acknowledged records that are missing when the topic is read again from the start.
     pub lost: u64,
     /// Nodes killed.
     pub kills: u32,
@@ -40,18 +40,20 @@ pub struct GroupReport {
     pub received: u64,
     /// Acknowledged positions that never came.
     pub missing: u64,
-    /// Positions that arrived more than once. They are harmless, because the group detects them.
+    /// The number of records that arrived more than once. Duplicates are harmless, because the consumer group detects
+    /// them.
     pub duplicates: u64,
-    /// Positions that arrived after a later position of the same courier.
+    /// The number of records that arrived after a later record of the same courier.
     pub out_of_order: u64,
     /// Effects the group produced.
     pub effects: u64,
-    /// Results that are missing, extra or different compared with those computed from the log.
+    /// The number of the group's results that are missing, extra or different, compared with the results computed
+    /// from a fresh read of the topic.
     pub effects_wrong: u64,
 }
 
 impl Report {
-    /// Decides the verdict; `kills_wanted` kills were asked for.
+    /// Sets the report's verdict to pass or fail. `kills_wanted` is the number of node kills that the user requested.
     #[must_use]
     pub fn judged(mut self, kills_wanted: u32) -> Self {
         let groups_fine = self.groups.values().all(|group| {

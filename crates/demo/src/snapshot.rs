@@ -23,7 +23,7 @@ pub struct Snapshot {
     pub groups: Vec<GroupLine>,
     /// By node.
     pub nodes: Vec<NodeLine>,
-    /// The last time that a node lost its partitions.
+    /// The most recent failover, in which a node lost all its partition leaderships.
     pub last_failover: Option<Failover>,
 }
 
@@ -38,9 +38,9 @@ pub struct GroupLine {
     pub effects: u64,
     /// Committed positions not yet received.
     pub lag_records: u64,
-    /// The age of the last processed position while the group lags, in milliseconds.
+    /// While the group lags, the age in milliseconds of the last record that the group processed.
     pub lag_ms: i64,
-    /// Whether it was told to read nothing.
+    /// Whether the consumer group is paused, and so reads no records.
     pub paused: bool,
 }
 
@@ -57,7 +57,7 @@ pub struct NodeLine {
     pub leaders: u32,
     /// Whether its process runs.
     pub running: bool,
-    /// Whether the cluster sees the node as alive, so that it is safe to kill another.
+    /// Whether the cluster considers this node alive. It is safe to kill another node only while this node is alive.
     pub serving: bool,
     /// The time until a killed node is restarted, in milliseconds.
     pub returns_in_ms: Option<u64>,

@@ -30,7 +30,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 const SHOW_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a killed node stays down.
 const DOWN_TIME: Duration = Duration::from_secs(5);
-/// The final read fails if it makes no progress for this long.
+/// The final read of the topic, which verifies the demo's results, fails if it makes no progress for this long.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a run could not be completed. A completed run that fails verification returns a [`Report`] instead.
@@ -229,7 +229,8 @@ impl Story {
         }
     }
 
-    /// The main loop: handles kills, restarts and pauses, and publishes the state, until the run ends.
+    /// The demo's main loop. Until the run ends, it kills and restarts nodes, pauses consumer groups, and publishes
+    /// the demo's status to the terminal and the map.
     async fn play(
         &mut self,
         options: &DemoOptions,
@@ -246,14 +247,16 @@ impl Story {
                     let outcome = self.carry_out(&order.action).await;
                     // The browser may be gone.
                     drop(order.outcome.send(outcome));
-                    // Publish the state immediately, so that the button's effect is visible.
+                    // Publish the demo's status immediately, so that the user sees the effect of the button that they
+                    // pressed.
                     shown_at = Duration::ZERO;
                 }
                 _ = timer.tick() => {}
             }
             let now = self.env.clock.now();
             let elapsed = now.saturating_sub(self.started);
-            // Check the kill before the end of the run, because both may be due in the same turn.
+            // Check whether the scheduled node kill is due before checking whether the run is over, because both can
+            // become due in the same loop iteration.
             let is_kill_due = options.kill_leader_at.is_some_and(|at| elapsed >= at);
             if is_kill_due && !self.is_busiest_killed && self.down.is_none() {
                 self.kill_busiest().await?;
@@ -280,7 +283,7 @@ impl Story {
                 if !self.nodes.ids().any(|id| id == *node) {
                     return Err(ControlError::NoNode(*node));
                 }
-                // Refuse a second kill, because the partitions would lose their quorum.
+                // Refuse to kill a node while another node is down, because the partitions would lose their quorum.
                 let ids: Vec<u32> = self.nodes.ids().collect();
                 for (id, seen) in ids.into_iter().zip(self.seen) {
                     if !seen.is_alive || !self.nodes.is_running(id) {
@@ -346,7 +349,8 @@ impl Story {
         }
         let leaders = self.seen.map(|seen| seen.leaders);
         if let Some((node, since)) = self.leaders.look(leaders, self.env.clock.now()) {
-            // Keep the time of a requested kill, which is more exact than this observation.
+            // If the demo killed the node itself, `failed_at` already holds the exact time of the kill. Keep that
+            // time, because `since` is only an estimate from polling.
             let is_news = self.failed_at.borrow().is_none_or(|at| at < since);
             if is_news {
                 self.failed = Some((node, false));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// The time span of one bar.
 pub(crate) const BAR: Duration = Duration::from_millis(50);
-/// One minute of bars, plus a margin for the browser's display delay.
+/// How many bars the latency chart keeps: one minute's worth, plus a margin for the browser's display delay.
 const BARS_MAX: usize = 1_300;
 
 /// The bars of the last minute.
@@ -44,7 +44,7 @@ impl LatencyChart {
         });
     }
 
-    /// The delivery of a position sent at `at` failed.
+    /// Notes in the latency chart that the delivery of a record sent at time `at` failed.
     pub(crate) fn given_up(&mut self, at: Duration) {
         self.change(at, |bar| {
             bar.waiting = bar.waiting.saturating_sub(1);
@@ -52,8 +52,8 @@ impl LatencyChart {
         });
     }
 
-    /// The bars that changed after `version`, as `[index, highest latency in ms, in flight, failed]`, and the
-    /// current version.
+    /// Returns the chart's bars that have changed since the change counter was `version`, and the counter's current
+    /// value. Each bar is given as `[index, highest latency in ms, in flight, failed]`.
     pub(crate) fn changed_since(&self, version: u64) -> (Vec<[u64; 4]>, u64) {
         let changed = (self.first..).zip(&self.bars);
         let changed = changed.filter(|(_, bar)| bar.version > version);
@@ -67,7 +67,7 @@ impl LatencyChart {
             self.bars.clear();
             self.first = number;
         }
-        // Ignore positions that are older than the first bar.
+        // Ignore a record that was sent before the time of the chart's oldest bar.
         let Some(place) = number.checked_sub(self.first) else {
             return;
         };

@@ -33,8 +33,9 @@ pub enum Answer {
     /// An HTML page from the server's assets. It is never cached, because it links to the other assets by
     /// their content hash.
     Asset(&'static str),
-    /// Server-sent events, until the sender is dropped. The status is always 200, because an `EventSource`
-    /// does not reconnect after any other. Report errors as events.
+    /// A stream of server-sent events, which ends when the channel's sender is dropped. The HTTP status is always
+    /// 200, because a browser's `EventSource` does not reconnect after any other status. Handlers must therefore
+    /// report errors as events.
     Events(mpsc::Receiver<Event>),
 }
 

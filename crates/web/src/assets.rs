@@ -35,7 +35,7 @@ const SHARED: [(&str, &[u8]); 4] = [
     ("vendor/htm.mjs", include_bytes!("../assets/vendor/htm.mjs")),
 ];
 
-/// Files of the folder `assets` beside a crate's `Cargo.toml`, for [`Assets::new`].
+/// Embeds the named files from the `assets` folder next to the calling crate's `Cargo.toml`, for [`Assets::new`].
 #[macro_export]
 macro_rules! assets {
     ($($name:literal),* $(,)?) => {
@@ -68,8 +68,8 @@ struct PackedFile {
 }
 
 impl Assets {
-    /// Combines the `own` files with the shared ones. Debug builds prefer files from the colon-separated
-    /// directories in `FLOE_ASSETS`.
+    /// Combines the caller's files, `own`, with the files that this crate provides for all pages. Debug builds prefer
+    /// files from the colon-separated directories in `FLOE_ASSETS`.
     #[must_use]
     pub fn new(own: &[(&'static str, &'static [u8])]) -> Self {
         let files = SHARED.iter().chain(own);

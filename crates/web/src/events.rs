@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use crate::answer::Body;
 
-/// After this idle time, a comment is sent to keep the connection alive.
+/// When an event stream has been idle for this long, the server sends a comment line to keep the connection alive.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// How soon a browser connects again, milliseconds.
 const RETRY: &[u8] = b"retry: 1000\n\n";

@@ -1,5 +1,5 @@
-//! Protects against DNS rebinding and cross-site requests, with which any web page could reach a local
-//! server.
+//! Protects against DNS rebinding and cross-site requests. Through either attack, any web page that the user visits
+//! could reach a server on the user's machine.
 //!
 //! An attacker can point a host name at this server, so the `Host` header must be an IP address or a known
 //! name. Requests under `/api` must also come from the same origin. Changes must have a JSON content type,
@@ -45,7 +45,8 @@ impl Guards {
         Ok(())
     }
 
-    /// Refuses an unknown `Host`. A request without one passes, because browsers always send it.
+    /// Refuses a request whose `Host` header names an unknown host. A request without the header is accepted:
+    /// browsers always send the header, so such a request does not come from a web page.
     fn check_host(&self, headers: &HeaderMap) -> Result<(), Document> {
         for host in headers.get_all(HOST) {
             let authority = Authority::try_from(host.as_bytes()).ok();
@@ -72,8 +73,8 @@ impl Guards {
     }
 }
 
-/// Refuses cross-origin requests. The port must match, but the scheme is ignored, because a proxy may
-/// terminate TLS.
+/// Refuses cross-origin requests. The origin's host and port must match the `Host` header. The scheme is ignored,
+/// because a proxy may terminate TLS.
 fn check_origin(headers: &HeaderMap) -> Result<(), Document> {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     let host = text(HOST.as_str()).unwrap_or_default();

@@ -30,8 +30,8 @@ use crate::{Answer, Assets, Document, Guards, Peer, Request};
 
 /// The maximum number of connections. Further ones wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 512;
-/// The maximum number of connections that have not yet been admitted to `/api`. Beyond it, the oldest is
-/// closed.
+/// The maximum number of open connections on which the handler has not yet accepted an `/api` request. When this
+/// limit is exceeded, the oldest such connection is closed.
 const UNADMITTED_MAX: usize = 256;
 /// The maximum number of concurrent `/api` requests. An event stream counts only until it has started.
 const API_REQUESTS_MAX: usize = 32;
@@ -52,7 +52,7 @@ const TLS_ONLY: &[u8] =
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n\
     This port requires TLS: use https:// instead of http://.\n";
 
-/// Answers the requests of a server. Several run at the same time.
+/// Answers the HTTP requests that a server receives. The server calls the handler for several requests concurrently.
 pub trait Handler: Send + Sync + 'static {
     /// Decides from its headers whether to accept an `/api` request. A refused request uses no concurrency
     /// slot, and its body is not read.
@@ -63,7 +63,7 @@ pub trait Handler: Send + Sync + 'static {
     /// Called when the TLS handshake fails because the client's certificate is refused.
     fn note_refused_certificate(&self, _address: IpAddr, _error: &TlsError) {}
 
-    /// The answer to one request that has passed the guards and limits.
+    /// Answers one request that has passed the server's host and origin checks and its limits.
     fn answer(&self, request: Request) -> impl Future<Output = Answer> + Send;
 }
 

@@ -1,4 +1,5 @@
-//! `floe bench`: measures the journal alone, or a running cluster through the client.
+//! `floe bench`: measures either the journal (a node's write-ahead log) alone, or a running cluster through the
+//! client library.
 
 mod consume;
 mod failover;

@@ -54,8 +54,8 @@ pub(crate) async fn run(mut args: ChaosArgs) -> Result<(), CommandError> {
     printed.map_err(without_verdict)
 }
 
-/// Turns exit code 1 into 5 (unknown outcome), because for this command 1 means that the cluster violated a
-/// guarantee.
+/// Changes an error's exit code from 1 (failed) to 5 (unknown outcome), because `floe chaos` reserves exit code 1 for
+/// a cluster that violated a guarantee.
 fn without_verdict(error: CommandError) -> CommandError {
     let is_plain = error.status() == ExitStatus::Failed;
     error.unknown_if(is_plain)

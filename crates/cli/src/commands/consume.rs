@@ -28,7 +28,7 @@ use source::Source;
 
 /// How often an idle consumer checks whether it has finished.
 const TICK: Duration = Duration::from_millis(200);
-/// How often a group member commits its offsets.
+/// How often `floe consume` commits offsets when it runs as a member of a consumer group.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a consumer without a group checks for new partitions.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(5);
@@ -36,9 +36,9 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(5);
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How often a group member without partitions checks that its topic still exists.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The limit of `--last`, whose records are held in memory until the topic has been read.
+/// The largest N that `--last N` accepts. The N records are held in memory until the topic has been read.
 const LAST_MAX: i64 = 100_000;
-/// After this time without a first record, the command reports what it is waiting for.
+/// If no record has arrived this long after the start, the command tells the user what it is waiting for.
 const QUIET_LIMIT: Duration = Duration::from_secs(2);
 
 /// Arguments of `floe consume`.
@@ -147,7 +147,8 @@ pub(crate) async fn run(args: ConsumeArgs) -> Result<(), CommandError> {
     reading.end(outcome, &connection).await
 }
 
-/// The result after a signal: success for an endless read, and a partial result for a read that has an end.
+/// The command's result after a signal interrupted it: success if the command was to read forever, and a partial
+/// result if it was to stop by itself.
 fn interrupted(args: &ConsumeArgs) -> Result<(), CommandError> {
     let wanted = match (args.number, args.ends_by_itself()) {
         (None, false) => return Ok(()),
@@ -174,7 +175,8 @@ struct ConsumeRun {
 }
 
 impl ConsumeRun {
-    /// Reads until the end condition is met. It is cancel safe between records.
+    /// Reads and prints records until the command's stop condition is met. The future can be cancelled safely between
+    /// two records.
     async fn run(&mut self, topic: &str) -> Result<(), CommandError> {
         let mut waiting_since = Some(self.clock.now());
         while !self.finish.is_done(&self.source).await {
@@ -249,8 +251,8 @@ impl ConsumeRun {
         self.printer.flush()?;
         match self.source.commit().await {
             Ok(()) => Ok(()),
-            // The next commit covers these offsets, or the partition's new owner resumes from the last
-            // commit.
+            // This failed commit can be ignored. Either the next commit includes these offsets, or the partition has
+            // moved to another member, which resumes from the last successful commit.
             Err(error) if error.is_retriable() || error.kind() == ErrorKind::Fenced => {
                 tracing::debug!(%error, "the commit failed");
                 Ok(())
@@ -262,7 +264,8 @@ impl ConsumeRun {
         }
     }
 
-    /// Tolerates a retriable error for a while before it fails the command.
+    /// Handles an error of the consumer. Retriable errors are tolerated until they have lasted for `PATIENCE`, after
+    /// which they fail the command.
     fn bear(&mut self, error: &Error) -> Result<(), CommandError> {
         if self.source.goes_on(error) {
             return Ok(());
@@ -283,7 +286,8 @@ impl ConsumeRun {
         Err(shown.next(format!("{next}{}", self.here)))
     }
 
-    /// Checks that the topic still exists, because a group silently revokes the partitions of a deleted topic.
+    /// Checks that the topic still exists while this consumer has no partitions. When a topic is deleted, the
+    /// consumer group revokes the topic's partitions without reporting an error.
     async fn check_topic(&mut self, topic: &str) -> Result<(), CommandError> {
         let now = self.clock.now();
         if !self.source.is_untouched() || now.saturating_sub(self.last_check) < CHECK_INTERVAL {
@@ -292,12 +296,13 @@ impl ConsumeRun {
         self.last_check = now;
         match self.source.find_topic(topic, CHECK_INTERVAL).await {
             Err(error) if error.kind() == ErrorKind::NotFound => self.bear(&error),
-            // Any other error is ignored, since the next check asks again.
+            // Ignore errors other than `NotFound`, because the topic is checked again after `CHECK_INTERVAL`.
             Ok(()) | Err(_) => Ok(()),
         }
     }
 
-    /// Flushes the output, commits its offsets, and leaves the group.
+    /// Ends the command by flushing stdout. A member of a consumer group also commits the offsets of the printed
+    /// records and leaves the group.
     async fn end(
         mut self,
         outcome: Result<(), CommandError>,
@@ -307,7 +312,8 @@ impl ConsumeRun {
         if !self.source.is_member {
             return flushed.and(outcome);
         }
-        // If the reader of stdout left, it may not have read the last output, so that is not committed.
+        // If the process that reads stdout has exited, it may have missed the last printed records, so skip the final
+        // offset commit.
         let is_taken =
             flushed.is_ok() && !matches!(&outcome, Err(gone) if gone.status() == ExitStatus::Ok);
         let committed = match is_taken && !self.source.is_untouched() {

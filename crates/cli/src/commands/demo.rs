@@ -114,7 +114,7 @@ pub(crate) async fn run(args: DemoArgs) -> Result<(), CommandError> {
         outcome = &mut story => outcome,
         () = signals.next() => {
             stop.cancel();
-            // A second signal exits without waiting for the verification.
+            // On a second signal, exit without waiting for the demo to verify its results.
             tokio::select! {
                 outcome = &mut story => outcome,
                 () = signals.next() => return Err(CommandError::failed("interrupted")),
@@ -259,7 +259,7 @@ impl Screen {
             0.0 => 0.0,
             seconds => snapshot.acked.saturating_sub(acked) as f64 / seconds,
         };
-        // Print this once, above the redrawn area, so that the user can copy it.
+        // Print the node's address only once, above the lines that are redrawn, so that the user can copy it.
         if let (None, Some(node)) = (self.last, snapshot.nodes.first()) {
             let server = &node.client_addr;
             say(format_args!(

@@ -20,7 +20,8 @@ use crate::ui::program;
 const NODES: u16 = 3;
 /// The distance between the ports of consecutive nodes.
 const PORT_STEP: u16 = 10;
-/// The range of base ports to suggest when a port is in use. It is below the ephemeral port range.
+/// The base ports that `floe dev` suggests when a port is in use range from `FREE_PORT` to `FREE_PORT_MAX`. This
+/// range is below the operating system's ephemeral ports.
 const FREE_PORT: u16 = 20_000;
 const FREE_PORT_MAX: u16 = 32_000;
 const FREE_PORT_STEP: u16 = 100;
@@ -76,7 +77,7 @@ fn ports(args: &DevArgs, index: u16) -> Result<Ports, CommandError> {
     }
 }
 
-/// The same command on ports that are probably free.
+/// A `floe dev` command to suggest to the user: the current command, with ports that are probably free.
 fn elsewhere(args: &DevArgs) -> String {
     let base_port = match args.base_port {
         Some(base) if base < FREE_PORT_MAX => base + FREE_PORT_STEP,

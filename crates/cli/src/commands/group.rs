@@ -214,8 +214,8 @@ async fn offsets_to_seek(
     Ok(offsets)
 }
 
-/// Clamps each offset to its partition's log and warns of the change. At an offset out of range a consumer
-/// would behave as if nothing were committed.
+/// Clamps each offset to the range of its partition's log, and warns the user if an offset changes. A consumer would
+/// treat an out-of-range committed offset as if nothing were committed.
 async fn keep_in_log(
     connection: &Connection,
     topic: &str,
@@ -239,7 +239,8 @@ async fn keep_in_log(
     Ok(())
 }
 
-/// The offset of `place` in every partition. A time after the last record maps to the end offset.
+/// Resolves the log position `place` to an offset in every partition. A timestamp after a partition's last record
+/// resolves to the partition's end offset.
 pub(crate) async fn find_offsets(
     connection: &Connection,
     topic: &str,

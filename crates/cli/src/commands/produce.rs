@@ -86,7 +86,8 @@ enum InputForm {
 }
 
 impl ProduceArgs {
-    /// Refuses options that would contradict the records in JSON input.
+    /// With `--input json`, each line describes a whole record, so this check refuses options such as `--key` that
+    /// would contradict the line.
     fn check_input(&self) -> Result<(), CommandError> {
         let options = [
             ("--key", self.key.is_some()),
@@ -351,7 +352,7 @@ impl ProduceRun {
     }
 }
 
-/// Whether a topic that requires keys refused a record without one.
+/// Whether `error` means that a record had no key although its topic requires keys.
 fn lacks_key(error: &Error) -> bool {
     let is_of_records = matches!(error.detail(), Some(FailureDetail::Records { .. }));
     is_of_records && error.code() == Some(ErrorCode::InvalidRecord)

@@ -30,8 +30,9 @@ pub(crate) struct ServeArgs {
     ends_with: Option<u32>,
 }
 
-/// The number of async worker threads. One core is left for the disk threads, because a surplus worker is
-/// woken constantly without finding work, which costs about 10% of the throughput.
+/// The number of Tokio worker threads: one fewer than the number of cores, but at least one. The spare core is for
+/// the disk threads. A worker for that core would be woken constantly without finding work, which costs about 10% of
+/// the throughput.
 pub(crate) fn worker_threads() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     processors.saturating_sub(1).max(1)
@@ -60,8 +61,8 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
         }
         None => None,
     };
-    // A supervised node inherits `--ends-with` from its supervisor, but must exit with the supervisor
-    // instead.
+    // `--ends-with` makes this process exit together with the given process. Ignore the flag in a node that runs as
+    // the child of a supervisor process: the node inherited the flag, and must exit with the supervisor instead.
     if let (Some(process_id), None) = (args.ends_with, &supervisor) {
         end_with_parent(process_id).map_err(|e| no_parent(process_id, &e))?;
     }
@@ -91,7 +92,8 @@ pub(crate) async fn run(args: ServeArgs) -> Result<(), CommandError> {
     };
     tokio::select! {
         stopped = serving.stop() => outcome.and(stopped),
-        // A supervised node receives a signal to its process group twice: directly, and from the supervisor.
+        // A node that runs under a supervisor process ignores the second signal. A signal sent to the process group
+        // reaches such a node twice: once directly, and once forwarded by the supervisor.
         () = signals.next(), if !is_supervised => Err(CommandError::failed("a second signal forced an immediate shutdown")),
     }
 }

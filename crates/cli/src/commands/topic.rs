@@ -226,9 +226,9 @@ async fn show(
     out.flush()
 }
 
-/// Updates the offsets in `rows` from the partition leaders, because a node's own view can be stale or
-/// incomplete. A row keeps its offsets if its leader does not answer in time. The rows of a topic must be
-/// adjacent.
+/// Replaces the offsets in `rows` with those that the partition leaders report, because the node that described the
+/// topics may have stale or incomplete offsets. A row is left unchanged if its partition's leader does not answer in
+/// time. Rows of the same topic must be adjacent in `rows`.
 pub(crate) async fn add_offsets(connection: &Connection, rows: &mut [PartitionRow]) {
     let admin = connection.client.admin().timeout(OFFSETS_TIMEOUT);
     let topics = rows.chunk_by_mut(|row, next| row.topic == next.topic);
@@ -246,7 +246,7 @@ pub(crate) async fn add_offsets(connection: &Connection, rows: &mut [PartitionRo
             }
         }
     });
-    // One timeout covers all topics, because each topic without a leader would use up its own.
+    // Apply one timeout to all topics together. Otherwise each topic without a leader would add a full timeout.
     drop(tokio::time::timeout(OFFSETS_TIMEOUT, asking).await);
 }
 

@@ -24,11 +24,13 @@ use crate::ui::stderr::say;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default timeout for requests that change the cluster.
 const WORK_TIMEOUT: Duration = Duration::from_secs(30);
-/// The timeout for checking whether a host name resolves. It is short because earlier results are cached.
+/// The timeout for checking whether a host name resolves. The timeout is short because the results of earlier lookups
+/// are cached.
 const RESOLVED_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout for requests that only add a hint to an error message.
 const HINT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a command that has found no cluster yet checks whether the nodes are waiting for a seed.
+/// While a command cannot find a cluster, it checks at this interval whether the nodes are still waiting for a seed
+/// node (one of the cluster's initial members).
 const SEED_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A cluster to talk to.
@@ -51,7 +53,8 @@ pub(crate) struct Unconnected {
 }
 
 impl Unconnected {
-    /// The findings of the given nodes, if they are waiting for a seed before they can form a cluster.
+    /// Diagnoses the nodes at the addresses in `server`. Returns a diagnosis only if the nodes cannot form a cluster
+    /// yet because they are waiting for a seed node (one of the initial members).
     pub(crate) async fn diagnose_unformed(&self) -> Option<Diagnosis> {
         let server = &self.server;
         let admin = self.client.clone().connect_lazily(server).ok()?.admin();
@@ -59,8 +62,9 @@ impl Unconnected {
         Diagnosis::ask_unformed(&admin, &addrs, &here(server)).await
     }
 
-    /// Keeps `missing_seed` up to date, and reports it at once. The command continues to wait, because scripts
-    /// run it while their nodes are still starting.
+    /// Checks periodically whether the nodes are waiting for a seed node (one of the cluster's initial members). If
+    /// so, stores the problem in `missing_seed` and tells the user immediately. The command keeps waiting for the
+    /// cluster, because scripts run commands while the nodes are still starting.
     async fn watch_seeds(
         &self,
         pause: Duration,
@@ -350,7 +354,7 @@ fn describe(error: &Error, server: &str, other: ExitStatus) -> CommandError {
     }
 }
 
-/// The error's message, followed by those causes that it does not already contain.
+/// The error's message, followed by the message of each source error whose text is not already included.
 fn with_sources(error: &Error) -> String {
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);
@@ -397,7 +401,7 @@ fn rule_advice(denial: &str) -> Option<String> {
         .1
         .split_once(" is not allowed: ")?;
     let (operation, resource) = need.split_once(" on ")?;
-    // Suggest nothing if the message was truncated, or if a single ACL would not be enough.
+    // Suggest no ACL if the denial message was truncated, or if a single ACL would not be enough.
     let is_whole = matches!(resource, "the cluster" | "any topic") || resource.ends_with('\'');
     is_whole.then(|| {
         let (user, resource) = (quoted(user), acl::flag_of(resource));
@@ -451,7 +455,7 @@ fn not_connected(error: &Error, server: &str) -> CommandError {
         // No request has been sent yet, so the invalid input must be the address.
         ErrorKind::InvalidInput => CommandError::usage(with_sources(error))
             .next("pass the address of a node:  floe cluster status --server HOST:PORT"),
-        // Without an error code, no node answered at all.
+        // An `Unavailable` error that carries no error code means that no node answered at all.
         ErrorKind::Unavailable if error.code().is_none() => nobody_at(server, with_sources(error)),
         _ => describe(error, server, ExitStatus::Unavailable),
     }
@@ -493,7 +497,7 @@ fn nobody_at(server: &str, what: String) -> CommandError {
     }
 }
 
-/// Checks a topic name before anything is sent to `server`.
+/// Validates a topic name locally, before any request is sent to `server`.
 pub(crate) fn topic_name(topic: &str, server: &str) -> Result<TopicName, CommandError> {
     TopicName::new(topic).map_err(|fault| {
         CommandError::usage(format!("'{topic}' is not a valid topic name: {fault}"))

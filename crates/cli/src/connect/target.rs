@@ -37,9 +37,9 @@ pub(crate) struct Target {
 
 /// How the server's certificate is verified.
 pub(crate) enum Trust {
-    /// It must be issued by a CA in the file `ca`. `own` is the optional client certificate.
+    /// The server's certificate must be issued by a CA in the file `ca`. `own` is the optional client certificate.
     Authority { ca: PathBuf, own: Option<PathBuf> },
-    /// It must equal this DER-encoded certificate.
+    /// The server's certificate must equal this DER-encoded certificate.
     Certificate(Vec<u8>),
 }
 
@@ -63,7 +63,7 @@ struct Profile {
     password: Option<String>,
 }
 
-/// Combines the flags, environment variables and files into a target.
+/// Determines the cluster's addresses, TLS settings and credentials from the flags, environment variables and files.
 pub(crate) fn find(args: &ConnectArgs) -> Result<Target, CommandError> {
     if let Some(dir) = &args.local {
         let key = LocalKey::read(dir)?;
@@ -226,8 +226,8 @@ pub(crate) fn read_password(path: &Path) -> Result<Secret, CommandError> {
     }
 }
 
-/// Warns if other users can read a password file. It is not an error, because orchestrators often mount
-/// secrets that way.
+/// Warns if other users can read a password file. Such a file is still accepted, because orchestrators often mount
+/// secrets with those permissions.
 pub(crate) fn warn_if_open(path: &Path) {
     let metadata = fs::metadata(path);
     let is_open =

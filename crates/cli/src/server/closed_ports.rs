@@ -1,8 +1,8 @@
 //! Switches ports from optional to required TLS while the cluster requires authentication.
 //!
-//! A node accepts peer connections, which have full access, before it has loaded its metadata. It therefore
-//! saves the access state in a file. After a restart, it uses the saved state until the controller confirms
-//! the current one.
+//! A node accepts connections from other nodes, which have full access, before it has loaded its metadata. The node
+//! therefore saves in a file whether the cluster requires authentication. After a restart, the node relies on that
+//! file until the controller confirms the current setting.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,14 +12,16 @@ use floe_tls::NodeTls;
 
 use crate::whole_file::replace;
 
-/// The file in the data directory. It exists once the cluster has been closed.
+/// The name of the file, in the data directory, that records whether the cluster requires authentication ("closed")
+/// or not ("open"). The file is created when the cluster first requires authentication.
 const NAME: &str = "access.state";
 const OPEN: &[u8] = b"open\n";
 const CLOSED: &[u8] = b"closed\n";
-/// The retry interval for confirming the access state with the controller.
+/// The retry interval for asking the controller whether the cluster requires authentication.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// A node's TLS ports, and the access state that was last applied to them.
+/// A node's TLS ports, which switch from optional to required TLS while the cluster is closed (requires
+/// authentication).
 pub(crate) struct ClosedPorts {
     tls: NodeTls,
     file: PathBuf,
@@ -27,8 +29,8 @@ pub(crate) struct ClosedPorts {
 }
 
 impl ClosedPorts {
-    /// Applies the state saved in the data directory `dir` to the ports. It must be called before they
-    /// listen.
+    /// Reads from the data directory `dir` whether the cluster required authentication when the node last ran, and
+    /// sets the ports' TLS mode to match. Call this function before the ports start listening.
     pub(crate) fn recall(tls: NodeTls, dir: &Path, starts_closed: bool) -> Self {
         let file = dir.join(NAME);
         let is_closed = std::fs::read(&file).map_or(starts_closed, |said| said != OPEN);
@@ -40,10 +42,12 @@ impl ClosedPorts {
         }
     }
 
-    /// Applies every change of the access state to the ports. Runs until it is dropped.
+    /// Updates the ports' TLS mode whenever the cluster starts or stops requiring authentication. Runs until the
+    /// future is dropped.
     pub(crate) async fn follow(mut self, broker: Broker) {
         if self.is_closed {
-            // Wait for the controller, because the local metadata may be older than the closing.
+            // Wait for confirmation from the controller, because this node's metadata may date from before the
+            // cluster began to require authentication.
             broker.known_access_phase().await;
             while broker.newest_access().await.is_err() {
                 tokio::time::sleep(RETRY).await;

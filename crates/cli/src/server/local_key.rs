@@ -45,7 +45,7 @@ struct KeyFileContents {
 }
 
 impl LocalKey {
-    /// Generates a key for the node that listens at `listener`.
+    /// Generates the credentials for `--local` access to the node that listens at `listener`.
     pub(crate) fn new(env: &Env, listener: SocketAddr, certificate: Option<Vec<u8>>) -> Self {
         let ip = match listener.ip() {
             IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -75,7 +75,7 @@ impl LocalKey {
         replace(&dir.join(NAME), text.as_bytes(), 0o600)
     }
 
-    /// Rewrites the file whenever the node's certificate changes. Runs until it is dropped.
+    /// Rewrites `local.key` whenever the node's certificate changes. Runs until the future is dropped.
     pub(crate) async fn follow(mut self, tls: NodeTls, dir: PathBuf) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -89,7 +89,7 @@ impl LocalKey {
         }
     }
 
-    /// Reads the key of the node that uses the data directory `dir`.
+    /// Reads the address and credentials for `--local` access from the file `local.key` in the data directory `dir`.
     pub(crate) fn read(dir: &Path) -> Result<Self, CommandError> {
         let path = dir.join(NAME);
         let shown = path.display();

@@ -6,7 +6,7 @@ use tracing_subscriber::EnvFilter;
 
 use crate::ui::stderr::Stderr;
 
-/// Silences libraries whose messages only duplicate the node's own.
+/// Log filter directives that silence libraries whose messages only duplicate the node's own messages.
 const QUIET: &str = "tarpc=off,openraft=off,hyper=warn,";
 
 /// Starts logging with `filter`, which is a level or a list of directives. Later calls have no effect.

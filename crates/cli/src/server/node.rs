@@ -21,8 +21,8 @@ use super::start_error::{self, StartContext};
 use crate::commands::version;
 use crate::ui::failure::CommandError;
 
-/// The time limit for transferring leadership and flushing at shutdown. Service managers kill after 10
-/// seconds.
+/// The time limit for transferring leadership and flushing at shutdown. It is just below the 10 seconds after which
+/// service managers kill a process.
 pub(crate) const DRAIN_LIMIT: Duration = Duration::from_secs(9);
 
 /// The settings that the broker does not handle itself: Kafka and HTTP listeners, TLS, and the first user.
@@ -90,7 +90,7 @@ fn follow_files(
     tls
 }
 
-/// Raises the process's limit of open files, and gives the segments their share of it.
+/// Raises the process's limit of open files, and derives from that limit how many log segment files may stay open.
 fn raise_file_limits(config: &mut NodeConfig) {
     if let Err(error) = lift_open_files_limit() {
         tracing::warn!(%error, "cannot raise the open files limit, which restricts the number of client connections");

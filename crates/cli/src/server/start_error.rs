@@ -117,7 +117,8 @@ pub(crate) fn explain_failure(failure: &NodeFailure, home: &StartContext) -> Com
         }
         NodeFailure::NodeIdTaken { .. } => failed
             .at("each node of a cluster needs a unique node.id")
-            // The directory already belongs to the taken node id, so the node must start with an empty one.
+            // The current data directory is tied to the node id that another node already uses, so a node with a new
+            // id needs an empty directory.
             .next(format!(
                 "start this node with another id and an empty directory:  {} --set node.id=N",
                 home.elsewhere
@@ -160,7 +161,8 @@ fn verify(data_dir: &Path) -> String {
     )
 }
 
-/// Advice for a data directory that the other nodes can restore.
+/// Adds to `failed` the advice to start the node with an empty data directory, so that the other nodes restore its
+/// data.
 pub(crate) fn begin_empty(failed: CommandError, data_dir: &Path) -> CommandError {
     let dir = data_dir.display();
     failed

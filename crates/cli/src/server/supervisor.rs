@@ -26,10 +26,11 @@ use crate::ui::failure::CommandError;
 /// How long to wait for a previous node process, which may still be writing, to release the data directory.
 const FORMER_LIMIT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// The backoff before restarting a node that exited unexpectedly. It doubles while the node keeps failing.
+/// The initial backoff before restarting a node that exited unexpectedly. The backoff doubles, up to `PAUSE_LONGEST`,
+/// while the node keeps failing.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_LONGEST: Duration = Duration::from_secs(5);
-/// A node that ran for this long is not in a restart loop.
+/// A node process that ran at least this long before exiting is not considered to be in a restart loop.
 const LASTING: Duration = Duration::from_secs(10);
 const SIGKILL: i32 = 9;
 const SIGTERM: i32 = 15;
@@ -64,8 +65,8 @@ pub(crate) async fn run(data_dir: &Path, env: &Env) -> Result<(), CommandError> 
     }
 }
 
-/// Waits a limited time for the data directory's lock to be released. If another process keeps it, the node
-/// reports that when it starts.
+/// Waits a limited time for a previous node process to release the lock on the data directory. If the lock is still
+/// held afterwards, the new node process reports the conflict when it starts.
 async fn former_is_gone(data_dir: &Path, env: &Env) {
     let is_held = || {
         let lock = env.vfs.lock(data_dir);
@@ -99,10 +100,10 @@ struct NodeProcess {
     asked: Requests,
 }
 
-/// The requests that were made during one run, by the node or by a signal.
+/// What the supervisor was asked to do during one run of the node process, either by the node or by a signal.
 #[derive(Clone, Copy, Debug, Default)]
 struct Requests {
-    /// The node asked to be killed, and restarted after this time.
+    /// Set if the node asked to be killed. The value is how long the node stays down before it is restarted.
     down: Option<Duration>,
     /// The node asked to be restarted if it fails.
     may_fail: bool,
@@ -111,8 +112,8 @@ struct Requests {
 }
 
 impl NodeProcess {
-    /// Starts this program again with the same arguments. The child is killed when the spawning thread exits,
-    /// so this must run on the main thread.
+    /// Starts the node as a child process, by running this program again with the same arguments. The child is killed
+    /// when the thread that spawned it exits, so call this function on the main thread.
     fn begin() -> Result<Self, CommandError> {
         let cannot = |error| CommandError::failed(format!("cannot start the node: {error}"));
         let mut arguments = std::env::args_os();
@@ -201,7 +202,8 @@ impl NodeProcess {
     }
 
     fn signal(&self, signal: ProcessSignal) {
-        // There is no process id if the node has exited, which the next wait reports.
+        // A node process that has exited has no process id and gets no signal. The supervisor notices the exit the
+        // next time it waits for the process.
         let sent = self.process.id().map(|id| signal_process(id, signal));
         if let Some(Err(error)) = sent {
             tracing::warn!(%error, ?signal, "cannot send a signal to the node");
@@ -217,7 +219,8 @@ fn judge(status: ExitStatus, asked: Requests) -> Result<End, CommandError> {
         // The node has said why.
         (Some(code), _) => Err(CommandError::silent(code)),
         (None, Some(SIGKILL)) if !asked.stop => Ok(End::Killed { down: asked.down }),
-        // The forwarded signal arrived before the node had installed its handler.
+        // The SIGTERM that the supervisor forwarded arrived before the node had installed its signal handler, so
+        // treat the exit as a normal stop.
         (None, Some(SIGTERM)) if asked.stop => Ok(End::Stopped),
         (None, signal) => {
             let signal = signal.unwrap_or_default();

@@ -9,7 +9,7 @@ use floe_client::FailureDetail;
 /// The exit codes, part of the interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExitStatus {
-    /// Success. It also applies when the reader of stdout exits early.
+    /// The command succeeded, or the process that reads its stdout exited early.
     Ok = 0,
     /// It did not work.
     Failed = 1,
@@ -34,7 +34,7 @@ pub(crate) struct CommandError {
 }
 
 impl CommandError {
-    /// A failure with an exit code of its own.
+    /// Creates an error with the exit code `status` and the message `what`.
     pub(crate) fn new(status: ExitStatus, what: impl Into<String>) -> Self {
         Self {
             status,
@@ -88,26 +88,26 @@ impl CommandError {
         }
     }
 
-    /// Adds the second line: where it happened, or a likely cause.
+    /// Sets the second line of the error message, which gives the location or a likely cause of the error.
     pub(crate) fn at(mut self, place: impl Into<String>) -> Self {
         self.place = Some(place.into());
         self
     }
 
-    /// Sets the last line, which suggests what to do next.
+    /// Sets the last line of the error message, which suggests what the user can do next.
     pub(crate) fn next(mut self, next: impl Into<String>) -> Self {
         self.next = Some(next.into());
         self
     }
 
-    /// Sets the suggestion unless there already is one.
+    /// Sets the suggested next step, but only if the error does not have a suggestion yet.
     pub(crate) fn or_next(mut self, next: &str) -> Self {
         self.next.get_or_insert_with(|| next.to_owned());
         self
     }
 
-    /// Marks the outcome of a change as unknown. Scripts need that exit code more than the cause of the
-    /// failure.
+    /// If `is_outcome_unknown` is true, sets the exit code that means "the change may or may not have been applied".
+    /// Scripts need to know this more than they need the cause of the failure.
     pub(crate) fn unknown_if(mut self, is_outcome_unknown: bool) -> Self {
         if is_outcome_unknown {
             self.status = ExitStatus::Partial;

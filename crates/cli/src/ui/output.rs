@@ -33,8 +33,8 @@ pub(crate) struct Stdout {
 }
 
 impl Stdout {
-    /// For a command whose exit code matters. If the reader of stdout exits, the command continues without
-    /// output.
+    /// Opens stdout for a command whose exit code matters. If the process that reads stdout exits, the command
+    /// continues without output.
     pub(crate) fn new() -> Self {
         Self {
             buffer: BufWriter::with_capacity(64 << 10, io::stdout()),
@@ -43,7 +43,7 @@ impl Stdout {
         }
     }
 
-    /// For a streaming command, which stops when the reader of stdout exits.
+    /// Opens stdout for a streaming command, which stops when the process that reads stdout exits.
     pub(crate) fn stream() -> Self {
         Self {
             ends_with_reader: true,
@@ -51,7 +51,7 @@ impl Stdout {
         }
     }
 
-    /// Writes bytes; they may wait in the buffer.
+    /// Writes bytes to stdout. They may stay buffered until the next flush.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<(), CommandError> {
         if self.is_closed {
             return Ok(());

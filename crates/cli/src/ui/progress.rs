@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// A bar towards `total`, or a counter without one.
+/// Creates a progress bar that is full at `total`, or a plain counter if `total` is `None`.
 pub(crate) fn bar(what: &str, total: Option<u64>) -> ProgressBar {
     let target = if io::stderr().is_terminal() {
         ProgressDrawTarget::stderr_with_hz(5)

@@ -10,8 +10,8 @@ pub(crate) fn say(text: impl Display) {
     draw(format_args!("{text}\n"));
 }
 
-/// Writes `text` without a newline, and adapts its suggested commands. ANSI escapes are stripped unless
-/// stderr is a terminal.
+/// Writes `text` to stderr without a newline. In commands that the text suggests, `floe` is replaced by the name or
+/// path that runs this program. ANSI escapes are stripped unless stderr is a terminal.
 pub(crate) fn draw(text: impl Display) {
     // Use a single write, because other processes may share this stderr.
     let text = text.to_string();

@@ -1,4 +1,4 @@
-//! The documents about the cluster and about one of its nodes.
+//! Builds the API's JSON responses that describe the cluster and a single node.
 
 use floe_client::NodeId;
 use floe_web::{Document, StatusCode};

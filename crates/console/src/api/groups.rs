@@ -1,4 +1,4 @@
-//! The list of consumer groups, and the document about one.
+//! Builds the API's JSON responses that list the consumer groups and describe a single group.
 
 use std::time::Duration;
 

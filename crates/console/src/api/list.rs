@@ -13,7 +13,8 @@ pub(super) fn contains(name: &str, search: &str) -> bool {
     name.to_lowercase().contains(&search.to_lowercase())
 }
 
-/// One page of a list. The next page starts after the last row of this one, even if that row has moved.
+/// One page of a list. `next` holds the name of the page's last row. The following page starts after the row with
+/// that name, even if the row's position in the list has changed.
 pub(super) struct Page<T> {
     pub(super) rows: Vec<T>,
     pub(super) next: Option<String>,

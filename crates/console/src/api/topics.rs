@@ -1,4 +1,4 @@
-//! The list of topics, and the document about one.
+//! Builds the API's JSON responses that list the topics and describe a single topic.
 
 use floe_client::{PartitionInfo, PartitionKey, TopicInfo};
 use floe_web::{Document, Request};

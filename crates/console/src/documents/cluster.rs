@@ -51,12 +51,15 @@ pub struct StatusDocument {
     /// Whether the cluster is known to be degraded.
     #[serde(skip)]
     pub is_degraded: bool,
-    /// The access phase, if it was requested: `open`, `prepared` or `closed`. See `docs/security.md`.
+    /// The cluster's access phase, if it was requested: `open` (every client has full access), `prepared` (a
+    /// superuser exists, but ACLs are not enforced) or `closed` (authentication and ACLs are enforced). See
+    /// `docs/security.md`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub access: Option<&'static str>,
 }
 
-/// The name of an access phase in JSON and command output.
+/// The word that JSON and command output use for an access phase (how far the cluster enforces authentication and
+/// ACLs).
 #[must_use]
 pub fn access_word(phase: Phase) -> &'static str {
     match phase {
@@ -108,8 +111,8 @@ impl StatusDocument {
         document
     }
 
-    /// Whether the cluster is fully functional. A failed node does not count once its replicas have been
-    /// replaced.
+    /// Whether the cluster is fully functional. A failed node no longer makes the cluster unhealthy once the node's
+    /// replicas have been replaced.
     fn is_healthy(&self) -> bool {
         self.errors == 0
             && self.controller.is_some()
@@ -125,7 +128,7 @@ impl StatusDocument {
 pub struct NodeRow {
     /// Its id.
     pub id: u32,
-    /// Whether the node that was asked, or one of its peers, receives its heartbeats.
+    /// Whether this node's heartbeats reach the node that answered the request, or any peer of the answering node.
     pub alive: bool,
     /// Where native clients connect.
     pub client_addr: String,
@@ -139,15 +142,15 @@ pub struct NodeRow {
     pub leaders: u32,
     /// Replicas it has.
     pub replicas: u32,
-    /// The health of its store, if the node reported it.
+    /// The health of the node's storage, if the node reported it.
     pub store: Option<StoreHealth>,
-    /// Journal syncs since the node started, if it reported them.
+    /// How many times the node has synced its write-ahead log since it started, if the node reported the count.
     pub journal_syncs: Option<u64>,
     /// Bytes written since the node started, if it reported them.
     pub bytes_written: Option<u64>,
     /// Resident memory, if the node reported it.
     pub rss_bytes: Option<u64>,
-    /// CPU time since the node started, if it reported it.
+    /// The CPU time in seconds that the node has used since it started, if the node reported the value.
     pub cpu_s: Option<f64>,
 }
 

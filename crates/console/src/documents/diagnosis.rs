@@ -1,4 +1,5 @@
-//! Collects the findings of all nodes for `floe doctor` and the console.
+//! Collects the findings (detected problems, each with a severity and advice) of all nodes, for `floe doctor` and the
+//! console.
 //!
 //! Every node is queried, because only the node itself knows its disk and clock. A finding that several nodes
 //! report is listed once.
@@ -11,9 +12,10 @@ use floe_client::{
 };
 use serde::Serialize;
 
-/// The timeout for one node's findings. The node may be unreachable.
+/// The timeout for asking one node which problems it has detected. The node may be unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The findings that classify partitions by what they lack. One node reports each partition in at most one of them.
+/// The names of the findings (detected problems) that list unhealthy partitions, such as partitions without a leader.
+/// A node lists each partition under at most one of these names.
 const PARTITION_FINDINGS: [&str; 4] = [
     "without_leader",
     "cannot_commit",
@@ -34,12 +36,12 @@ pub struct Diagnosis {
     pub unknown: Vec<UncheckedNode>,
 }
 
-/// A finding that one or more nodes reported.
+/// A finding: a problem in the cluster that one or more nodes reported.
 #[derive(Clone, Debug, Serialize)]
 pub struct FindingRow {
     /// How bad it is.
     pub severity: Severity,
-    /// The stable name of this kind of finding.
+    /// The stable name of this kind of problem, such as `without_leader`.
     pub finding: String,
     /// The affected node, or `None` if the finding concerns the whole cluster.
     pub node: Option<u32>,
@@ -98,13 +100,13 @@ pub enum Reason {
     OtherNode,
     /// The TLS handshake with it failed.
     Tls,
-    /// The node responded, but its build does not track the lag of the followers of the partitions that it leads.
+    /// The node responded, but its version is too old to track follower lag for the partitions that it leads.
     LagNotReported,
 }
 
 impl Diagnosis {
-    /// Queries all these nodes concurrently. `here` holds the connection flags to append to suggested
-    /// commands.
+    /// Asks all `nodes` concurrently which problems they have detected. `here` holds the connection flags to append
+    /// to suggested commands.
     pub async fn ask(admin: &Admin, nodes: &[NodeInfo], here: &str) -> Self {
         let admin = admin.clone().timeout(NODE_TIMEOUT);
         let asked = nodes.iter().map(|node| {
@@ -139,7 +141,8 @@ impl Diagnosis {
             let node = node.node.0;
             unknown.push(UncheckedNode { node, reason });
         }
-        // A node that cannot return the feature levels does not return its findings either, and is listed already.
+        // Ignore a failed request for the nodes' feature levels. A node that fails this request also fails the
+        // request for its findings, so it is already listed in `unknown`.
         let levels = levels.map(|cluster| cluster.nodes).unwrap_or_default();
         unknown.extend(without_lag_reports(&levels, &told));
         let is_unseen = told.is_empty();
@@ -150,8 +153,9 @@ impl Diagnosis {
         diagnosis
     }
 
-    /// Reports unreachable nodes from the node list, which every client may read. This is needed when no node returns
-    /// its findings, for example because the principal lacks the permission.
+    /// Adds a warning for each node that the cluster's node list marks as unreachable. Every client may read that
+    /// list, so this works even when no node returns its own diagnosis, for example because the principal lacks the
+    /// permission.
     fn add_unreachable(&mut self, nodes: &[NodeInfo], here: &str) {
         for node in nodes.iter().filter(|node| !node.alive) {
             self.warnings += 1;
@@ -167,8 +171,8 @@ impl Diagnosis {
         }
     }
 
-    /// Asks the nodes at these addresses, which may belong to no cluster yet. Returns `None` unless one of them is
-    /// waiting for a seed.
+    /// Diagnoses the nodes at `addrs`, which may not belong to a cluster yet. Returns a diagnosis only if one of the
+    /// nodes is waiting for a seed node (one of the cluster's initial members).
     pub async fn ask_unformed(admin: &Admin, addrs: &[&str], here: &str) -> Option<Self> {
         let admin = admin.clone().timeout(NODE_TIMEOUT);
         let asked = addrs.iter().map(|addr| admin.findings(addr));
@@ -196,7 +200,8 @@ impl Diagnosis {
         for mut one in told {
             one.findings
                 .retain(|it| !is_about_partitions(it) || partitions.contains(it));
-            // A node that is cut off sees all others as unreachable, so trust only its findings about itself.
+            // A node that is cut off from the cluster sees all other nodes as unreachable, so keep only the problems
+            // that such a node reports about itself.
             let knows = one.hears_controller || !somebody_knows;
             let is_explained = |finding: &FindingReport| finding.name == "controller_unreachable";
             if !knows && !one.findings.iter().any(is_explained) {
@@ -227,19 +232,19 @@ impl Diagnosis {
         }
     }
 
-    /// Whether any Raft group is under-replicated, including the internal offsets partitions.
+    /// Whether any Raft group is under-replicated, including the internal partitions that store committed offsets.
     #[must_use]
     pub fn lacks_replicas(&self) -> bool {
         self.has(&["at_risk", "replicas_missing"])
     }
 
-    /// Whether there is a finding with one of these names.
+    /// Whether the diagnosis contains a problem whose name is in `names`.
     pub(crate) fn has(&self, names: &[&str]) -> bool {
         let mut rows = self.findings.iter();
         rows.any(|row| names.contains(&row.finding.as_str()))
     }
 
-    /// Formats the findings as text, with two lines for each.
+    /// Formats the detected problems as text, with two lines per problem.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
@@ -263,8 +268,8 @@ impl Diagnosis {
     }
 }
 
-/// The finding for a node that answers clients but has no controller, while other nodes have one. Neither side can
-/// know this alone: the others take the node for failed.
+/// Builds the warning for a node that answers clients but cannot reach the controller, while other nodes can. No
+/// single node can detect this condition, because the other nodes consider the cut-off node failed.
 fn cut_off(told: &NodeFindings) -> FindingReport {
     FindingReport {
         severity: Severity::Warning,
@@ -284,8 +289,9 @@ fn is_about_partitions(finding: &FindingReport) -> bool {
     PARTITION_FINDINGS.contains(&finding.name.as_str())
 }
 
-/// The partition findings of the node with the most severe view. Every node classifies all partitions, and their views
-/// differ briefly during a failure, so merging them would list a partition in several contradictory states.
+/// Picks the node that reports the most severe partition problems, and returns only that node's findings about
+/// partitions. Every node classifies all partitions, and the nodes briefly disagree during a failure. Merging their
+/// reports would list a partition in several contradictory states.
 fn worst_partition_findings<'a>(
     told: impl Iterator<Item = &'a NodeFindings>,
 ) -> Vec<FindingReport> {
@@ -301,8 +307,8 @@ fn worst_partition_findings<'a>(
     worst.unwrap_or_default()
 }
 
-/// The nodes that returned findings but do not report the lag of their followers, which builds do since feature level
-/// 5. A single node has no followers.
+/// Lists the nodes that answered but are too old to report follower lag, which was added in feature level 5. The node
+/// of a single-node cluster is never listed, because it has no followers.
 fn without_lag_reports(levels: &[NodeLevel], told: &[NodeFindings]) -> Vec<UncheckedNode> {
     let older = levels.iter().filter(|one| {
         let is_older = one.newest.is_some_and(|newest| newest < Level::FIFTH);

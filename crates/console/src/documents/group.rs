@@ -74,7 +74,7 @@ pub struct PartitionLag {
     pub lag: Option<i64>,
     /// Age of the oldest unread record, where known.
     pub lag_ms: Option<i64>,
-    /// Whether the committed offset is known to lie beyond the end of the log. The lag is unknown then.
+    /// Whether the committed offset is known to lie beyond the end of the log. If it does, the lag is unknown.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub beyond_end: bool,
     /// Who owns it.
@@ -137,8 +137,8 @@ impl GroupDocument {
         document
     }
 
-    /// Marks the offsets that lie beyond the end of their log. The ends must have been read from the leaders, and
-    /// after the offsets.
+    /// Marks the committed offsets that lie beyond the end of their partition's log. The caller must have read the
+    /// committed offsets first, and the end offsets afterwards from the partition leaders.
     pub fn mark_offsets_beyond_end(&mut self) {
         for row in &mut self.partitions {
             if row.end_offset.is_some() && row.committed_offset > row.end_offset {
@@ -155,7 +155,7 @@ impl GroupDocument {
     }
 }
 
-/// One row for each partition that is committed or owned.
+/// Builds one row for each partition that has a committed offset or is assigned to a member of the group.
 fn partition_lags(
     group: &GroupDescription,
     topics: &[TopicInfo],

@@ -33,12 +33,12 @@ pub struct RecordRow<'a> {
 pub struct HeaderRow<'a> {
     /// Its key. Bytes that are not UTF-8 are replaced by U+FFFD.
     pub key: String,
-    /// The exact bytes of its key, if they are not UTF-8.
+    /// The exact bytes of the header's key in hexadecimal, if the key is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_hex: Option<String>,
     /// Its value, if it is text.
     pub value: Option<&'a str>,
-    /// Its value in hexadecimal, if it is not UTF-8.
+    /// The header's value in hexadecimal, if the value is not valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub value_hex: Option<String>,
 }

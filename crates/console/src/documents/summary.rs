@@ -31,8 +31,8 @@ pub enum SummaryState {
 }
 
 impl Summary {
-    /// Builds the summary from the findings and the replica placement. `states` provides how long nodes have
-    /// been unreachable, and may be empty.
+    /// Builds the health summary from the problems that the nodes reported and from the replica placement. `states`
+    /// tells how long nodes have been unreachable, and may be empty.
     #[must_use]
     pub fn new(
         cluster: &ClusterInfo,
@@ -103,8 +103,8 @@ fn next_failure(
              topics and groups."
                 .to_owned(),
         ),
-        // The findings concern offsets partitions or topics that the principal cannot see, so make no
-        // prediction.
+        // No visible partition is at risk, so the reported risk must concern the internal partitions that store
+        // committed offsets, or topics hidden from the principal. Do not predict the effect of a failure.
         None if diagnosis.has(&["at_risk", "few_replicas"]) => None,
         None if is_short => Some("The cluster tolerates the loss of one more node.".to_owned()),
         None => Some("The cluster tolerates the loss of any one node.".to_owned()),

@@ -67,7 +67,7 @@ pub struct PartitionRow {
     pub leader_epoch: i32,
     /// Nodes, the preferred leader first.
     pub replicas: Vec<u32>,
-    /// Those that are in sync: on a running node, undamaged and not lagging.
+    /// The replicas that are in sync: on a running node, undamaged and not lagging.
     pub alive_replicas: Vec<u32>,
     /// First offset, where known.
     pub log_start_offset: Option<i64>,

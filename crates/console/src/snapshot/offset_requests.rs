@@ -104,8 +104,8 @@ pub(super) fn leaders<'a>(
     led.collect()
 }
 
-/// The end offset of each partition. The leader is queried if the node that described the topic has no
-/// replica.
+/// Returns the end offset of each partition. If the node that described a topic hosts no replica of a partition, the
+/// end offset is requested from the partition's leader.
 pub(crate) async fn ask_ends(
     admin: &Admin,
     alive: &[NodeInfo],

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Position;
 
-/// Tiles per degree; one is about 55 m wide and 110 m high in Helsinki.
+/// Map tiles per degree of latitude or longitude. In Helsinki, a tile is about 55 m wide and 110 m high.
 const TILES_PER_DEGREE: f64 = 1000.0;
 
 /// Couriers and speed per tile and minute.
@@ -19,7 +19,8 @@ struct Tile {
     east: i64,
 }
 
-/// Speeds are summed as integer tenths of km/h, so that the sum does not depend on the order.
+/// The statistics of one map tile in one minute. Speeds are summed as integer tenths of km/h, so that the sum does
+/// not depend on the order in which records arrive.
 #[derive(Debug, Default, PartialEq)]
 struct Cell {
     couriers: BTreeSet<u32>,

@@ -1,6 +1,6 @@
-//! Tracks which positions arrived, and counts duplicates and reordered ones.
+//! Tracks which of the couriers' position records have arrived, and counts duplicated and reordered records.
 
-/// Keeps count per courier. Memory: one bit per position.
+/// Tracks which position records of each courier have arrived, using one bit of memory per record.
 #[derive(Debug, Default)]
 pub(crate) struct Audit {
     couriers: Vec<Arrivals>,
@@ -16,7 +16,8 @@ struct Arrivals {
 }
 
 impl Audit {
-    /// Records an arrival. Returns `true` if this position has not arrived before.
+    /// Notes the arrival of the courier's record with sequence number `seq`. Returns `true` if the record arrived for
+    /// the first time.
     pub(crate) fn arrived(&mut self, courier: u32, seq: u64) -> bool {
         let courier = courier as usize;
         if courier >= self.couriers.len() {
@@ -47,13 +48,13 @@ impl Audit {
         self.duplicates
     }
 
-    /// Positions that first arrived after a later position of the same courier.
+    /// The number of records whose first arrival came after a later record of the same courier.
     #[must_use]
     pub(crate) fn out_of_order(&self) -> u64 {
         self.out_of_order
     }
 
-    /// The number of positions that `other` received and this audit did not.
+    /// The number of records that have arrived according to `other`, but not according to `self`.
     #[must_use]
     pub(crate) fn missing_of(&self, other: &Self) -> u64 {
         let mut missing = 0;

@@ -4,15 +4,16 @@ use super::streets::Frame;
 use crate::city::Point;
 use crate::{Phase, Position};
 
-/// Above this many couriers the map shows only every n-th.
+/// The maximum number of couriers on the map. If there are more, the map shows only every n-th courier.
 const SHOWN_MAX: u32 = 5_000;
 
-/// The n for which the map shows only every n-th courier.
+/// The sampling step n: the map shows every n-th courier, so that at most `SHOWN_MAX` couriers appear.
 pub(super) fn stride(couriers: u32) -> u32 {
     couriers.div_ceil(SHOWN_MAX).max(1)
 }
 
-/// One position per courier. The map's consumer writes it, and the task that serves browsers reads it.
+/// The last known position of each courier. The map's consumer updates the positions, and the task that serves the
+/// browsers reads them.
 #[derive(Debug)]
 pub(crate) struct CourierPositions {
     frame: Frame,
@@ -66,8 +67,8 @@ impl CourierPositions {
         self.couriers.fill(None);
     }
 
-    /// The couriers that moved after `version`, as `[courier, x, y, phase]` in decimetres, and the current
-    /// version.
+    /// Returns the couriers that have moved since the change counter was `version`, and the counter's current value.
+    /// Each courier is given as `[courier, x, y, phase]`, with coordinates in decimetres.
     pub(super) fn changed_since(&self, version: u64) -> (Vec<[i64; 4]>, u64) {
         let known = (0..).step_by(self.stride as usize).zip(&self.couriers);
         let known = known.filter_map(|(courier, place)| Some((courier, place.as_ref()?)));

@@ -12,7 +12,8 @@ use crate::story::TOPIC;
 
 /// Pause before reading anew after an error.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// The consumer starts this many send intervals in the past, to get each courier's last two positions.
+/// How far in the past the consumer starts, in multiples of the interval at which a courier sends its position. The
+/// map thereby gets each courier's last two positions.
 const INTERVALS: f64 = 2.0;
 
 /// Until nobody can look any more.

@@ -28,7 +28,8 @@ pub(super) struct Viewers {
     news: watch::Receiver<Event>,
     is_watched: watch::Sender<bool>,
     viewers: Vec<Viewer>,
-    /// The versions of the positions and of the latency chart that all browsers have received.
+    /// The change counters of the courier positions and of the latency chart at the last update that was sent to all
+    /// browsers.
     told: (u64, u64),
 }
 
@@ -60,7 +61,8 @@ impl Viewers {
         }
     }
 
-    /// Runs until the `news` channel closes. Its last event is still sent to every browser.
+    /// Sends updates to the browsers until the `news` channel closes. The channel's last event is still sent to every
+    /// browser.
     pub(super) async fn run(mut self, mut arriving: mpsc::Receiver<Viewer>) {
         let mut timer = tokio::time::interval(TICK);
         timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -97,8 +99,8 @@ impl Viewers {
         self.note_whether_watched();
     }
 
-    /// Sends an event to all browsers. One that has fallen behind is dropped; it reconnects and gets the full
-    /// state.
+    /// Sends an event to all browsers. A browser that has fallen behind is disconnected, and receives the map's full
+    /// state when it reconnects.
     fn tell(&mut self, event: &Event) {
         self.viewers
             .retain(|viewer| viewer.try_send(event.clone()).is_ok());

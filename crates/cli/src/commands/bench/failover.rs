@@ -84,11 +84,13 @@ impl Run {
         }
     }
 
-    /// Produces steadily, runs the command, and keeps producing until all partitions have recovered.
+    /// Produces records at a steady rate, runs the user's shell command that causes the failure, and keeps producing
+    /// until all partitions have recovered.
     async fn all(&mut self, args: &FailoverArgs) -> Result<(), CommandError> {
         let bar = progress::bar("producing steadily", None);
         let due = self.clock.now() + args.before;
-        // The timeout for a partition's first acknowledgement is the same as for its recovery.
+        // Wait until every partition has acknowledged a record. This wait has the same timeout (`args.after`) as the
+        // wait for the partitions to recover from the failure.
         self.produce_until(|workload, now| {
             now >= due && (workload.first_unacked().is_none() || now >= due + args.after)
         })

@@ -1,4 +1,4 @@
-//! `floe bench journal`: measures the journal on the local disk, without a cluster.
+//! `floe bench journal`: measures the journal (a node's write-ahead log) on the local disk, without a cluster.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ use crate::ui::output::Stdout;
 use crate::ui::progress;
 use crate::ui::stderr::say;
 
-/// The result, with the units that the other benchmarks use.
+/// The result of the journal benchmark, converted to the units that the other benchmarks use.
 #[derive(Serialize)]
 struct JournalReport {
     groups: u32,
@@ -28,9 +28,9 @@ struct JournalReport {
     p50_ms: f64,
     p99_ms: f64,
     max_ms: f64,
-    /// The 99th percentile of the latency while no checkpoint was running.
+    /// The 99th percentile of the latency while no checkpoint (a sync of the segment files to disk) was running.
     quiet_p99_ms: f64,
-    /// The 99th percentile of the latency during checkpoints.
+    /// The 99th percentile of the latency while a checkpoint was syncing the segment files to disk.
     checkpoint_p99_ms: f64,
     checkpoint_batches: u64,
     cpu_s: f64,

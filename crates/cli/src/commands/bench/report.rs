@@ -133,13 +133,14 @@ impl Report {
     }
 }
 
-/// Fails the benchmark if any record failed, and reports the error of the first one.
+/// Fails the benchmark if any record failed, and reports the error of the first failed record.
 pub(super) fn all_done(tally: &Tally, connection: &Connection) -> Result<(), CommandError> {
     let Some(cause) = &tally.cause else {
         return Ok(());
     };
     let shown = connection.explain(cause);
-    // The usual advice changes the topic, which does not help when the benchmark's topic is temporary.
+    // The usual advice for an oversized record is to change the topic's size limit. Replace that advice, because it
+    // does not help when the benchmark's topic is temporary.
     let shown = match cause.kind() {
         ErrorKind::TooLarge => shown.next(
             "send smaller records:  --record-size SIZE,  or use a topic with a higher limit:  \

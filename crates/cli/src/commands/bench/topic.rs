@@ -115,7 +115,8 @@ pub(super) struct Values {
     next: usize,
 }
 
-/// The size of the random block in addition to one value. Values start at varying positions within it.
+/// Record values are slices of one block of random bytes, and start at varying positions within the block. The size
+/// of the block is this many bytes plus the size of one value.
 const BLOCK_BYTES: usize = 1 << 20;
 
 impl Values {
@@ -134,7 +135,7 @@ impl Values {
 
     /// The next one. Shares the block.
     pub(super) fn take(&mut self) -> Bytes {
-        // A step that is prime visits every position in the block.
+        // Advance by a prime number of bytes, so that every position in the block is eventually the start of a value.
         self.next = (self.next + 1009) % BLOCK_BYTES;
         self.block.slice(self.next..self.next + self.size_bytes)
     }

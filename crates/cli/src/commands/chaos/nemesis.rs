@@ -36,7 +36,7 @@ const GAP_MAX: Duration = Duration::from_millis(1_500);
 const RESTART_LIMIT: Duration = Duration::from_secs(20);
 /// How long all nodes may take to serve again after a fault has ended.
 const SETTLE_LIMIT: Duration = Duration::from_secs(30);
-/// The longest delay between the request for a pause and its start.
+/// The longest expected delay between asking a node to pause its process and the start of the pause.
 const PAUSE_LAG: Duration = Duration::from_millis(150);
 
 /// Breaks one cluster.
@@ -85,8 +85,8 @@ impl Nemesis {
         (nemesis, skipped)
     }
 
-    /// Injects faults for `length`. After an early stop, it still verifies whether the last fault took
-    /// effect.
+    /// Injects faults for the duration `length`. If the run is stopped early, this method still verifies whether the
+    /// last fault took effect.
     pub(super) async fn run(&mut self, length: Duration) {
         let end = self.clock.now() + length;
         while !self.stop.is_cancelled() {
@@ -144,7 +144,7 @@ impl Nemesis {
         join_all(injecting).await;
     }
 
-    /// Injects one fault, and records it in the history and the live view.
+    /// Injects one fault, records it in the run's history, and shows it in the progress display.
     async fn inject(&self, kind: FaultKind, fault: Fault, length: Duration) {
         let Fault { target, parts } = fault;
         let action = || Action::Fault {
@@ -163,7 +163,8 @@ impl Nemesis {
         }
     }
 
-    /// Applies a fault to a node until it ends. Returns whether there is evidence that it took effect.
+    /// Injects a fault into a node and waits until the fault ends. Returns whether there is evidence that the fault
+    /// took effect.
     async fn suffer(&self, node: TestedNode, fault: ChaosFault, length: Duration) -> bool {
         let limit = length + RESTART_LIMIT;
         let Some(before) = self.nodes.look(&node, RESTART_LIMIT).await else {
@@ -174,7 +175,7 @@ impl Nemesis {
         }
         match fault {
             ChaosFault::Kill => {
-                // The kill also counts if the node does not restart.
+                // The kill counts as effective if the node restarted, and also if the node stays down.
                 self.nodes.is_back(&node, &before, limit).await
                     || self.left_trace(&node, &fault, &before).await
             }
@@ -185,7 +186,8 @@ impl Nemesis {
                 answered && self.clock.now() - asked + PAUSE_LAG >= length / 2
             }
             ChaosFault::DiskSyncFails => {
-                // An idle node performs no sync, so the fault may never stop it.
+                // A node stops when one of its disk syncs fails. An idle node performs no sync, so it may keep
+                // running for the whole length of the fault.
                 let end = self.clock.now() + length;
                 while self.clock.now() < end && !self.stop.is_cancelled() {
                     if self.left_trace(&node, &fault, &before).await {
@@ -205,7 +207,8 @@ impl Nemesis {
         }
     }
 
-    /// Whether the fault had an effect: the node counted affected calls, restarted, or stopped answering.
+    /// Whether the fault had an effect: the node reports I/O calls that the fault affected, has restarted, or has
+    /// stopped answering.
     async fn left_trace(&self, node: &TestedNode, fault: &ChaosFault, before: &ChaosState) -> bool {
         match self.nodes.look(node, PAUSE_LAG * 10).await {
             Some(now) if now.incarnation == before.incarnation => {

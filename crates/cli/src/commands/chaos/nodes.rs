@@ -113,7 +113,8 @@ impl TestedNodes {
         timeout(limit, back).await.is_ok()
     }
 
-    /// Waits until all nodes are ready and free of faults. After `limit`, returns the nodes that are not.
+    /// Waits until all nodes are ready and free of faults. If `limit` expires first, the error lists the nodes that
+    /// have not recovered.
     pub(super) async fn settled(&self, limit: Duration) -> Result<(), Vec<NodeId>> {
         let mut unwell: Vec<NodeId> = self.all.iter().map(|node| node.id).collect();
         let settling = async {

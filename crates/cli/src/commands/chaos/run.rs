@@ -107,7 +107,8 @@ async fn shown<T>(workload: &Workload, work: impl Future<Output = T>) -> T {
     }
 }
 
-/// Opens an empty history. This comes first, so that nothing is created or broken if the history cannot be written.
+/// Opens an empty history, in which the run records its operations and faults. Call this function first, so that no
+/// topic is created and no fault is injected if the history cannot be written.
 fn open_book(
     args: &ChaosArgs,
     is_scratch: bool,
@@ -149,8 +150,9 @@ struct Phases<'a> {
 }
 
 impl Phases<'_> {
-    /// Runs all phases up to the final read. The first signal stops the faults, and a second signal stops the
-    /// whole run. The history is then incomplete, and the verdict reports that.
+    /// Runs all phases of the chaos run, up to the final read of the topic. The first signal, such as Ctrl-C, stops
+    /// the fault injection. A second signal stops the whole run and leaves the history incomplete, which the verdict
+    /// reports.
     async fn run(&mut self, signals: &mut Signals) -> Result<(), CommandError> {
         let pulse = &self.workload.pulse;
         pulse.doing("starting clients");
@@ -169,7 +171,8 @@ impl Phases<'_> {
             () = signals.next() => self.stop.cancel(),
         }
         let ending = async {
-            // Verify the effect of the last fault even if it was stopped early.
+            // If the fault injection was stopped early, wait until it has verified whether the last fault took
+            // effect.
             if self.stop.is_cancelled() {
                 breaking.await;
             }

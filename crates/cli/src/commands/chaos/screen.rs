@@ -29,7 +29,8 @@ impl Screen {
         }
     }
 
-    /// Displays the status `glance`, taken at `elapsed`, unless the last update is still current.
+    /// Displays the status `glance`, which was taken at time `elapsed`. When stderr is not a terminal, a line is
+    /// printed only if the run's activity has changed or `LINE_INTERVAL` has passed.
     pub(super) fn show(&mut self, elapsed: Duration, glance: &Glance) {
         let (at, acked) = self.last.unwrap_or_default();
         let passed = elapsed.saturating_sub(at);

@@ -11,7 +11,8 @@ use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
 const PARTITIONS: u32 = 4;
-/// How much longer than the fault phase records must be retained, to allow for healing and the final read.
+/// The topic must retain records for the length of the fault injection plus this margin, which leaves time for the
+/// cluster to recover and for the final read of the topic.
 const RETENTION_MARGIN_MS: u64 = 600_000;
 
 /// The name of the topic, and whether it exists before the run.
@@ -49,7 +50,8 @@ impl TestTopic {
         Ok(Self { name, is_scratch })
     }
 
-    /// Creates the topic if necessary, and sets the offsets of the run's consumer group to its end.
+    /// Creates the topic if necessary, and sets the committed offsets of the run's consumer group to the topic's end
+    /// offsets.
     pub(super) async fn prepare(
         self,
         run: &str,
@@ -59,10 +61,11 @@ impl TestTopic {
         let target = self.begin(run, &admin).await;
         if let Err(error) = &target
             && self.is_scratch
-            // If it already exists, another client created it and it must not be deleted.
+            // If the topic already exists, another client created it, so this run must not delete it.
             && error.kind() != ErrorKind::AlreadyExists
         {
-            // The topic is still empty. If the deletion fails too, only the original error is reported.
+            // The setup failed, so delete the new topic, which is still empty. If the deletion fails too, only the
+            // original error is reported.
             drop(admin.delete_topic(self.name.as_str()).await);
         }
         target.map_err(|error| connection.explain(&error))
@@ -93,7 +96,8 @@ impl TestTopic {
     }
 }
 
-/// Refuses retention settings that could delete records early, because those would be reported as lost.
+/// Refuses a topic whose retention settings could delete records before the run ends, because the deleted records
+/// would be reported as lost.
 fn check_retention(topic: &TopicInfo, seconds: u64, here: &str) -> Result<(), CommandError> {
     let set = |name| topic.configs.get(name)?.parse::<u64>().ok();
     let needed_ms = (seconds * 1000).saturating_add(RETENTION_MARGIN_MS);

@@ -69,8 +69,8 @@ pub(super) fn check_writable(args: &ChaosArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The error for a report file that cannot be written. `status` depends on whether the run has already
-/// happened.
+/// The error for a report file that cannot be written. The caller chooses the exit code `status`, which depends on
+/// whether the chaos run has already taken place.
 pub(super) fn cannot_write(status: ExitStatus, path: &Path, error: &io::Error) -> CommandError {
     CommandError::new(status, format!("cannot write {}: {error}", path.display()))
         .next("choose another directory:  floe chaos --report DIR")

@@ -12,7 +12,7 @@ pub(super) struct Finish {
     ends: Option<Ends>,
 }
 
-/// Partitions that are not yet read to their end.
+/// The partitions that still have records to read, each with the end offset at which reading stops.
 struct Ends {
     left: BTreeMap<PartitionIndex, Offset>,
 }
@@ -101,7 +101,7 @@ impl Ends {
         }
     }
 
-    /// Advances past `offset`, and returns whether it is before the partition's end offset.
+    /// Marks the record at `offset` as read, and returns whether that record is before the partition's end offset.
     fn reach(&mut self, index: PartitionIndex, offset: Offset) -> bool {
         let Some(&end) = self.left.get(&index) else {
             return false;

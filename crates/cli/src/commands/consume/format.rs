@@ -95,7 +95,8 @@ impl FromStr for Format {
 }
 
 impl Format {
-    /// Appends a record; `null` stands for a missing key or value.
+    /// Formats a record and appends the text to `out`. The bytes in `null` are written in place of a missing key or
+    /// value.
     pub(crate) fn write(&self, record: View<'_>, null: &[u8], out: &mut Vec<u8>) {
         for token in &self.tokens {
             match token {

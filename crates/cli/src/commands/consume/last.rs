@@ -9,7 +9,7 @@ use floe_client::{Message, Offset, PartitionIndex};
 pub(super) struct LastRecords {
     count: usize,
     lines: BTreeMap<(i64, PartitionIndex, Offset), Vec<u8>>,
-    /// The latest time so far in each partition.
+    /// The highest record timestamp seen so far in each partition.
     latest_ms: BTreeMap<PartitionIndex, i64>,
 }
 

@@ -24,11 +24,11 @@ pub(super) struct Source {
     /// The start offsets of a standalone consumer. Empty for a group member, which starts at the committed
     /// offsets.
     pub(super) begins: BTreeMap<PartitionIndex, Offset>,
-    /// The offset given with `--offset`. A partition that is still shorter is read from its end, and its
-    /// records below this offset are skipped.
+    /// The offset given with `--offset`. If a partition's log ends below this offset, the partition is read from its
+    /// log end, and new records are skipped until they reach this offset.
     first_wanted: Offset,
-    /// The partitions to which `first_wanted` applies. A group member resumes the others at their committed
-    /// offsets.
+    /// The partitions in which records below `first_wanted` (the value of `--offset`) are skipped. A group member
+    /// resumes all other partitions at their committed offsets.
     short: BTreeSet<PartitionIndex>,
     /// Partitions that gave a record.
     read: BTreeSet<PartitionIndex>,
@@ -127,7 +127,7 @@ impl Source {
 
     /// Assigns newly added partitions of the topic to a standalone consumer.
     pub(super) async fn follow(&mut self, topic: &str, timeout: Duration) {
-        // An error is ignored, since the next call asks again.
+        // Ignore a failure to describe the topic, because this method is called periodically and tries again.
         let Ok(info) = self
             .admin
             .clone()
@@ -164,8 +164,8 @@ impl Source {
             };
             let index = partition.partition;
             let end = self.ends.get(&index);
-            // The position is still the requested offset, which is beyond the log end and must not be
-            // committed.
+            // Detect a partition whose position is still the value of `--offset` and lies beyond the log end. Such a
+            // position must not be committed.
             let is_beyond = !self.read.contains(&index)
                 && position == self.first_wanted
                 && end.is_some_and(|&end| end < position);
@@ -193,7 +193,8 @@ impl Source {
             topic: (*message.topic).clone(),
             partition: message.partition,
         };
-        // The seek fails only if the partition was revoked, and then this member no longer commits it.
+        // The seek fails only if the partition was revoked. That is harmless, because this member no longer commits
+        // offsets for a revoked partition.
         drop(self.consumer.seek(&place, message.offset));
         self.consumer.pause(&[place]);
     }
@@ -224,7 +225,8 @@ impl Source {
         self.consumer.assignment().is_empty()
     }
 
-    /// Checks that a group member's topic name still exists, even if the topic was recreated.
+    /// Checks that a topic with the name `topic` still exists. A topic that was deleted and created again counts as
+    /// existing.
     pub(super) async fn find_topic(
         &self,
         topic: &str,
@@ -279,7 +281,7 @@ impl Source {
     }
 }
 
-/// The highest end offset of all partitions, if it is below `wanted`.
+/// The highest end offset among all partitions, or `None` if any partition has reached the offset `wanted`.
 fn end_before(wanted: Offset, ends: &BTreeMap<PartitionIndex, Offset>) -> Option<Offset> {
     ends.values().max().copied().filter(|&end| end < wanted)
 }

@@ -183,7 +183,7 @@ fn print(document: &GroupDocument, out: &mut Stdout) -> Result<(), CommandError>
     Ok(())
 }
 
-/// How long the oldest unread record has been waiting.
+/// Formats a group's time lag, which is the age of the oldest record that the group has not read.
 fn age(lag_ms: Option<i64>) -> String {
     match lag_ms {
         None => "-".to_owned(),

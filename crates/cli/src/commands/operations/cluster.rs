@@ -89,7 +89,8 @@ async fn status(args: StatusArgs) -> Result<(), CommandError> {
         admin.access(AccessQuestion::default()),
     );
     let mut document = StatusDocument::new(&cluster, &topics, &nodes, &diagnosis);
-    // The phase is left out if the node's build is too old or the user may not see it.
+    // Leave out the access phase (whether the cluster enforces authentication and ACLs) if the request for it failed:
+    // the node's version may be too old, or the user may lack the permission.
     document.access = access.ok().map(|report| access_word(report.phase));
     Stdout::new().document(args.output.output, &document, |document| {
         status_cells(document, &here)

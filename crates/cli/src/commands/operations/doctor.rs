@@ -11,7 +11,8 @@ use crate::ui::failure::{CommandError, ExitStatus};
 use crate::ui::output::Stdout;
 use crate::ui::program::typeable;
 
-/// How long to look for a cluster before asking the nodes whether they are still waiting to found one.
+/// How long `floe doctor` tries to connect to a cluster before it asks the nodes whether they are still waiting to
+/// form a new cluster.
 const UNFORMED_AFTER: Duration = Duration::from_secs(1);
 
 /// Arguments of `floe doctor`.
@@ -40,7 +41,8 @@ pub(crate) async fn run(args: DoctorArgs) -> Result<(), CommandError> {
         }
     }
     out.flush()?;
-    // The findings are already printed, so the error only sets the exit code.
+    // The cluster's problems have already been printed, so the returned error has no message and only sets the exit
+    // code.
     match (diagnosis.errors, diagnosis.unknown.len()) {
         (0, 0) => Ok(()),
         (0, _) => Err(CommandError::silent(ExitStatus::Partial as i32)),
@@ -55,7 +57,8 @@ async fn diagnose(args: &ConnectArgs, unconnected: Unconnected) -> Result<Diagno
     Ok(Diagnosis::ask(&connection.admin(), &cluster.nodes, &connection.here()).await)
 }
 
-/// The findings of the named nodes, if they are waiting for a seed.
+/// After a delay, diagnoses the nodes given on the command line. Returns a diagnosis only if the nodes cannot form a
+/// cluster yet because they are waiting for a seed node (one of the initial members).
 async fn diagnose_unformed(unconnected: Unconnected) -> Option<Diagnosis> {
     tokio::time::sleep(UNFORMED_AFTER).await;
     unconnected.diagnose_unformed().await

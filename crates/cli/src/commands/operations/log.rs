@@ -90,7 +90,7 @@ struct EntryRow {
 struct VerifyDocument {
     node_id: u32,
     cluster_id: Option<String>,
-    /// Damage to the journal that is not limited to one Raft group.
+    /// A description of any damage to the journal (the node's write-ahead log) that is not limited to one Raft group.
     journal_damage: Option<String>,
     damaged: usize,
     groups: Vec<RaftGroupRow>,
@@ -115,7 +115,8 @@ struct RepairRow {
     repaired: bool,
 }
 
-/// Runs `floe log`. The file reads block, which is acceptable because no other task runs.
+/// Runs `floe log`. This async function uses blocking file reads, which is acceptable because no other task is
+/// running.
 pub(crate) async fn run(command: LogCommand) -> Result<(), CommandError> {
     match command {
         LogCommand::Dump(args) => dump(&args),
@@ -136,7 +137,8 @@ async fn repair(args: &RepairArgs) -> Result<(), CommandError> {
                 )),
         );
     }
-    // Refuses a directory that is missing or in use before anything is written.
+    // Open the data directory only to check it, so that a directory that is missing or in use is refused before the
+    // repair writes anything.
     drop(open(&args.dir)?);
     let given_up = floe_journal::repair::repair(&args.dir, &real_env()?).await;
     let given_up = given_up.map_err(|error| match error {

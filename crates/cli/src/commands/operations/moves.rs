@@ -23,11 +23,13 @@ use crate::ui::stderr::say;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// When stderr is not a terminal, a progress line is printed once per this many polls.
 const POLLS_PER_LINE: u64 = 5;
-/// How many polls a balance waits for the new preferred leaders to take over.
+/// How many times `floe cluster balance` polls the cluster while it waits for the new preferred leaders to take over.
 const LEADER_POLLS_MAX: u32 = 10;
-/// The assumed recovery rate of a node that also serves clients, in bytes per second.
+/// The rate, in bytes per second, at which a node is assumed to copy replica data while it also serves clients. It is
+/// used to estimate the duration of a reassignment.
 const COPY_RATE: u64 = 64 << 20;
-/// The assumed rate of replica moves of any size. Each move takes several commits, and few run concurrently.
+/// How many replica moves are assumed to complete per second, however small the replicas are. The rate is low because
+/// each move takes several commits, and only a few moves run concurrently.
 const MOVES_PER_S: u64 = 4;
 
 /// A reassignment request, and the messages that describe it.
@@ -172,7 +174,8 @@ async fn wait(
                 }
                 bar.set_length(bytes.max(plan.bytes));
                 bar.set_position(bytes.saturating_sub(plan.bytes));
-                // The bar shows only bytes, so it no longer moves once all data is copied.
+                // Print progress as text if the progress bar is hidden or all data has been copied. The bar shows
+                // only bytes, so it stands still during the remaining steps.
                 if (bar.is_hidden() || plan.bytes == 0) && poll.is_multiple_of(POLLS_PER_LINE) {
                     let throttle = throttle(connection).await;
                     bar.suspend(|| say(remaining(order.what, &plan, &nodes, throttle)));
@@ -222,7 +225,8 @@ fn remaining(
     }
 }
 
-/// Waits a limited time for preferred leader election. A leader that was chosen by hand stays where it is.
+/// Waits a limited time for leadership to move to the partitions' preferred leaders. A leader that an operator chose
+/// manually is not moved.
 async fn wait_for_leaders(connection: &Connection) {
     let is_elsewhere = |info: &&PartitionInfo| info.leader.as_ref() != info.replicas.first();
     let mut elsewhere = 0;
@@ -244,8 +248,8 @@ async fn wait_for_leaders(connection: &Connection) {
     }
 }
 
-/// Whether a drain or removal is complete. Always `false` for a balance, which the caller checks by its
-/// remaining moves.
+/// Whether the drain or removal of a node is complete. Always `false` for `floe cluster balance`, where the caller
+/// instead checks whether any replica moves remain.
 fn is_over(what: MoveOrder, nodes: &[NodeState]) -> Result<bool, CommandError> {
     let MoveOrder::Node { node, order } = what else {
         return Ok(false);
@@ -290,7 +294,8 @@ fn refuse_stuck(
     )))
 }
 
-/// The configured replication throttle in bytes per second. It only refines an estimate, so errors are ignored.
+/// The configured replication throttle in bytes per second. The value is used only to estimate a duration, so a
+/// failed request returns `None`.
 async fn throttle(connection: &Connection) -> Option<u64> {
     connection.admin().replication_throttle().await.ok()?
 }
@@ -306,7 +311,8 @@ fn summary(plan: &MovePlan, throttle: Option<u64>) -> String {
     }
 }
 
-/// Estimates the duration from the node that has the most to copy, and from the number of moves.
+/// Estimates how many seconds a reassignment takes: the copy time of the node with the most data to copy, plus a
+/// fixed time per replica move.
 fn seconds(plan: &MovePlan, throttle: Option<u64>) -> u64 {
     let bytes_per_s = throttle.map_or(COPY_RATE, |limit| limit.clamp(1, COPY_RATE));
     plan.bytes_of_busiest.div_ceil(bytes_per_s) + u64::from(plan.moves_total).div_ceil(MOVES_PER_S)

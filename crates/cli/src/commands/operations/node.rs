@@ -81,7 +81,8 @@ pub(crate) struct RemoveArgs {
 struct NodeRow {
     id: u32,
     state: String,
-    /// The state for the table. `state` keeps the word `silent`, which scripts may match.
+    /// The node's state as the table shows it. The JSON field `state` is separate because it must keep the word
+    /// `silent` for an unreachable node, which scripts may match.
     #[serde(skip)]
     shown_state: String,
     alive: bool,

@@ -2,14 +2,16 @@
 
 use floe_client::{Error, FailureDetail};
 
-/// The first failure of a run. The cluster refuses whole batches, so valid lines can fail with an invalid one.
+/// The first failed delivery of a `floe produce` run, and the input lines that it affects. The cluster refuses whole
+/// batches, so valid lines can fail because an invalid line was in the same batch.
 pub(super) struct FailedLines {
     /// The first line that was not acknowledged.
     first_line: u64,
-    /// The line that caused the failure if the cluster identified it, otherwise the first line.
+    /// The number of the input line that caused the failure. If the cluster did not identify the invalid record, this
+    /// is `first_line`.
     pub(super) refused_line: u64,
     pub(super) error: Error,
-    /// How many records of the same partition have failed so far.
+    /// How many records have failed so far in the partition that `error` refers to.
     failed_in_partition: u32,
 }
 
@@ -23,7 +25,8 @@ impl FailedLines {
         }
     }
 
-    /// Notes a failed line. Every failed line must be added in input order, including the first.
+    /// Records that an input line failed. The caller must add every failed line in input order, including the line of
+    /// the first failure.
     pub(super) fn add(&mut self, line: u64, error: &Error) {
         if error.partition() != self.error.partition() {
             return;

@@ -21,7 +21,7 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 pub(super) enum RecordEnd {
     /// A line ending, `\n` or `\r\n`. A byte order mark before the first line is removed.
     Line,
-    /// This non-empty byte sequence. All other bytes belong to the record.
+    /// A record ends at this non-empty byte sequence. All other bytes belong to the record.
     Bytes(Vec<u8>),
     /// The end of stdin.
     Input,
@@ -72,7 +72,7 @@ pub(super) fn read_stdin(env: &Env, ending: RecordEnd, line_bytes_max: usize) ->
                 }
             }
         });
-        // This fails only while the runtime shuts down, when the lines are no longer needed.
+        // Awaiting the reader thread fails only while the runtime shuts down, when the lines are no longer needed.
         drop(reading.await);
     }));
     lines
@@ -83,7 +83,7 @@ struct LineReader<R> {
     ending: RecordEnd,
     line_bytes_max: usize,
     lines_read: u64,
-    /// An error that is reported after the lines that preceded it.
+    /// A pending input error. It is returned only after the lines that were read before the error.
     fault: Option<CommandError>,
 }
 

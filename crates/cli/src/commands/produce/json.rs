@@ -1,4 +1,4 @@
-//! Parses the lines of `floe produce --input json`, which are those of `floe consume -o json`.
+//! Parses the input of `floe produce --input json`. Each line has the format that `floe consume -o json` prints.
 //!
 //! Invariant: a line becomes exactly the record that it describes, or an error. An unknown field or a missing value
 //! is refused, so that unrelated JSON is never written as a tombstone.
@@ -10,7 +10,8 @@ use floe_model::limits::BATCH_BYTES_MAX;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
-/// The longest line. Escapes and field names make a line many times as long as its record.
+/// The maximum length of a JSON input line. It exceeds the batch size limit because escapes and field names can make
+/// a line many times as long as the record that it describes.
 pub(super) const LINE_BYTES_MAX: usize = 8 * BATCH_BYTES_MAX;
 
 /// Why a line is not a record.
@@ -53,7 +54,8 @@ struct RecordLine {
 )]
 struct HeaderLine {
     key: String,
-    /// Takes precedence over `key`, which is then only an approximation.
+    /// The exact bytes of the key, in hexadecimal. If both `key_hex` and `key` are present, `key_hex` is used,
+    /// because `key` is only an approximation of those bytes.
     key_hex: Option<String>,
     value: Option<String>,
     value_hex: Option<String>,
@@ -69,7 +71,8 @@ pub(super) fn record(line: &[u8]) -> Result<Record, InvalidLine> {
         return Err(InvalidLine::NotAnObject);
     }
     let line: RecordLine = serde_json::from_slice(line).map_err(|error| {
-        // The parser sees a single line, so its own line number would mislead.
+        // Remove the line number from the JSON parser's message. The parser sees one input line at a time, so the
+        // number would be misleading.
         let (text, column) = (error.to_string(), error.column());
         let reason = text
             .rsplit_once(" at line ")

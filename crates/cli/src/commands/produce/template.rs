@@ -16,7 +16,7 @@ pub(super) struct Template {
     pub(super) is_tombstone: bool,
     /// Of every record.
     pub(super) headers: Vec<Header>,
-    /// The partition of every record, regardless of its key.
+    /// If set, every record is sent to this partition, regardless of the record's key.
     pub(super) partition: Option<PartitionIndex>,
 }
 

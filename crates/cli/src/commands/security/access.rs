@@ -18,7 +18,7 @@ use crate::ui::output::Stdout;
 use crate::ui::program::typeable;
 use crate::ui::stderr::{draw, say};
 
-/// The operation of a row that reports a connection without TLS.
+/// The operation name that marks a row of `would_refuse` as a connection without TLS rather than a request.
 const CONNECT: &str = "Connect";
 
 /// Subcommands of `floe access`.
@@ -307,7 +307,8 @@ impl AccessDocument {
         lines
     }
 
-    /// Names the users whom closing the cluster disconnects because they do not use TLS.
+    /// A warning that names the users who connect without TLS, and who would therefore be disconnected by
+    /// `floe access close` (which makes the cluster require authentication).
     fn plaintext_warning(&self) -> Option<String> {
         let rows = self.would_refuse.iter();
         let rows = rows.filter(|row| row.operation == CONNECT);

@@ -161,7 +161,8 @@ async fn edit(args: RuleArgs, edit: fn(Acl) -> AclEdit) -> Result<(), CommandErr
     Ok(())
 }
 
-/// Refuses topic patterns that use `*` like a glob. Other names can contain `*`, so they get only a warning.
+/// Refuses ACLs whose topic name uses `*` like a glob pattern. The names of other resources may contain a literal
+/// `*`, so for those resources this function only prints a warning.
 fn check_wildcards(rules: &[Acl]) -> Result<(), CommandError> {
     let mut literal = BTreeSet::new();
     for rule in rules {
@@ -220,7 +221,7 @@ impl RuleArgs {
         let mut subjects = Vec::new();
         for (kind, name) in self.resources() {
             let mut wanted = operations.clone();
-            // These shortcuts expand to the same operations as in Kafka's ACL tool.
+            // `--producer` and `--consumer` expand to the same operations as in Kafka's ACL tool.
             match kind {
                 ResourceKind::Topic if self.producer => {
                     wanted.extend([Some(Write), Some(Describe), Some(Create)]);
@@ -305,7 +306,8 @@ fn operation_of(word: &str) -> Result<Option<Operation>, CommandError> {
     })
 }
 
-/// Converts a resource from a denial message into the matching flag of `floe acl add`.
+/// Converts a resource, as an "access denied" message names it, into the flag that selects that resource in
+/// `floe acl add`.
 pub(crate) fn flag_of(resource: &str) -> String {
     let name = resource
         .split_once('\'')

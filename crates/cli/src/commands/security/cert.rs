@@ -191,7 +191,8 @@ impl CertDir {
     }
 }
 
-/// The hosts for a node certificate: those from `--host`, the advertised ones, and the local ones.
+/// The host names and IP addresses to put into a node's certificate: the values of `--host`, the node's advertised
+/// hosts, and the loopback hosts.
 fn hosts(settings: &Settings, named: &[String]) -> Vec<String> {
     let told = [
         [&keys::KAFKA_ADVERTISED, &keys::KAFKA],
@@ -204,7 +205,8 @@ fn hosts(settings: &Settings, named: &[String]) -> Vec<String> {
     let mut hosts: Vec<String> = Vec::new();
     for host in named.chain(told).chain(LOCAL_HOSTS) {
         let host = host.trim_matches(['[', ']']);
-        // A wildcard without an advertised address is refused when the node starts.
+        // Leave wildcard addresses out of the certificate. A node that listens on a wildcard address needs an
+        // advertised address in order to start.
         let is_wildcard = matches!(host, "0.0.0.0" | "::" | "*");
         if !is_wildcard && !hosts.iter().any(|known| known == host) {
             hosts.push(host.to_owned());
@@ -248,7 +250,8 @@ fn refused(error: &IssueError) -> CommandError {
 
 fn write_pair(dir: &Path, name: &str, issued: &IssuedCertificate) -> Result<(), CommandError> {
     fs::create_dir_all(dir).map_err(|error| cannot_write(dir, &error))?;
-    // A node that reloads between the two writes sees a mismatched pair, and retries later.
+    // The key and the certificate are written one after the other. A node that reloads them between the two writes
+    // sees that they do not match, and retries later.
     for (end, bytes, mode) in [
         ("key", issued.key.as_bytes(), 0o600),
         ("pem", issued.certificate.as_bytes(), 0o644),

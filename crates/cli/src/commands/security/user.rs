@@ -121,7 +121,7 @@ pub(crate) struct ListArgs {
 struct MadeUser {
     user: String,
     superuser: bool,
-    /// Present only if this command generated the password.
+    /// The user's password. It is included only if this command generated the password.
     #[serde(skip_serializing_if = "Option::is_none")]
     password: Option<String>,
 }
@@ -185,7 +185,8 @@ async fn passwd(args: PasswdArgs) -> Result<(), CommandError> {
                 .await?
                 .is_superuser
         }
-        // A user who may not list users can still change their own password. The cluster refuses any other.
+        // Continue although the lookup was denied, because users who may not list users can still change their own
+        // password. The cluster refuses their attempts to change another user's password.
         Err(error) if error.access() == Some(AccessFault::Denied) => false,
         Err(error) => return Err(connection.explain(&error)),
     };
@@ -201,7 +202,8 @@ async fn alter(args: AlterArgs) -> Result<(), CommandError> {
     let is_superuser = args.superuser;
     let edit = AccessEdit::SetSuperuser { user, is_superuser };
     change(&connection, vec![edit]).await?;
-    // Released builds have no other way to revoke the status, so the form without a flag must keep its effect.
+    // With neither `--superuser` nor `--no-superuser`, the command revokes superuser status and prints a warning.
+    // This behavior must stay, because released versions have no other way to revoke the status.
     if !args.superuser && !args.no_superuser {
         let name = &args.name;
         say(match was_superuser {
@@ -261,7 +263,8 @@ async fn list(args: ListArgs) -> Result<(), CommandError> {
 }
 
 impl PasswordArgs {
-    /// The new password, and its text to print if it was generated.
+    /// Returns the new password. If the password was generated rather than read from a file, also returns it as text
+    /// to show to the user.
     fn get(&self) -> Result<(Secret, Option<String>), CommandError> {
         match &self.new_password_file {
             Some(file) => Ok((read_password(file)?, None)),
@@ -309,13 +312,13 @@ pub(crate) fn user_name(name: &str) -> Result<UserName, CommandError> {
     })
 }
 
-/// Fetches all users and the cluster's access phase.
+/// Fetches all users, and the cluster's access phase (whether authentication and ACLs are enforced).
 async fn access(connection: &Connection) -> Result<AccessReport, CommandError> {
     let report = connection.admin().access(AccessQuestion::default()).await;
     report.map_err(|error| connection.explain(&error))
 }
 
-/// Fetches one user and the cluster's access phase.
+/// Fetches one user, and the cluster's access phase (whether authentication and ACLs are enforced).
 async fn access_of(connection: &Connection, name: &UserName) -> Result<AccessReport, CommandError> {
     let report = connection.admin().access_of(name).await;
     report.map_err(|error| connection.explain(&error))

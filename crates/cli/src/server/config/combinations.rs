@@ -17,7 +17,8 @@ const LISTENERS: [(&Key, &Key); 4] = [
     (&keys::HTTP, &keys::HTTP_ADVERTISED),
 ];
 
-/// Each heartbeat interval with its timeout. The timeout must allow for one late or lost heartbeat.
+/// Pairs of settings: a heartbeat interval, and a timeout that depends on it. Each timeout must be long enough to
+/// tolerate one late or lost heartbeat.
 const SILENCES: [(&Key, &Key); 3] = [
     (&keys::BEAT_INTERVAL, &keys::SUSPECT_AFTER),
     (&keys::BEAT_INTERVAL, &keys::FENCE_AFTER),
@@ -60,7 +61,8 @@ fn refuse_wildcard(settings: &Settings, listen: &Key, told: &Key) -> Result<(), 
     Ok(())
 }
 
-/// Refuses to advertise port 0. It is only meaningful for a listener, where the system assigns a port.
+/// Refuses port 0 in an advertised address. Port 0 is meaningful only in a listen address, where it makes the
+/// operating system assign a port.
 fn refuse_no_port(settings: &Settings, told: &Key) -> Result<(), CommandError> {
     let setting = settings.setting(told);
     if !matches!(split_address(&setting.text), Some((_, 0))) {
@@ -172,14 +174,16 @@ fn refuse_double_seeds(settings: &Settings) -> Result<(), CommandError> {
         .next(settings.args.serve_with(path, "1@HOST:PORT,2@HOST:PORT")))
 }
 
-/// Refuses a cluster node without an explicit data directory, which can result from a truncated file. In the
-/// default directory, the node would start empty, and the cluster would discard its real disk.
+/// Refuses a configuration that is meant for a cluster but sets no data directory, which can happen when the
+/// configuration file is truncated. Such a node would start empty in the default directory, and the cluster would
+/// discard the disk that holds the node's real data.
 fn refuse_unnamed_data_dir(settings: &Settings) -> Result<(), CommandError> {
     let is_set = |key: &Key| settings.setting(key).source != Source::Default;
     let names_cluster = [&keys::CLUSTER_SEEDS, &keys::CLUSTER_NAME]
         .into_iter()
         .find(|key| is_set(key) && !settings.setting(key).text.is_empty());
-    // A node id in the file implies a cluster. An id from a flag or the environment is no sign of truncation.
+    // A node id in the configuration file also shows that the node is meant for a cluster. An id from a flag or the
+    // environment does not count, because it is no sign that the file was truncated.
     let is_numbered = matches!(settings.setting(&keys::NODE_ID).source, Source::File(..));
     let names_cluster = names_cluster.or(is_numbered.then_some(&keys::NODE_ID));
     let Some(key) = names_cluster.filter(|_| !is_set(&keys::DATA_DIR)) else {
@@ -198,8 +202,8 @@ fn refuse_unnamed_data_dir(settings: &Settings) -> Result<(), CommandError> {
     })
 }
 
-/// Refuses an unexpanded `~`, which would create a directory of that name. An existing directory is accepted,
-/// because it may hold a node's data.
+/// Refuses a data directory with a `~` that no shell has expanded, because the node would create a directory named
+/// `~`. If the directory already exists, it is accepted, because it may hold a node's data.
 fn refuse_tilde(settings: &Settings) -> Result<(), CommandError> {
     let setting = settings.setting(&keys::DATA_DIR);
     let dir = settings.text(&keys::DATA_DIR);

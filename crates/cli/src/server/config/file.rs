@@ -24,7 +24,7 @@ pub(crate) struct FileFault {
     pub(crate) line: usize,
     /// What is wrong there.
     pub(crate) what: String,
-    /// The known key or section that was probably meant.
+    /// If the file has an unknown name, the valid key or section that the user probably meant.
     pub(crate) meant: Option<&'static str>,
 }
 

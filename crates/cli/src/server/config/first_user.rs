@@ -1,7 +1,7 @@
 //! Reads the first superuser from a file with `NAME:PASSWORD`, for unattended installations.
 //!
-//! The file applies only while the cluster has never had a user. An installer may remove it afterwards, so a
-//! missing or invalid file prevents only the node's first start.
+//! The file is used only if the cluster has never had a user, and an installer may remove the file afterwards. A
+//! missing or invalid file is therefore an error on the node's first start, and only a warning on later starts.
 
 use std::fs;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::connect::target::warn_if_open;
 use crate::ui::failure::CommandError;
 use crate::ui::stderr::say;
 
-/// The edits that create the first superuser, if one is configured.
+/// The changes to the cluster's user list that create the first superuser. Empty if no such user is configured.
 pub(crate) fn first_user(settings: &Settings, env: &Env) -> Result<Vec<AccessEdit>, CommandError> {
     let Some(path) = settings.optional(&keys::FIRST_USER_FILE) else {
         return Ok(Vec::new());

@@ -215,7 +215,8 @@ keys! {
          least twice raft.beat_interval.";
 }
 
-/// A top-level key, because it affects the whole node and should be easy to spot in a file.
+/// The setting that enables fault injection. It belongs to no section, because it affects the whole node and should
+/// be easy to spot in a configuration file.
 pub(crate) const CHAOS: Key = Key {
     short_env: Some("FLOE_CHAOS"),
     ..Key::new(
@@ -228,7 +229,7 @@ pub(crate) const CHAOS: Key = Key {
     )
 };
 
-/// It can also be set with `FLOE_LOG`, by analogy with `RUST_LOG`.
+/// The log level setting, which can also be set with the variable `FLOE_LOG`, by analogy with `RUST_LOG`.
 pub(crate) const LOG_LEVEL: Key = Key {
     short_env: Some("FLOE_LOG"),
     ..Key::new(

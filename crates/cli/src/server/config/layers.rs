@@ -119,8 +119,8 @@ impl Settings {
             let place = format!("{}:{}", path.display(), fault.line);
             unknown(format!("{place}: {}", fault.what), fault.meant)
         })?;
-        // A file with only comments may be a template. It counts as truncated only if it is blank or lacks
-        // the final newline.
+        // Refuse a file without settings as truncated if the file is blank or lacks the final newline. Accept any
+        // other file that has only comments, because it may be a template.
         if entries.is_empty() && (text.trim().is_empty() || !text.ends_with('\n')) {
             let what = format!("{} sets nothing; it may be truncated", path.display());
             return Err(CommandError::usage(what)
@@ -192,8 +192,8 @@ impl Settings {
                 key.path
             )
         });
-        // Only warn, because an existing cluster may have such a name. tls.principal is exempt, because its
-        // rules use `$` in replacements.
+        // A value that looks like an unexpanded variable causes only a warning, because an existing cluster may
+        // really use such a value as a name. `tls.principal` is exempt, because its rules use `$` in replacements.
         let unexpanded = self.iter().filter(|(key, setting)| {
             key.path != TLS_PRINCIPAL.path && has_placeholder(&setting.text)
         });
@@ -205,7 +205,7 @@ impl Settings {
         }))
     }
 
-    /// Every key with its setting, in the order of the table.
+    /// Iterates over every configuration key with its setting, in the order of `KEYS`.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static Key, &Setting)> {
         KEYS.iter().map(|key| (key, &self.by_path[key.path]))
     }
@@ -215,7 +215,7 @@ impl Settings {
         &self.by_path[key.path]
     }
 
-    /// Text; empty when an optional one is not set.
+    /// The value of a text setting. The string is empty if the setting is optional and unset.
     pub(crate) fn text(&self, key: &Key) -> &str {
         match &self.by_path[key.path].value {
             Value::Text(text) => text,
@@ -262,7 +262,8 @@ impl Settings {
     }
 }
 
-/// The error for an unreadable file. Continuing without it would start a different, single-node cluster.
+/// The error for a configuration file that cannot be read. A node that continued without the file would start a
+/// separate, single-node cluster.
 fn unreadable(path: &Path, error: &std::io::Error, of_env: bool) -> CommandError {
     let status = match error.kind() {
         std::io::ErrorKind::NotFound => ExitStatus::NotFound,

@@ -6,7 +6,8 @@
 use super::keys::{KEYS, Key};
 use crate::ui::nearest::nearest;
 
-/// Shorter names would be similar to too many unrelated words.
+/// The minimum length of a name that is checked for misspelling. Shorter names would be similar to too many unrelated
+/// words.
 const NAME_LEN_MIN: usize = 4;
 
 /// The key that the variable `name` was probably meant to set.

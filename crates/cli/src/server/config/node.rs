@@ -73,7 +73,7 @@ pub(crate) fn node_config(settings: &Settings) -> Result<NodeConfig, CommandErro
         is_upgrade_manual: settings.text(&keys::UPGRADE) == "manual",
         peer_guard: tls::peer_guard(settings)?,
         starts_closed: settings.flag(&keys::ACCESS_CLOSED),
-        // Set later, because hashing the password needs the random number generator.
+        // The first user is filled in later, because hashing the password needs the random number generator.
         first_user: Vec::new(),
         session_lifetime: Some(time(settings, &keys::SESSION_LIFETIME))
             .filter(|lifetime| !lifetime.is_zero()),

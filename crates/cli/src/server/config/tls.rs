@@ -159,7 +159,8 @@ fn mode(
     let mode = match settings.text(key) {
         "off" => return Ok(None),
         "required" => Mode::Required,
-        // Peers have full access, so a closed cluster must never accept one without a certificate.
+        // Other nodes have full access through the peer port. Once the cluster requires authentication, that port
+        // must therefore require a certificate even if its TLS mode is "optional".
         "optional" if key == &keys::TLS_PEER => Mode::UntilClosed,
         "optional" => Mode::Optional,
         // Probes speak plain HTTP.

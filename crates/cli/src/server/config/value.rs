@@ -112,12 +112,13 @@ fn in_range(number: u64, min: u64, max: u64, show: fn(u64) -> String) -> Result<
     }
 }
 
-/// The supported levels. Release builds compile out `trace` events.
+/// The supported log levels. `trace` is missing because release builds compile out `trace` events.
 const LOG_LEVELS: [&str; 5] = ["off", "error", "warn", "info", "debug"];
 const LOG_FILTERS: &str =
     "off, error, warn, info, debug or directives such as info,floe_raft=debug";
 
-/// Requires every directive to end with a level, because `EnvFilter` would accept a typo as a module name.
+/// Validates a log filter. Every directive must end with a log level, because `EnvFilter` would accept a misspelt
+/// level as a module name.
 pub(crate) fn parse_log_filter(text: &str) -> Result<String, String> {
     let mut levels = text.split(',').map(|directive| {
         let (_, level) = directive.rsplit_once('=').unwrap_or(("", directive));
@@ -168,7 +169,8 @@ fn check_address(text: &str) -> Result<(), String> {
     }
 }
 
-/// Underscores are not valid in DNS host names, but container runtimes resolve them.
+/// Whether `host` is a valid host name or IP address. Underscores are accepted although DNS host names may not
+/// contain them, because container runtimes resolve such names.
 fn is_host(host: &str) -> bool {
     let is_name = |name: &str| {
         name.chars()
@@ -182,7 +184,7 @@ fn is_host(host: &str) -> bool {
             let (ip, zone) = inner.split_once('%').unwrap_or((inner, ""));
             ip.parse::<Ipv6Addr>().is_ok() && is_name(zone)
         }
-        // The wildcard gets a more specific error later.
+        // Accept the wildcard `*` here, because a later check refuses it with a more specific error.
         None => host == "*" || is_name(host),
     }
 }

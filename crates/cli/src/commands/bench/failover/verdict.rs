@@ -24,13 +24,14 @@ pub(super) struct Verdict {
     /// The median outage of the affected partitions.
     p50_ms: f64,
     max_ms: f64,
-    /// The highest latency on an unaffected partition after the command started.
+    /// The highest produce latency on any unaffected partition since the start of the command that causes the
+    /// failure.
     unaffected_max_ms: f64,
     /// Partitions that did not accept writes again before the timeout.
     unavailable: usize,
     acked: u64,
     errors: u64,
-    /// Acknowledged records that reading from the start does not return.
+    /// The number of acknowledged records that are missing when the topic is read from the start.
     lost: u64,
 }
 

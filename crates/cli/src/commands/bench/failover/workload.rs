@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 
 use crate::ui::failure::CommandError;
 
-/// Bytes of a value; the first eight are the record's number.
+/// The size of each record's value. The first eight bytes of the value hold the record's number.
 const VALUE_BYTES: usize = 128;
 
 /// A record that was acknowledged or has failed.
@@ -30,9 +30,10 @@ pub(super) struct RecordOutcome {
 pub(super) struct PartitionStats {
     in_flight: u32,
     due_at: Duration,
-    /// The time from the start of the command until the probe record was acknowledged.
+    /// The partition's outage: the time from the start of the command that causes the failure until the
+    /// acknowledgement of the probe record, which is sent when that command ends.
     pub(super) outage: Option<Duration>,
-    /// The highest latency among the records that were sent after the command started.
+    /// The highest latency among the records that were sent after the start of the command that causes the failure.
     pub(super) slowest: Duration,
     /// Offset and number of every acknowledged record.
     pub(super) acked: Vec<(i64, u64)>,
@@ -102,7 +103,8 @@ impl Workload {
         Ok(())
     }
 
-    /// Sends a probe record to every partition, even if another record is in flight.
+    /// Sends each partition a probe record, whose acknowledgement marks the end of that partition's outage. The probe
+    /// is sent even if another record is in flight.
     pub(super) async fn probe_all(&mut self) -> Result<(), CommandError> {
         for index in 0..self.partitions.len() {
             self.send(index, true).await?;

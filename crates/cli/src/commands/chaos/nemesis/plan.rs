@@ -128,7 +128,7 @@ fn clock(victims: &[TestedNode], rng: &Rng) -> (Option<String>, Vec<(TestedNode,
     (Some(format!("{offset_ms:+} ms")), each(victims, &fault))
 }
 
-/// The reason why these nodes do not support a kind of fault, if there is one.
+/// The reason why a fault of this kind cannot be injected into `nodes`, or `None` if it can be.
 pub(super) fn impossible(kind: FaultKind, nodes: &[TestedNode]) -> Option<&'static str> {
     match kind {
         FaultKind::Kill | FaultKind::Pause | FaultKind::KillAll => {

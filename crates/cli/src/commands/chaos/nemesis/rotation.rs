@@ -11,7 +11,7 @@ use crate::commands::chaos::fault::FaultKind;
 #[derive(Debug)]
 pub(super) struct Rotation {
     kinds: Vec<FaultKind>,
-    /// The kinds that remain in the current round.
+    /// The fault kinds that have not been used yet in the current round. A round uses every kind once.
     round: Vec<FaultKind>,
 }
 

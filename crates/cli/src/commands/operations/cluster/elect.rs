@@ -79,7 +79,8 @@ pub(super) async fn elect(args: ElectArgs) -> Result<(), CommandError> {
     out.flush()
 }
 
-/// The error for selected partitions that have no leader. Without it, zero transfers would look like success.
+/// Returns an error if any selected partition has no leader. Without this error, a run that transferred no leadership
+/// would look like a success.
 fn without_leader(rows: &[PartitionRow], args: &ElectArgs) -> Option<CommandError> {
     let chosen = rows.iter().filter(|row| args.selects(row));
     let stuck = chosen.filter(|row| row.leader.is_none()).count();
@@ -87,8 +88,8 @@ fn without_leader(rows: &[PartitionRow], args: &ElectArgs) -> Option<CommandErro
     (stuck > 0).then(|| CommandError::new(ExitStatus::Unavailable, what))
 }
 
-/// Refuses an unusable target node or an unknown partition, which would otherwise just result in zero
-/// transfers.
+/// Refuses an unusable target node or an unknown partition. Without this check, the command would transfer no
+/// leadership and give no reason.
 async fn check_targets(connection: &Connection, args: &ElectArgs) -> Result<(), CommandError> {
     if let Some(to) = args.to {
         let cluster = connection.admin().cluster().await;
@@ -150,7 +151,7 @@ async fn check_topic(
     Ok(())
 }
 
-/// Explains that leadership did not move because the target replica is not in sync, if that happened.
+/// If a leader transfer was blocked because the target replica is out of sync, returns a message that says so.
 fn out_of_sync(rows: &[PartitionRow], args: &ElectArgs) -> Option<String> {
     let is_blocked = |row: &&PartitionRow| {
         let target = args.to.or(row.replicas.first().copied());

@@ -33,7 +33,7 @@ struct PartitionRow {
     /// The log end offset, or `None` if the whole partition is lost.
     end: Option<i64>,
     last_append: Option<String>,
-    /// The committed offsets beyond `end`, which are reset to it.
+    /// The consumer groups' committed offsets that lie beyond the log end offset `end`. They are reset to `end`.
     reset_offsets: Vec<ResetRow>,
 }
 
