@@ -58,7 +58,7 @@ struct ChaosCore {
     clock: Arc<dyn Clock>,
     /// The current faults. The lock is never held across an I/O call.
     active: Mutex<ActiveFaults>,
-    /// Wakes the calls blocked by a network cut whenever the faults change.
+    /// Wakes the calls that are blocked by an injected network partition, whenever the set of faults changes.
     changed: watch::Sender<()>,
     cut_hits: AtomicU64,
     disk_hits: AtomicU64,
@@ -120,9 +120,10 @@ impl Faults {
         self.shared.supervisor.as_ref()
     }
 
-    /// Blocks traffic in both directions on this node's outgoing connections to `addrs` until the
-    /// cut ends. No data is lost. Incoming connections are not affected, so cut both ends to
-    /// separate two nodes completely.
+    /// Injects a network partition that lasts for `length`. It blocks traffic in both directions on this node's
+    /// outgoing connections to `addrs`, without losing data.
+    ///
+    /// Incoming connections are not affected. To separate two nodes completely, call this method on both nodes.
     pub fn cut(&self, addrs: BTreeSet<String>, length: Duration) {
         let timed = self.timed(addrs, length);
         self.change(|active| active.cut = Some(timed));
@@ -175,7 +176,7 @@ impl Faults {
         self.shared.changed.send_replace(());
     }
 
-    /// The remaining duration of the cut to `addr`, or `None` if the address is reachable.
+    /// The remaining duration of the injected network partition from `addr`, or `None` if the address is reachable.
     fn cut_left(&self, addr: &str) -> Option<Duration> {
         let now = self.shared.clock.now();
         let active = self.shared.active.lock();
@@ -193,7 +194,8 @@ impl Faults {
                 self.shared.cut_hits.fetch_add(1, Ordering::Relaxed);
                 was_held = true;
             }
-            // The cut may have been healed or replaced, or may have expired: the loop checks again.
+            // After the wait, the loop checks again whether the injected network partition was healed, was replaced
+            // or has expired.
             drop(tokio::time::timeout(left, changed.changed()).await);
         }
     }

@@ -15,7 +15,8 @@ use crate::DirLock;
 
 const FILE_NAME: &str = "node.lock";
 
-/// The kernel releases both locks when their descriptors are closed.
+/// Holds the locks on a data directory and on its lock file. The kernel releases each lock when its file descriptor
+/// is closed.
 pub(crate) struct RealLock {
     _directory: File,
     path: PathBuf,
@@ -31,7 +32,8 @@ impl RealLock {
         let file = match lock_file(&path, false) {
             Ok(file) => Some(file),
             Err(TryLockError::WouldBlock) => return Err(io::ErrorKind::WouldBlock.into()),
-            // A node tries again in `create_lock_file`, and logs the error there.
+            // Ignore the error here. A starting node tries to lock the file again in `create_lock_file`, which logs
+            // the error.
             Err(TryLockError::Error(_)) => None,
         };
         Ok(Self {

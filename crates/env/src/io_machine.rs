@@ -19,7 +19,7 @@ pub enum Step {
     Again,
     /// Wait until woken.
     Idle,
-    /// Wait until woken, but no longer than this.
+    /// Wait until the state machine is woken, or until the given duration has passed.
     IdleFor(Duration),
     /// Finished; the machine is dropped.
     Done,
@@ -31,8 +31,8 @@ pub trait IoMachine: Send + 'static {
     fn step(&mut self) -> Step;
 }
 
-/// Wakes an idle machine. Waking is cheap if the machine is already awake, and a wake that precedes
-/// the wait is not lost.
+/// Wakes an idle `IoMachine`. Waking is cheap if the machine is already running. If the machine is woken just
+/// before it starts to wait, the wakeup is not lost.
 #[derive(Clone, Debug, Default)]
 pub struct IoWake {
     shared: Arc<WakeSignal>,

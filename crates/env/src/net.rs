@@ -45,7 +45,7 @@ pub trait Net: Send + Sync {
     /// Connects to `host:port`. Callers bound the wait with `tokio::time::timeout`.
     fn connect<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Connection>>;
 
-    /// Listens on `host:port`; port 0 takes a free one.
+    /// Listens on `host:port`. With port 0, the operating system chooses a free port.
     fn listen<'a>(&'a self, addr: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
 
     /// Like `listen`, but for client ports. The listener closes new connections when the process is
@@ -69,7 +69,8 @@ pub trait Net: Send + Sync {
     }
 }
 
-/// The file descriptors that clients cannot use, reserved for peers, health checks and storage.
+/// The number of file descriptors that are reserved for peers, health checks and storage. Client connections cannot
+/// use them.
 const FILES_KEPT: u64 = 64;
 
 /// Accepts connections.
@@ -137,9 +138,8 @@ async fn listen(addr: &str, files_kept: u64) -> io::Result<RealListener> {
 
 /// Reserves a free loopback port for a listener that starts later or restarts after a crash.
 ///
-/// While this value exists, the kernel does not assign the port to another socket automatically. A
-/// process that is given the address can still listen on it. Until then, connections to the port
-/// are refused.
+/// While this value exists, the kernel does not assign the port to another socket automatically. A process that is
+/// given the address can still listen on the port. Connections are refused until a process listens.
 #[derive(Debug)]
 pub struct ReservedPort {
     addr: SocketAddr,

@@ -13,7 +13,8 @@ use rustix::process::{
 /// Fails if `process_id` is not the current parent, which means that it has already exited.
 pub fn end_with_parent(process_id: u32) -> io::Result<()> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
-    // Check the parent only after setting the signal, so that an earlier exit is not missed.
+    // Check the parent only after setting the death signal. Otherwise, a parent that exits between the two steps
+    // would go unnoticed.
     let parent = getppid().map(|pid| pid.as_raw_nonzero().get());
     if parent.and_then(|pid| u32::try_from(pid).ok()) != Some(process_id) {
         return Err(io::ErrorKind::NotConnected.into());

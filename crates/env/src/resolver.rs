@@ -81,7 +81,8 @@ impl ResolvingNet {
         let mut entry = self.refresh(addr);
         let deadline = entry.borrow_and_update().deadline();
         if let Some(deadline) = deadline {
-            // After a timeout the entry still has the last good result or the last failure.
+            // A timeout can be ignored, because the cache entry still holds the last successful result or the last
+            // error.
             drop(timeout_at(deadline, entry.changed()).await);
         }
         let entry = entry.borrow();
@@ -161,7 +162,8 @@ impl Entry {
         self.ended.is_none().then(|| self.started + limit)
     }
 
-    /// Stores the outcome of a lookup. Only changes are logged, because nodes redial every second.
+    /// Stores the outcome of a DNS lookup. Only a change of outcome is logged, because nodes try to reconnect every
+    /// second.
     fn record(&mut self, addr: &str, took: Duration, outcome: io::Result<Vec<SocketAddr>>) {
         self.ended = Some(Instant::now());
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);

@@ -59,8 +59,8 @@ impl Spawn {
         }
     }
 
-    /// Attaches the simulated disk, so that each I/O step first completes the writes of earlier
-    /// steps, as [`IoMachine`] requires. Has no effect on real threads.
+    /// Attaches the simulated disk, so that each step of an [`IoMachine`] first completes the writes of the earlier
+    /// steps. Has no effect on real threads.
     #[must_use]
     pub fn with_disk(mut self, written: SimVfs) -> Self {
         if let Mode::Sim { disk, .. } = &mut self.mode {
@@ -69,7 +69,7 @@ impl Spawn {
         self
     }
 
-    /// Makes all work started from now on run only while the gate is open. Has no effect on real
+    /// Makes all work started from now on stop while `held_by` pauses the simulated process. Has no effect on real
     /// threads.
     #[must_use]
     pub fn with_gate(mut self, held_by: Gate) -> Self {

@@ -39,8 +39,8 @@ pub trait Tls: Send + Sync {
         stream: Stream,
     ) -> BoxFuture<'a, Result<SecuredStream, TlsError>>;
 
-    /// Wraps an outgoing stream that stays unencrypted because TLS could not be negotiated. The result fails as
-    /// soon as the port no longer allows plaintext.
+    /// Wraps an outgoing stream that stays unencrypted because TLS could not be negotiated. Reads and writes on the
+    /// returned stream fail as soon as the port no longer allows plaintext.
     fn plaintext(&self, stream: Stream) -> Stream {
         stream
     }
@@ -102,7 +102,8 @@ pub struct CertificateState {
     pub file: String,
     /// The expiry time in milliseconds since the Unix epoch.
     pub ends_at_ms: i64,
-    /// The reason why the certificate files currently on disk were not loaded, if they were not.
+    /// The error that prevented loading the certificate files that are currently on disk, or `None` if they were
+    /// loaded.
     pub fault: Option<String>,
 }
 
@@ -136,7 +137,8 @@ pub enum TlsError {
 }
 
 impl TlsError {
-    /// Whether the peer may not support TLS, because it sent non-TLS data or closed the connection.
+    /// Whether this error suggests that the peer does not support TLS: the peer sent non-TLS data or closed the
+    /// connection.
     #[must_use]
     pub fn may_be_plain(&self) -> bool {
         match self {

@@ -1,7 +1,7 @@
 //! The store's configuration and the identity of its data directory.
 //!
-//! Sizes are in bytes and durations in milliseconds. The defaults suit a node with a few hundred
-//! partitions on one disk. Tests use smaller values to trigger rolls, checkpoints and limits.
+//! Sizes are in bytes and durations in milliseconds. The defaults suit a node with a few hundred partitions on one
+//! disk. Tests use smaller values so that they quickly fill segments, trigger checkpoints and reach limits.
 
 use std::path::PathBuf;
 
@@ -16,20 +16,25 @@ pub struct JournalConfig {
     pub dir: PathBuf,
     /// The total size of all journal segments. The journal uses at least four segments.
     pub journal_bytes: u64,
-    /// The size of one journal segment, a multiple of 4096. A frame may take up to three quarters
-    /// of a segment. With 16 MiB or more, any entry fits, even one from a leader with larger
-    /// segments.
+    /// The size of one file of the journal (the node's write-ahead log), a multiple of 4096.
+    ///
+    /// One journal record may take up to three quarters of this size. With 16 MiB or more, any Raft entry fits,
+    /// even an entry from a leader that uses larger journal files.
     pub journal_segment_bytes: u64,
-    /// A partition segment is rolled once it reaches this size.
+    /// A partition's active segment is closed, and a new one is started, once it reaches this size in bytes.
     pub partition_segment_bytes: u64,
-    /// A partition segment is rolled once the append times of its entries span this duration.
+    /// A partition's active segment is closed, and a new one is started, once the append times of its entries span
+    /// this duration.
     pub partition_segment_ms: i64,
-    /// The memory limit for the entries of all groups. Entries that are not yet in a partition
-    /// segment cannot be evicted, and appends are refused when they reach this limit. Written
-    /// entries stay cached while total usage is below a quarter of the limit.
+    /// The memory limit for the log entries of all Raft groups on this node.
+    ///
+    /// Entries that are not yet in a partition segment cannot be evicted, so appends are refused when such entries
+    /// fill the limit. Entries that are already in a segment stay cached while total usage is below a quarter of
+    /// the limit.
     pub tail_bytes: u64,
-    /// The limit on one group's appended but unapplied bytes. Keep it well below the node-wide
-    /// limit (a quarter of `tail_bytes`), or one group without a quorum could block all groups.
+    /// The limit on the bytes that one Raft group has appended but not yet applied. Keep this value well below the
+    /// limit for all groups together (a quarter of `tail_bytes`). Otherwise, one group without a quorum could block
+    /// all groups.
     pub uncommitted_group_bytes: u64,
     /// Produce requests are refused when free disk space drops below this value, which leaves space
     /// for data that was already accepted.
@@ -75,7 +80,7 @@ impl Default for JournalConfig {
 /// The identity of a data directory and of the process that has it open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
-    /// The cluster, once the node belongs to one.
+    /// The id of the cluster that the node belongs to, or `None` if the node has not joined a cluster yet.
     pub cluster_id: Option<ClusterId>,
     /// The node id from the configuration.
     pub node_id: NodeId,
@@ -89,15 +94,15 @@ pub struct NodeIdentity {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum LogKind {
-    /// The log holds the data and is kept until it is trimmed. A small state file accompanies the
-    /// start of each segment.
+    /// The log holds the data and is kept until it is trimmed. For the start of each segment, a small file stores a
+    /// snapshot of the state machine.
     Data = 0,
     /// The state machine holds the data. Its full state is saved, and older log entries are purged.
     State = 1,
 }
 
 impl LogKind {
-    /// Decodes the kind byte of a frame or checkpoint image.
+    /// Decodes the byte that stores a `LogKind` in the journal and in checkpoint files.
     #[must_use]
     pub fn from_code(code: u8) -> Option<Self> {
         match code {

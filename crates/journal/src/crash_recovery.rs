@@ -1,8 +1,8 @@
 //! Crash recovery: rebuilds the store from its data directory every time a node starts.
 //!
-//! `opening` locks the directory and calls `store`, which drives the other steps. `journal_scan`
-//! and `replay` read the journal, `segments` validates the partition segments, and `group` combines
-//! both into each Raft group's log.
+//! The `opening` module locks the directory and calls the `store` module, which drives the other steps.
+//! `journal_scan` and `replay` read the journal, and `segments` validates the partition segments. `group` then
+//! combines the journal's entries and the partition segments into each Raft group's log.
 
 pub(crate) mod group;
 pub(crate) mod journal_scan;

@@ -27,8 +27,8 @@ impl SyncReceipt {
     }
 }
 
-/// A completion callback. The journal thread calls it once, in submission order within each group.
-/// It must not block.
+/// A callback that reports whether a change became durable. The journal's writer thread calls each callback once,
+/// in submission order within each Raft group. The callback must not block.
 pub type OnDurable = Box<dyn FnOnce(Result<SyncReceipt, StoreError>) + Send>;
 
 /// Returns a completion callback and a receiver for the result that is passed to it.
@@ -37,6 +37,6 @@ pub(crate) fn on_durable() -> (
     oneshot::Receiver<Result<SyncReceipt, StoreError>>,
 ) {
     let (sender, finished) = oneshot::channel();
-    // The caller may have dropped the receiver. The frame is durable regardless.
+    // The caller may have dropped the receiver, which does not affect whether the change is durable.
     (Box::new(|result| drop(sender.send(result))), finished)
 }

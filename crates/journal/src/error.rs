@@ -126,7 +126,7 @@ pub enum Damage {
         /// The first one missing.
         index: LogIndex,
     },
-    /// The state file for the log start is missing.
+    /// The file with the state machine snapshot for the start of the log is missing.
     #[error("state file for index {index} is missing")]
     StateMissing {
         /// The first index after the state.
@@ -139,7 +139,7 @@ pub enum Damage {
     /// details.
     #[error("previously marked as damaged")]
     Recorded,
-    /// A journal bundle is unreadable, so the group may have lost frames.
+    /// Part of the journal (the node's write-ahead log) is unreadable, so the Raft group may have lost records.
     #[error("journal segment {seg_seq} is damaged at byte {position}")]
     Journal {
         /// The journal segment.
@@ -171,11 +171,13 @@ pub enum StoreError {
     /// No disk space; nothing was changed.
     #[error("disk full")]
     Full,
-    /// The group was deleted. Its id can be reused only through `renew_group`.
+    /// The Raft group was deleted. Its id can be reused only through `renew_group`, which creates an empty group
+    /// under the same id.
     #[error("Raft group {0} was deleted")]
     Deleted(RaftGroupId),
-    /// The journal lost frames of this group, possibly including its CREATE frame. Creating the
-    /// group again is unsafe, because it would forget its votes and acknowledged entries.
+    /// The journal (the node's write-ahead log) lost records of this Raft group, possibly including the record of
+    /// its creation. Creating the group again is unsafe, because the replica would forget its votes and
+    /// acknowledged entries.
     #[error("the data of Raft group {group} was lost: {damage}")]
     Lost {
         /// The group.
@@ -186,7 +188,8 @@ pub enum StoreError {
     /// The group does not exist.
     #[error("Raft group {0} does not exist")]
     UnknownGroup(RaftGroupId),
-    /// No checkpoint image records the group as damaged, so it cannot be renewed.
+    /// The Raft group cannot be replaced with an empty group, because only damaged groups may be replaced and no
+    /// checkpoint has recorded this group as damaged.
     #[error("Raft group {0} is not recorded as damaged")]
     NotDamaged(RaftGroupId),
     /// The group already exists with a different kind or different meta data.
@@ -198,7 +201,7 @@ pub enum StoreError {
         /// The cluster written in the directory.
         found: ClusterId,
     },
-    /// The given state is not newer than the group's current state.
+    /// The given state machine snapshot is not newer than the state that the Raft group already has.
     #[error("cannot store the state at {given:?}: the log's state is at {have:?}")]
     StateBehind {
         /// The state's position.
@@ -270,7 +273,7 @@ pub enum AppendError {
         /// The applied position.
         applied: LogIndex,
     },
-    /// The purge would remove entries that no saved state covers.
+    /// The purge would remove entries that no saved snapshot of the state machine covers.
     #[error("cannot purge up to {upto:?}: the saved state covers only {covered:?}")]
     NotCovered {
         /// The position asked for.
@@ -340,7 +343,7 @@ pub enum StoreStatus {
     Full {
         /// Free disk space is below the reserve.
         disk: bool,
-        /// Only the journal's reserved segments are still free.
+        /// The journal (the node's write-ahead log) is nearly full: only its reserved segments are still free.
         journal: bool,
     },
     /// A write or sync failed. The node must be restarted once the disk works again.

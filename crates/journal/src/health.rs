@@ -63,7 +63,7 @@ impl Health {
         cause
     }
 
-    /// Returns the cause if the store is poisoned.
+    /// Returns the I/O error that permanently stopped (poisoned) the node's storage, if there was one.
     pub(crate) fn poisoned(&self) -> Option<PoisonCause> {
         if !self.poisoned.load(Ordering::Acquire) {
             return None;

@@ -23,7 +23,7 @@ pub(crate) enum IoFailure {
     Space,
     /// No file descriptor is available. Retry later.
     Unopened { path: PathBuf, source: io::Error },
-    /// The error is fatal and poisons the store.
+    /// The operation cannot be retried, and the node's storage stops accepting changes.
     Fatal { path: PathBuf, source: io::Error },
 }
 

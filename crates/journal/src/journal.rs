@@ -90,9 +90,11 @@ impl Journal {
             .await
     }
 
-    /// Durably records in `node.meta` that a journal exists, if that is not recorded yet. Later
-    /// segments are recorded in the background, but the first is recorded immediately, because
-    /// other nodes rely on the groups created in it.
+    /// Durably records in the `node.meta` file that the journal's first segment exists, if that is not recorded
+    /// yet.
+    ///
+    /// Later segments are recorded in the background. The first segment is recorded immediately, because other
+    /// nodes rely on the Raft groups whose creation is stored in that segment.
     pub(crate) async fn note_journal(&self) -> Result<(), StoreError> {
         if self.inner.node.meta.now().journal_seq > 0 {
             return Ok(());
@@ -102,8 +104,8 @@ impl Journal {
             .await
     }
 
-    /// Resets the newest segment number in `node.meta` to the current one, so that the next startup
-    /// does not report segments that a repair has given up.
+    /// Sets the newest journal segment number in the `node.meta` file to that of the current segment. Otherwise,
+    /// the next startup would report the segments that a repair has discarded as missing.
     pub(crate) async fn forget_lost_segments(&self) -> Result<(), StoreError> {
         let begun_seq = self.inner.node.space.begun_seq();
         self.change_meta(move |meta| {

@@ -15,7 +15,8 @@ pub struct JournalMetrics {
     pub syncs: u64,
     /// Bytes of these writes, padding included.
     pub journal_bytes_written: u64,
-    /// Bytes written to partition segments, state files and checkpoint images.
+    /// Bytes written to files outside the journal: partition segments, state machine snapshots and checkpoint
+    /// files.
     pub segment_bytes_written: u64,
     /// Bundles written.
     pub bundles_written: u64,
@@ -25,21 +26,23 @@ pub struct JournalMetrics {
     pub checkpoints: u64,
     /// File syncs made by checkpoints.
     pub checkpoint_syncs: u64,
-    /// Frames written again to free an old journal segment.
+    /// The number of Raft entries that were written to the journal a second time, so that the old journal segment
+    /// that held them could be freed.
     pub frames_reappended: u64,
     /// Journal segments ready for use.
     pub free_journal_segments: u64,
-    /// Journal segments that hold live frames, the current one included.
+    /// The number of journal segments whose records are still needed, including the segment that is being written.
     pub used_journal_segments: u64,
     /// Bytes of entries in memory.
     pub tail_bytes: u64,
-    /// Of these, bytes that are not in a partition segment yet.
+    /// The part of `tail_bytes` that has not been written to a partition segment yet.
     pub unwritten_bytes: u64,
     /// Bytes waiting for the journal writer.
     pub queued_bytes: u64,
     /// A checkpoint is under way.
     pub checkpoint_is_running: bool,
-    /// How journal writes reach the disk; unknown before the first.
+    /// Whether the journal (the node's write-ahead log) is written with direct or buffered I/O. This is `None`
+    /// until the node starts writing to the journal.
     pub journal_writes: Option<JournalWrites>,
     /// Latency of synced journal writes.
     pub sync_latency: SyncLatency,

@@ -36,8 +36,9 @@ const META_BYTES: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NodeMeta {
     pub(crate) identity: NodeIdentity,
-    /// The newest journal segment known to contain data, or 0 if there is none yet. Recovery uses
-    /// it to detect a lost segment, which may have held votes and acknowledged entries.
+    /// The sequence number of the newest journal segment known to contain data, or 0 if no segment has been written
+    /// yet. Crash recovery uses this number to detect a lost segment, which may have held votes and acknowledged
+    /// entries.
     pub(crate) journal_seq: u32,
     /// The highest feature level whose data the directory may contain.
     pub(crate) level: Level,
@@ -171,7 +172,7 @@ pub(crate) fn write_cluster_name(vfs: &dyn Vfs, dir: &Path, name: &str) -> Resul
     replace_file(vfs, dir, CLUSTER_NAME, name.as_bytes())
 }
 
-/// Reads the file; `None` when there is none.
+/// Reads the `node.meta` file in `dir`. Returns `None` if the file does not exist.
 pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<NodeMeta>, OpenError> {
     let path = dir.join(NODE_META);
     let file = match vfs.open(&path, OpenMode::READ) {
@@ -196,8 +197,10 @@ pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> Result<Option<NodeMeta>, OpenEr
     }
 }
 
-/// Durably replaces the file, and preallocates the temporary file for the next write. Startup
-/// rewrites `node.meta`, and a node must be able to start on a full disk in order to delete data.
+/// Durably replaces the `node.meta` file, and preallocates the temporary file for the next replacement.
+///
+/// The preallocation lets a node start on a full disk in order to delete data, although every startup rewrites
+/// `node.meta`.
 pub(crate) fn write(vfs: &dyn Vfs, dir: &Path, meta: &NodeMeta) -> Result<(), IoFailure> {
     let bytes = encode(meta);
     replace_file(vfs, dir, NODE_META, &bytes)?;

@@ -41,8 +41,8 @@ pub(crate) struct Node {
     pub(crate) cold_reads: ColdReads,
     pub(crate) write_mode: WriteMode,
     pub(crate) groups: Mutex<RaftGroupTable>,
-    /// A renewal takes the write lock and a deletion takes the read lock, so a renewal never
-    /// overlaps with a deletion or another renewal.
+    /// Keeps `renew_group`, which replaces a Raft group with an empty one, from overlapping with a group deletion
+    /// or with another `renew_group` call. `renew_group` takes the write lock, and a deletion takes the read lock.
     pub(crate) renewals: tokio::sync::RwLock<()>,
 }
 
@@ -55,8 +55,8 @@ pub(crate) struct Wakes {
 }
 
 impl Node {
-    /// The maximum frame size in bytes. Such a frame fits in an empty journal segment together with
-    /// the segment and bundle headers.
+    /// The maximum size in bytes of one journal record (frame). A record of this size fits in an empty journal
+    /// segment together with the necessary headers.
     pub(crate) fn frame_bytes_max(&self) -> u64 {
         self.config.journal_segment_bytes / 4 * 3
     }
@@ -76,8 +76,8 @@ impl Node {
         error
     }
 
-    /// Like `fail`, but does not wake the background worker. The worker itself uses this, because a
-    /// wake would cut short its retry pause.
+    /// Records an I/O failure like `fail`, but does not wake the background worker. The worker calls this method
+    /// for its own failures, because waking itself would cut short its pause before the retry.
     pub(crate) fn note_failure(&self, failure: IoFailure) -> StoreError {
         match failure {
             IoFailure::Space => {

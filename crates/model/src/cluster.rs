@@ -61,7 +61,8 @@ pub enum MembershipKind {
     Classic,
     /// Kafka's KIP-848 heartbeats: a commit carries the member epoch.
     Consumer,
-    /// Floe's native protocol: a commit carries the fencing token of each partition.
+    /// Floe's own (non-Kafka) protocol. An offset commit carries, for each partition, a number that proves that the
+    /// member still owns the partition (the fencing token).
     Native,
 }
 

@@ -1,4 +1,4 @@
-//! The error codes of the native protocol.
+//! The error codes of Floe's own (non-Kafka) client protocol.
 //!
 //! Invariant: the set of codes is frozen, because released clients match on it exhaustively.
 

@@ -31,13 +31,13 @@ number!(
     Incarnation(u64)
 );
 number!(
-    /// Identifies one Raft voter or learner. The cluster metadata allocates it and maps it to a
-    /// node and data directory.
+    /// Identifies one Raft voter or learner. The cluster metadata allocates each replica id, and maps the id to a
+    /// node and a data directory.
     ReplicaId(u64)
 );
 number!(
-    /// Identifies one Raft group. The ids of the metadata and offsets groups are fixed, and the
-    /// cluster metadata allocates the others.
+    /// Identifies one Raft group. The groups that store the cluster metadata and the committed offsets have fixed
+    /// ids. The ids of all other groups are allocated by the cluster metadata.
     RaftGroupId(u64)
 );
 number!(
@@ -63,16 +63,18 @@ number!(
     Generation(i32)
 );
 number!(
-    /// Proves that a native group member owns a partition. Each new owner gets a higher token.
+    /// A number that proves that a member of a consumer group owns a partition. Each new owner gets a higher
+    /// number. Only consumer groups that use Floe's own protocol, rather than Kafka's, have these tokens.
     FencingToken(u64)
 );
 
 impl RaftGroupId {
     /// The metadata group.
     pub const METADATA: Self = Self(1);
-    /// The Raft group of the first offsets partition. The others have consecutive ids.
+    /// The id of the first of the Raft groups that store committed consumer offsets. The remaining such groups have
+    /// consecutive ids.
     pub const OFFSETS_FIRST: Self = Self(16);
-    /// The first id that metadata allocates for a partition.
+    /// The lowest Raft group id that the cluster metadata allocates for a topic partition.
     pub const PARTITIONS_FIRST: Self = Self(1000);
 
     /// The group that keeps offsets partition `index`.

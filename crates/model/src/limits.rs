@@ -14,8 +14,8 @@ pub const BATCH_BYTES_MAX: usize = 8 << 20;
 pub const ENTRY_BYTES_MAX: usize = BATCH_BYTES_MAX + (64 << 10);
 /// Most batches in one Raft entry.
 pub const ENTRY_BATCHES_MAX: usize = 256;
-/// The maximum frame size in bytes on native client connections and on the data and bulk
-/// connections between nodes.
+/// The maximum size in bytes of one message (frame) on client connections that use Floe's own protocol, and on the
+/// data and bulk connections between nodes.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
 /// Largest frame on a control connection, bytes.
 pub const CONTROL_FRAME_BYTES_MAX: usize = 1 << 20;

@@ -15,7 +15,7 @@ pub struct MemberRecord {
     pub rebalance_timeout_ms: u32,
     /// The member's subscription, in an encoding that depends on the group protocol.
     pub subscription: Vec<u8>,
-    /// KIP-848 epoch; 0 in groups of other kinds.
+    /// The member epoch in a KIP-848 consumer group, or 0 in groups that use another protocol.
     pub member_epoch: i32,
 }
 
@@ -24,7 +24,7 @@ pub struct MemberRecord {
 pub struct PartitionOwner {
     /// The member.
     pub member_id: MemberId,
-    /// The owner's fencing token. It stays the same across generations while the member keeps the
-    /// partition.
+    /// The number that proves the member's ownership of the partition. The number stays the same across group
+    /// generations for as long as the member keeps the partition.
     pub token: FencingToken,
 }

@@ -30,7 +30,7 @@ const MAX_TIMESTAMP_AT: usize = 14;
 /// A body that is smaller than `1 / SHARE_MIN` of its buffer is copied instead of shared.
 const SHARE_MIN: usize = 4;
 
-/// A batch body together with a value that is dropped at the same time.
+/// A batch body together with a value, such as a memory permit, that must live as long as the body.
 struct SharedBody<T> {
     body: Bytes,
     _companion: T,
@@ -42,7 +42,7 @@ impl<T> AsRef<[u8]> for SharedBody<T> {
     }
 }
 
-/// A v2 batch with its prefix by value. Clones share the body.
+/// A Kafka v2 record batch, stored as an owned 21-byte prefix and a reference-counted body. Clones share the body.
 #[derive(Clone)]
 pub struct StampedBatch {
     prefix: [u8; BATCH_PREFIX_BYTES],
@@ -119,9 +119,8 @@ impl StampedBatch {
         Ok(batch)
     }
 
-    /// Declares that the body is a slice of a buffer of `buffer_bytes`. A small body is copied so
-    /// that it does not keep the large buffer alive. A larger body is accounted at the buffer's
-    /// full size.
+    /// Declares that the body is a slice of a buffer of `buffer_bytes`. A small body is copied so that it does not
+    /// keep the large buffer alive. For a larger body, `held_bytes` reports the full size of the buffer.
     #[must_use]
     pub fn held_in(mut self, buffer_bytes: usize) -> Self {
         if self.body.len() < buffer_bytes / SHARE_MIN {
@@ -210,7 +209,7 @@ impl StampedBatch {
         last_offset_delta.unsigned_abs() + 1
     }
 
-    /// Epoch of the leader that stamped the batch.
+    /// The epoch of the leader that assigned the batch's offsets.
     #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         LeaderEpoch(i32::from_be_bytes(field(&self.prefix, LENGTH_END)))
@@ -234,7 +233,7 @@ impl StampedBatch {
         &self.prefix
     }
 
-    /// The checksummed part: attributes to the last record.
+    /// The part of the batch that the CRC covers, from the attributes field to the end of the last record.
     #[must_use]
     pub fn body(&self) -> &Bytes {
         &self.body

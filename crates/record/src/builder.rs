@@ -104,8 +104,8 @@ impl BatchBuilder {
         self.record_count
     }
 
-    /// Encodes the batch with base offset 0 and leader epoch -1. `StampedBatch` rejects the result
-    /// if it has no records.
+    /// Encodes the batch with base offset 0 and leader epoch -1. A batch without records can be encoded, but
+    /// `StampedBatch` refuses to parse it.
     ///
     /// # Panics
     /// If the batch is larger than `i32::MAX`.

@@ -46,7 +46,7 @@ pub enum EntryKind {
     Membership = 1,
     /// Record batches.
     Data = 2,
-    /// A command to the group's state machine, opaque here.
+    /// A command for the Raft group's state machine. This crate does not interpret the command's bytes.
     Control = 3,
 }
 

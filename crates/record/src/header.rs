@@ -28,7 +28,7 @@ const CONTROL: i16 = 1 << 5;
 pub enum TimestampType {
     /// The producer, record by record.
     CreateTime,
-    /// The broker: every record has the batch's max timestamp.
+    /// The broker set the timestamps. Every record has the batch's max timestamp.
     LogAppendTime,
 }
 

@@ -15,7 +15,7 @@ use crate::{BatchError, BatchHeader, Header, Record, RecordFault, StampedBatch, 
 pub struct Limits {
     /// Largest batch as stored, bytes.
     pub batch_bytes_max: usize,
-    /// Largest total of its records when decompressed, bytes.
+    /// The maximum total size in bytes of a batch's records after decompression.
     pub decompressed_bytes_max: usize,
 }
 

@@ -59,7 +59,7 @@ pub fn any_batch() -> impl Strategy<Value = (StampedBatch, Vec<Record>)> {
     })
 }
 
-/// The body of an entry of any kind; batches are not stamped.
+/// Generates the body of an entry of any kind. Its batches have no offsets or leader epoch assigned yet.
 pub fn any_entry_body() -> impl Strategy<Value = EntryBody> {
     let batches = vec(any_batch().prop_map(|(batch, _)| batch), 1..5);
     prop_oneof![

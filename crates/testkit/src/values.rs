@@ -36,7 +36,7 @@ pub fn record(number: u64, size_bytes: usize) -> Record {
     }
 }
 
-/// An uncompressed batch of the records `first..first + count`, not stamped.
+/// An uncompressed batch of the records numbered `first..first + count`, without assigned offsets.
 #[must_use]
 pub fn batch(first: u64, count: u32, value_bytes: usize) -> StampedBatch {
     let records: Vec<_> = (first..first + u64::from(count))

@@ -81,13 +81,13 @@ struct CuttableStream {
     inner: Stream,
     to: Arc<str>,
     faults: Faults,
-    /// The future that a blocked read waits on until the cut ends.
+    /// The future that a blocked read waits on until the injected network partition ends.
     reading: Option<Hold>,
-    /// The future that a blocked write waits on until the cut ends.
+    /// The future that a blocked write waits on until the injected network partition ends.
     writing: Option<Hold>,
 }
 
-/// Returns `Ready` if `to` is reachable. Otherwise, wakes the task when the cut ends.
+/// Returns `Ready` if `to` is reachable. Otherwise, wakes the task when the injected network partition ends.
 fn poll_reachable(
     hold: &mut Option<Hold>,
     faults: &Faults,

@@ -80,9 +80,9 @@ impl SimVfs {
     /// Simulates bit rot by flipping up to `count` random bits in the written parts of files under
     /// `dir` whose names end with `suffix`. Returns the number of bits flipped.
     ///
-    /// The latest `direct_sync` write is spared. Corruption there is indistinguishable from a torn
-    /// write, so the log would silently lose acknowledged entries. Combined with the loss of the
-    /// leader, that is outside Floe's fault model.
+    /// The latest `direct_sync` write is never corrupted. Corruption of that write is indistinguishable from a torn
+    /// write, so the replica would silently lose acknowledged entries. Floe is not designed to survive such a loss
+    /// together with the loss of the leader.
     pub fn rot(&self, dir: &Path, suffix: &str, count: u32) -> u32 {
         let mut disk = self.disk.lock();
         let rng = disk.rng.clone();

@@ -1,7 +1,7 @@
 //! The contents of one simulated file: `live` is what reads return, and `durable` is what survives
 //! a power failure.
 //!
-//! Invariant: the two differ only within `dirty`, in their length, and where a sync failed.
+//! Invariant: `live` and `durable` differ only within the `dirty` range, in their length, and where a sync failed.
 
 use std::ops::Range;
 

@@ -1,8 +1,8 @@
-//! Pauses a simulated process, as SIGSTOP pauses a real one. All of a host's tasks, I/O threads and
-//! sockets pass through its gate.
+//! Pauses a simulated process, as SIGSTOP pauses a real one. Each simulated host has a `Gate`, a switch that all of
+//! the host's tasks, I/O threads and sockets check before they run.
 //!
-//! Invariant: while the gate is shut, none of them makes progress, but time keeps advancing. Timers
-//! that expire during the pause fire when the gate opens.
+//! Invariant: while the gate is shut, no task, thread or socket of the host makes progress, but time keeps
+//! advancing. Timers that expire during the pause fire when the gate opens.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use parking_lot::Mutex;
 
-/// The gate of one simulated process. It starts open, and clones share its state.
+/// A switch that pauses one simulated process while it is shut. A gate starts open, and clones share its state.
 #[derive(Clone, Debug, Default)]
 pub struct Gate {
     state: Arc<Mutex<State>>,
@@ -63,7 +63,7 @@ impl Gate {
         poll_fn(|context| self.poll_pass(context)).await;
     }
 
-    /// Runs `held`, polling it only while the gate is open.
+    /// Runs the future `held`, polling it only while the simulated process is not paused (the gate is open).
     pub async fn hold<F: Future>(self, held: F) -> F::Output {
         let mut held = pin!(held);
         poll_fn(move |context| {

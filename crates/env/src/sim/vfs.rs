@@ -28,10 +28,11 @@ pub enum CrashPlan {
     KeepRandomSectors,
 }
 
-/// The simulated file system of one host. Clones share it; it outlives the host's crashes.
+/// The simulated file system of one host. Clones share the same files, which persist across the host's crashes.
 #[derive(Clone)]
 pub struct SimVfs {
-    /// Held for one call; no call waits inside.
+    /// The state of the simulated disk. The lock is held for one file operation, which never waits while holding
+    /// it.
     pub(super) disk: Arc<Mutex<Disk>>,
 }
 
@@ -51,7 +52,7 @@ pub(super) struct Disk {
     /// The average extra delay of an I/O step.
     pub(super) stall: Duration,
     pub(super) lies: bool,
-    /// After a failed sync the data stays visible.
+    /// Whether reads still return the unsynced data after a sync has failed.
     pub(super) shows_lost: bool,
     /// Whether data lost in a failed sync disappears after it is first read.
     pub(super) evicts: bool,
@@ -63,8 +64,8 @@ pub(super) struct Disk {
     bytes_read: u64,
     /// Files with a write in flight.
     pub(super) in_flight: Vec<usize>,
-    /// The file and range of the latest `direct_sync` write and, while it is in flight, of the
-    /// previous one.
+    /// The file and byte range of the latest `direct_sync` write. While the latest write is in flight, the list
+    /// also keeps the write before it.
     pub(super) newest: Vec<(usize, Range<usize>)>,
     locked: BTreeMap<PathBuf, u64>,
     generation: u64,

@@ -1,7 +1,8 @@
 //! The checkpoint image file format.
 //!
-//! A checkpoint frees old journal segments. The image preserves what those segments recorded and
-//! partition segments do not hold: each Raft group's existence, vote, log start and applied index.
+//! A checkpoint frees old segments of the journal (the node's write-ahead log). The checkpoint image is a file that
+//! preserves the facts that were recorded only in the freed segments: each Raft group's existence, vote, log start
+//! and applied index.
 //!
 //! Invariant: two image files are written in turn, and recovery uses the valid one with the higher
 //! generation, so a torn write loses nothing.
@@ -39,7 +40,7 @@ pub(crate) struct CheckpointImage {
     pub(crate) scan_from_seq: u64,
     pub(crate) groups: Vec<RaftGroupImage>,
     pub(crate) deleted: Vec<RaftGroupId>,
-    /// Groups whose CREATE frame was lost to journal damage.
+    /// Raft groups whose creation record (the CREATE frame) was lost because the write-ahead log was damaged.
     pub(crate) lost: Vec<RaftGroupId>,
 }
 
@@ -53,16 +54,18 @@ pub(crate) struct RaftGroupImage {
     pub(crate) start: LogPosition,
     /// The position up to which partition segments are synced.
     pub(crate) synced: LogPosition,
-    /// The highest index that is both applied and durable, plus one.
+    /// One more than the highest log index that is both applied and durable.
     pub(crate) applied: u64,
     pub(crate) growing: Option<GrowingImage>,
-    /// A recent state machine snapshot, which shortens replay of the growing segment on restart.
+    /// A recent snapshot of the state machine, with its log position. The snapshot reduces the number of entries
+    /// that a restart must replay from the partition's active segment.
     pub(crate) state: Option<(LogPosition, Bytes)>,
     /// Whether the group lost data. Only a repair or a replacement replica clears the flag.
     pub(crate) damaged: bool,
 }
 
-/// The synced part of a growing segment, which ends at `synced`.
+/// Describes the part of a partition's active segment that has been synced to disk. That part ends at the log
+/// position `RaftGroupImage::synced`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GrowingImage {
     pub(crate) first_index: LogIndex,
@@ -71,7 +74,8 @@ pub(crate) struct GrowingImage {
     pub(crate) terms: Vec<(LogIndex, Term)>,
 }
 
-/// The reason why a file cannot be decoded as a checkpoint image.
+/// The reason why a file cannot be decoded as a checkpoint image (the file in which a checkpoint saves each Raft
+/// group's vote and log positions).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ImageError {
     Damaged,

@@ -28,8 +28,8 @@ use crate::log::state::LogState;
 use crate::metrics::Counters;
 use crate::shared::{Node, groups_dir};
 
-/// Entries older than this when they reach their segment are assumed to belong to a replica
-/// recovery.
+/// The age above which an entry that is written to a partition segment is assumed to come from replica recovery (a
+/// lagging replica that copies old records from its leader).
 pub(crate) const RECOVERED_AGE_MS: i64 = 10_000;
 
 /// Files of one group that were written since their last sync.
@@ -43,7 +43,8 @@ struct UnsyncedFiles {
 /// Tracks unsynced files and the progress of the current checkpoint.
 pub(crate) struct Checkpointer {
     dirty: BTreeMap<RaftGroupId, UnsyncedFiles>,
-    /// The most recently written group, which `sync_large` checks for unsynced bytes.
+    /// The Raft group whose segment file was written most recently. `sync_large` checks only this group for
+    /// unsynced bytes.
     latest: Option<RaftGroupId>,
     /// The groups that the running checkpoint has not synced yet.
     running: Option<VecDeque<RaftGroupId>>,
@@ -53,7 +54,7 @@ pub(crate) struct Checkpointer {
 }
 
 impl Checkpointer {
-    /// Creates a checkpointer that continues from the image that crash recovery loaded.
+    /// Creates a checkpointer that continues from the last checkpoint on disk, which crash recovery has loaded.
     pub(crate) fn new(generation: u64, scan_from_seq: u64) -> Self {
         Self {
             dirty: BTreeMap::new(),
@@ -96,7 +97,8 @@ impl Checkpointer {
         self.running.is_some()
     }
 
-    /// Starts a checkpoint of the currently dirty groups, unless one is already running.
+    /// Starts a checkpoint that will sync all Raft groups that currently have unsynced files. Does nothing if a
+    /// checkpoint is already running.
     pub(crate) fn begin(&mut self) {
         if self.running.is_none() {
             self.running = Some(self.dirty.keys().copied().collect());
@@ -118,8 +120,8 @@ impl Checkpointer {
         Ok(true)
     }
 
-    /// Syncs the parent directory of newly created group directories, which must happen before
-    /// their files count as synced. Returns whether a sync was needed.
+    /// Syncs the directory that contains the Raft groups' directories, if a group directory was newly created. The
+    /// files in a new directory are not durable before this sync. Returns whether a sync was needed.
     fn sync_new_dirs(&mut self, node: &Node) -> Result<bool, IoFailure> {
         if !self.new_group_dirs {
             return Ok(false);
@@ -150,8 +152,8 @@ impl Checkpointer {
         synced.map(|_| true)
     }
 
-    /// Performs one step of the running checkpoint: one sync, or the final image write. Returns
-    /// `true` when the checkpoint is complete.
+    /// Performs one step of the running checkpoint. A step either syncs one Raft group's files or, at the end,
+    /// writes the checkpoint file. Returns `true` when the checkpoint is complete.
     pub(crate) fn advance(&mut self, node: &Node) -> Result<bool, IoFailure> {
         if self.running.is_none() {
             return Ok(true);
@@ -195,11 +197,11 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Captures the current image. Also returns the newest journal segment that may be freed once
-    /// the image is durable.
+    /// Builds the contents of the next checkpoint file (the image) from the current state of all Raft groups. Also
+    /// returns the sequence number of the newest journal segment that may be freed once that file is durable.
     fn image(&self, node: &Node) -> (CheckpointImage, Option<u64>) {
-        // List the sealed segments before reading the group table, so that the table already
-        // reflects every frame in these segments.
+        // List the completed journal segments before reading the table of Raft groups, so that the table already
+        // reflects every change that is recorded in those segments.
         let sealed = node.space.sealed();
         let (live, deleted, lost) = {
             let groups = node.groups.lock();
@@ -234,13 +236,14 @@ impl Checkpointer {
     }
 }
 
-/// Sets `damage_recorded` on each group that the durable `image` lists as damaged.
+/// Sets the `damage_recorded` flag of each Raft group that is listed as damaged in `image`, the checkpoint file
+/// that has just become durable.
 fn note_recorded(node: &Node, image: &CheckpointImage) {
     let groups = node.groups.lock();
     for damaged in image.groups.iter().filter(|group| group.damaged) {
         let live = groups.live.get(&damaged.id);
-        // If the meta data differs, the group was renewed after the image was captured, and the
-        // damage belongs to its predecessor.
+        // Different meta data means that the damaged Raft group was replaced by an empty group with the same id
+        // after the checkpoint was captured. The damage does not apply to the replacement.
         if let Some(group) = live.filter(|group| group.meta == damaged.meta) {
             group.lock().damage_recorded = true;
         }
@@ -291,7 +294,8 @@ pub(crate) fn image_path(dir: &Path, generation: u64) -> PathBuf {
     dir.join(format!("ckpt.{}", generation & 1))
 }
 
-/// Syncs the files of a group. Returns `false` if a truncation, purge or reset makes the synced position uncertain.
+/// Syncs the unsynced files of a Raft group. Returns `false` if a concurrent truncation, purge or snapshot
+/// installation makes it uncertain up to which log position the files are synced.
 fn sync_group(
     node: &Node,
     dirty: &UnsyncedFiles,
@@ -308,8 +312,9 @@ fn sync_group(
         }
         (state.written, growing_image(&state), state.resets)
     };
-    // A recovering replica writes gigabytes of old records that nobody is about to read. Caching them would
-    // evict what consumers do read, and fresh pages cost more CPU time than the writes themselves.
+    // A replica that is catching up writes gigabytes of old records that no consumer is about to read, so drop them
+    // from the page cache. Caching them would evict the records that consumers do read, and allocating new cache
+    // pages costs more CPU time than the writes themselves.
     let is_recovering = has_just_written
         && written.appended_at_ms.saturating_add(RECOVERED_AGE_MS) < node.clock.wall_ms();
     let dir = node.group_dir(group.id);

@@ -36,11 +36,12 @@ pub(crate) fn clean(
     let (first_kept, first_state) = {
         let state = group.lock();
         if state.deleted {
-            // The directory may already belong to a renewed group with the same id.
+            // The directory may already belong to a new Raft group that has replaced this one under the same id.
             return Ok(false);
         }
         if state.structural_in_flight > 0 {
-            // A truncation or purge is not durable yet. Cleanup is queued again when it is.
+            // A truncation or purge of the log is not durable yet. This cleanup is queued again once that change is
+            // durable.
             return Ok(false);
         }
         let start = state.durable_start.next_index();
@@ -71,7 +72,8 @@ pub(crate) fn clean(
     let held = reclaimer.hold(&*node.vfs, &dir, gone.clone().take(FILES_PER_STEP));
     for entry in gone.by_ref().take(FILES_PER_STEP) {
         node.vfs.remove_file(&dir.join(&entry.name))?;
-        // Evict after the removal, because until then a late reader could still open and cache the file.
+        // Evict the file from the cache of open files only after deleting it. Before the deletion, a concurrent
+        // reader could open the file and cache it again.
         if let Some((index, FileKind::Log)) = parse_name(&entry.name) {
             node.cache.forget((group.id, index));
         }
@@ -102,7 +104,8 @@ fn reclaim(
     reclaimer: &mut Reclaimer,
 ) -> io::Result<()> {
     if !held.is_empty() {
-        // A failed sync must poison the store, so it may not look like a full disk, which is retried.
+        // Report a failed sync as a generic error. A "disk full" error would be retried, but a failed sync must
+        // stop the node's storage permanently.
         node.vfs.sync_dir(dir).map_err(|error| match error.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => io::Error::other(error),
             _ => error,
@@ -123,8 +126,10 @@ pub(crate) fn remove_group(node: &Node, id: RaftGroupId) -> io::Result<()> {
     }
 }
 
-/// Lists deleted groups whose files are still on disk. Returns an empty list if the journal lost
-/// frames, because a lost frame may have renewed such a group.
+/// Lists the deleted Raft groups whose files are still on disk.
+///
+/// Returns an empty list if part of the journal was lost, because a lost record may have created a new group under
+/// the id of a deleted one.
 pub(crate) fn leftover(vfs: &dyn Vfs, dir: &Path, replay: &Replay) -> io::Result<Vec<RaftGroupId>> {
     if replay.has_damage {
         return Ok(Vec::new());

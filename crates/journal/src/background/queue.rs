@@ -22,7 +22,8 @@ pub(crate) enum FileWork {
     Clean(Arc<RaftGroupCore>),
     /// Remove all files of a deleted group.
     RemoveGroup(RaftGroupId),
-    /// Move all files of a group out of its directory before the group is renewed.
+    /// Move all files of a Raft group out of its directory, before the group is replaced by an empty group with the
+    /// same id.
     SetAside(SetAside),
 }
 
@@ -53,7 +54,8 @@ pub(crate) struct DirtyRaftGroup {
 /// A snapshot of the work that is waiting for the background worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PendingWork {
-    /// The time at which the group at the front of the write queue became dirty.
+    /// The time since which the Raft group at the front of the write queue has had entries waiting to be written to
+    /// its segment file.
     pub(crate) dirty_since: Option<Duration>,
     pub(crate) checkpoint_wanted: bool,
     pub(crate) journal_space_wanted: bool,
@@ -68,7 +70,8 @@ impl BackgroundQueue {
         }
     }
 
-    /// Queues a group that has just become dirty. The group must not be in the queue already.
+    /// Queues a Raft group that now has entries to write to its segment file. The group must not be in the queue
+    /// already.
     pub(crate) fn push_dirty(&self, group: Arc<RaftGroupCore>, now: Duration) {
         let mut inner = self.inner.lock();
         inner.dirty.push_back(DirtyRaftGroup { group, since: now });
@@ -78,8 +81,8 @@ impl BackgroundQueue {
         }
     }
 
-    /// Puts an unfinished group at the back of the queue. Does not wake the worker, because that
-    /// would cut short the pause before a retry.
+    /// Puts a Raft group that still has entries to write at the back of the queue. Does not wake the background
+    /// worker, because the worker may be pausing before it retries a failed write.
     pub(crate) fn return_dirty(&self, dirty: DirtyRaftGroup) {
         self.inner.lock().dirty.push_back(dirty);
     }
@@ -96,7 +99,8 @@ impl BackgroundQueue {
     pub(crate) fn push_files(&self, work: FileWork) {
         let mut inner = self.inner.lock();
         if inner.ended {
-            // Dropping the work tells a waiting caller that it will never be done.
+            // The background worker has stopped. Dropping `work` signals to any waiting caller that the file
+            // operation will never run.
             return;
         }
         inner.files.push_back(work);
@@ -104,7 +108,8 @@ impl BackgroundQueue {
         self.wake.wake();
     }
 
-    /// Puts work back at the front of the queue, because a group's renewal may be queued behind its removal.
+    /// Puts an unfinished file operation back at the front of the queue. The order must be kept, because the
+    /// removal of a deleted Raft group's files has to finish before a new group reuses the same id.
     pub(crate) fn return_files(&self, work: FileWork) {
         self.inner.lock().files.push_front(work);
     }
@@ -113,7 +118,8 @@ impl BackgroundQueue {
         self.inner.lock().files.pop_front()
     }
 
-    /// The time at which the group at the front of the write queue became dirty.
+    /// The time since which the Raft group at the front of the write queue has had entries waiting to be written to
+    /// its segment file.
     pub(crate) fn dirty_since(&self) -> Option<Duration> {
         let inner = self.inner.lock();
         inner.dirty.front().map(|first| first.since)

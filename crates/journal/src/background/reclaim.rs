@@ -19,12 +19,13 @@ use floe_env::{DirEntry, OpenMode, Vfs, VfsFile};
 /// The smallest truncation step. A file of this size or less is freed at once.
 const STEP_BYTES_MIN: u64 = 1 << 20;
 const STEP_INTERVAL: Duration = Duration::from_millis(5);
-/// The steps grow so that any backlog takes at most this many of them.
+/// The maximum number of truncation steps for freeing all queued files. A larger backlog uses larger steps.
 const STEPS_MAX: u64 = 1000;
-/// Each queued file holds a descriptor. Further files are freed at once.
+/// The maximum number of deleted files that are kept open for gradual truncation, since each needs a file
+/// descriptor. The space of any further file is freed all at once.
 const FILES_MAX: usize = 32;
 
-/// A large file that was opened before its deletion.
+/// A large file that is kept open across its deletion, so that its disk space can be freed gradually.
 pub(crate) struct HeldFile {
     file: Arc<dyn VfsFile>,
     len_bytes: u64,
@@ -66,12 +67,12 @@ impl Reclaimer {
         self.step_bytes = STEP_BYTES_MIN.max(backlog_bytes / STEPS_MAX);
     }
 
-    /// When the next step is due, if any file is queued.
+    /// The time at which the next truncation step is due, or `None` if no deleted file is waiting to be truncated.
     pub(crate) fn due_at(&self) -> Option<Duration> {
         (!self.files.is_empty()).then_some(self.next_step_at)
     }
 
-    /// Truncates the oldest file by one step if that is due.
+    /// Shortens the oldest queued file by `step_bytes`, if the time for the next truncation step has come.
     pub(crate) fn step(&mut self, now: Duration) {
         let Some(held) = self.files.front_mut().filter(|_| now >= self.next_step_at) else {
             return;
@@ -83,7 +84,7 @@ impl Reclaimer {
         }
     }
 
-    /// Frees everything at once, for a disk that is full.
+    /// Closes all queued files, which frees their disk space immediately. Used when the disk is full.
     pub(crate) fn free_all(&mut self) {
         self.files.clear();
     }

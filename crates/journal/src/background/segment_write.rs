@@ -57,7 +57,8 @@ impl WriteOutcome {
 
 enum Plan {
     Nothing,
-    /// Fill the gap in the sparse index of the segment with this first index, before sealing it.
+    /// Scan the unindexed part of a segment to complete its sparse index, before the segment is closed. The
+    /// `LogIndex` is the index of the segment's first entry.
     Fill(LogIndex, IndexWalk, Range<u64>),
     Roll(RollPlan),
     Write(WritePlan),
@@ -145,7 +146,8 @@ fn plan(state: &LogState, chunk_bytes: u64) -> Plan {
     })
 }
 
-/// Plans a scan that fills the gap in the growing segment's sparse index, if there is a gap.
+/// Plans a scan of the part of the active segment that its sparse index does not cover yet. Returns `None` if the
+/// sparse index is complete.
 fn fill_plan(state: &LogState) -> Option<Plan> {
     let last = state.segments.list.last().filter(|last| !last.sealed)?;
     let index = last.index.as_ref()?;
@@ -153,8 +155,8 @@ fn fill_plan(state: &LogState) -> Option<Plan> {
     Some(Plan::Fill(last.first.next_index(), walk, gap))
 }
 
-/// Builds the contents of the growing segment's index file. Returns `None` if there is no segment
-/// to seal.
+/// Builds the contents of the index file for the partition's active segment, which is about to be closed. Returns
+/// `None` if there is no active segment.
 fn sealed_summary(state: &LogState) -> Option<(SegmentSummary, SparseIndex)> {
     let last = state.segments.list.last().filter(|last| !last.sealed)?;
     let summary = SegmentSummary {
@@ -171,7 +173,7 @@ fn terms_between(state: &LogState, from: LogIndex, to: LogIndex) -> Vec<(LogInde
     state.terms.between(from, to)
 }
 
-/// Scans the next part of a growing segment to rebuild the index points that were lost in a
+/// Scans the next part of a partition's active segment to rebuild the sparse index entries that were lost in a
 /// restart.
 fn carry_out_fill(
     node: &Node,
@@ -285,8 +287,8 @@ fn carry_out_write(
     }
     let key = (group.id, first_index);
     let segment = node.cache.open(&*node.vfs, &dir, key, write.is_new)?;
-    // An existing file with this name is unsynced leftover data from a previous process. Truncate
-    // it only if it is not empty, because ext4 flushes a truncated file on close.
+    // If a file with this name already exists, it holds unsynced leftover data from a previous process and must be
+    // truncated. Skip the truncation for an empty file, because ext4 flushes a truncated file on close.
     if write.is_new && segment.file.len_bytes()? > 0 {
         segment.file.set_len(0)?;
     }
@@ -346,7 +348,7 @@ fn note_written(state: &mut LogState, write: &WritePlan) -> u64 {
     written_bytes
 }
 
-/// Adds an entry at the end of a growing segment.
+/// Updates the in-memory description of a partition's active segment for an entry that was added at its end.
 pub(crate) fn note_entry(segment: &mut SegmentMeta, entry: &Entry) {
     if let Some(index) = &mut segment.index {
         index.add_if_due(IndexPoint {

@@ -47,8 +47,8 @@ pub(crate) struct BackgroundWorker {
     linger: Duration,
     /// The time at which the oldest data that is not in a synced segment appeared.
     unsynced_since: Option<Duration>,
-    /// Entries that were queued at or before this time are written now, because a checkpoint is
-    /// due.
+    /// Set when a periodic checkpoint becomes due. Entries that were queued at or before this time are written to
+    /// their segment files without further delay, so that the checkpoint includes them.
     write_up_to: Option<Duration>,
     last_checkpoint: Duration,
     checkpoint_at: Option<Duration>,
@@ -58,8 +58,8 @@ pub(crate) struct BackgroundWorker {
     /// The count of out-of-space write failures at the last free space check.
     refused_writes: u64,
     refused_at: Option<Duration>,
-    /// Whether the running checkpoint is the final one: it started during shutdown, after all
-    /// entries were written.
+    /// Whether the running checkpoint is the last one before shutdown, which means that it started during shutdown
+    /// after all entries had been written.
     is_last: bool,
     /// Whether the final checkpoint before shutdown has completed.
     closed: bool,
@@ -109,8 +109,8 @@ impl BackgroundWorker {
         }
     }
 
-    /// Handles an I/O failure. Pauses if it is retryable; otherwise the store is poisoned and the
-    /// next step stops the worker.
+    /// Handles an I/O failure. If the operation can be retried, the worker pauses. Any other failure stops the
+    /// node's storage permanently, and the worker exits in its next step.
     fn fail(&mut self, failure: IoFailure) -> Step {
         match self.node.note_failure(failure) {
             StoreError::Full => Step::IdleFor(SPACE_RETRY),
@@ -185,14 +185,16 @@ impl BackgroundWorker {
         match (removed, work) {
             (Ok(true), work) => self.node.work.push_files(work),
             (Ok(false), FileWork::SetAside(files)) => {
-                // The old group's unsynced files are gone, and the renewed group must not inherit them.
+                // The unsynced files of the replaced Raft group are gone. Forget them, so that they are not
+                // attributed to the new group with the same id.
                 self.checkpointer.forget(files.id);
                 files.finish();
             }
             (Ok(false), FileWork::Clean(_) | FileWork::RemoveGroup(_)) => {}
             (Err(source), work) => {
-                // A failed move is not requeued, because its waiting caller blocks deletions that
-                // could free space. The caller receives an error and retries.
+                // Retry the file operation later, except for moving a Raft group's files away (`SetAside`). The
+                // caller of a move blocks group deletions while it waits, and those deletions could free disk
+                // space. That caller receives an error instead, and retries.
                 if !matches!(work, FileWork::SetAside(_)) {
                     self.node.work.return_files(work);
                 }
@@ -346,8 +348,8 @@ impl BackgroundWorker {
         }
         self.checkpoint(now, pending)?;
         self.note_segment()?;
-        // Keep stepping during shutdown: a checkpoint that started earlier must be followed by a
-        // final one.
+        // Do not sleep during shutdown. A checkpoint that started before the shutdown must be followed by one more,
+        // final checkpoint.
         let busy = removed || synced || due || self.checkpointer.is_running() || pending.closing;
         Ok(if busy { Step::Again } else { self.rest(now) })
     }

@@ -56,7 +56,8 @@ impl SlotFiles<'_> {
     }
 }
 
-/// Rebuilds the in-memory log state of one group from its files and its replayed frames.
+/// Rebuilds the in-memory log state of one Raft group from the group's files and from its records in the journal
+/// (the node's write-ahead log).
 pub(crate) fn recover_group(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -91,8 +92,8 @@ pub(crate) fn recover_group(
         forget_later_states(vfs, dir, &mut state).map_err(io)?;
     }
     if may_write && image.kind == LogKind::State && !state.segments.states.is_empty() {
-        // Sync the directory now, because the log may be purged up to a saved state before the next
-        // checkpoint.
+        // Sync the directory now. Before the next checkpoint syncs it, the log may be purged up to a state machine
+        // snapshot that is stored in this directory.
         vfs.sync_dir(dir).map_err(io)?;
     }
     if accept_loss && state.written.next_index() < state.synced.next_index() {
@@ -105,7 +106,8 @@ pub(crate) fn recover_group(
             rescue::write(vfs, dir, replay, slots)?;
             state.rescued = true;
         }
-        // The group is undamaged, so any rescue file predates a repair and may contradict the log.
+        // The Raft group is undamaged. Any rescue file (a copy of the entries of a damaged group) is therefore left
+        // over from before a repair, and may contradict the current log.
         RecoveryMode::Normal => rescue::remove(vfs, dir).map_err(io)?,
         RecoveryMode::ReadOnly | RecoveryMode::AcceptLoss => {}
     }
@@ -147,7 +149,8 @@ fn refill_tail(
             Some(entry) => {
                 state.terms.push(entry.index, entry.term);
                 let mut slot = TailSlot::new(Arc::new(entry), 0);
-                // Entries from a rescue file use sequence number 0, older than any journal segment.
+                // An entry without a journal location comes from the rescue file (a copy of the entries of a
+                // damaged group). Give it segment number 0, which is older than any journal segment.
                 slot.journal_seq = Some(locator.map_or(0, |locator| locator.seg_seq));
                 state.tail.push(slot);
             }
@@ -163,8 +166,9 @@ fn refill_tail(
     Ok(())
 }
 
-/// Removes state files beyond the recovered applied position. They describe entries that were lost
-/// in a crash, and could be mistaken for the state after new entries with the same indexes.
+/// Removes the state machine snapshot files that lie beyond the recovered applied position. Such a snapshot
+/// reflects entries that were lost in a crash, and could later be mistaken for a snapshot of new entries with the
+/// same indexes.
 fn forget_later_states(vfs: &dyn Vfs, dir: &Path, state: &mut LogState) -> io::Result<()> {
     let floor = state.applied.next_index();
     let kept = state
@@ -199,7 +203,8 @@ pub(crate) fn unsynced_files(state: &LogState) -> Vec<String> {
             names.push(file_name(first_index, FileKind::Index));
         }
     }
-    // Include the state file at the synced position, which may have been written after the sync.
+    // Include the state machine snapshot at exactly the synced position, because its file may have been written
+    // after the sync.
     let states = state.segments.states.iter();
     let states = states
         .map(LogPosition::next_index)
@@ -208,8 +213,8 @@ pub(crate) fn unsynced_files(state: &LogState) -> Vec<String> {
     names
 }
 
-/// Returns the index after the newest state file that matches this log. All earlier entries were
-/// applied, and the state file may be the only remaining proof of that.
+/// Returns the log index that follows the newest state machine snapshot file that matches this log. All entries
+/// before that index were applied, and the snapshot may be the only remaining proof that they were.
 fn proven_by_state(state: &LogState) -> LogIndex {
     let saved = state.segments.states.iter().rev();
     let mut of_this_log = saved.filter(|position| {

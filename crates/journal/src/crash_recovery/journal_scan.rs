@@ -39,11 +39,11 @@ pub(crate) struct JournalFile {
 
 /// An item that the scan of a journal segment reports.
 pub(crate) enum ScanItem<'a> {
-    /// A valid frame, with its payload and the payload's position in the file.
+    /// A valid journal record (frame): its header, its payload and the payload's position in the file.
     Frame(&'a FrameHeader, &'a [u8], u64),
     /// A frame whose payload is damaged.
     DamagedFrame(&'a FrameHeader, Damage),
-    /// An unreadable byte range, which may have held frames of any group.
+    /// An unreadable byte range of the journal, which may have held records of any Raft group.
     DamagedStretch(Damage),
 }
 
@@ -51,7 +51,7 @@ pub(crate) enum ScanItem<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SegmentEnd {
     pub(crate) lsn: u64,
-    /// CRC of its last bundle; `None` when that is unknown.
+    /// The CRC of the last bundle (a set of records written with one sync) in the segment, or `None` if unknown.
     pub(crate) last_crc: Option<u32>,
 }
 
@@ -148,9 +148,11 @@ fn read_into_aligned(vfs: &dyn Vfs, path: &Path, mode: OpenMode) -> io::Result<A
     Ok(buffer)
 }
 
-/// Reconstructs a torn or corrupt segment header from the first valid bundle, whose header has the
-/// same information. Bundles from earlier uses of the file have lower sequence numbers and are
-/// skipped. Also returns the position at which that bundle ends.
+/// Reconstructs a torn or corrupt segment header from the segment's first valid bundle (a set of records written
+/// with one sync), because a bundle's header repeats the same information. Also returns the position at which that
+/// bundle ends.
+///
+/// Bundles that remain from earlier uses of the file have lower sequence numbers and are skipped.
 fn header_from_bundles(
     bytes: &[u8],
     node_uuid: NodeUuid,
@@ -173,8 +175,8 @@ fn header_from_bundles(
         })
 }
 
-/// Reads the bundles of one segment. `next_first_lsn` is the start of the following segment, if
-/// there is one, and `prev_crc` is the CRC of the preceding bundle.
+/// Reads all records of one journal segment. `next_first_lsn` is the journal position at which the following
+/// segment starts, if there is one. `prev_crc` is the CRC of the last write (bundle) before this segment.
 pub(crate) fn scan_segment(
     bytes: &[u8],
     header: &SegmentHeader,
@@ -195,8 +197,8 @@ pub(crate) fn scan_segment(
             .map(|view| at + view.header.padded_len as usize);
         let bad = view.as_ref().map(|view| scan.bad_payloads(at, view));
         if let (Some(view), Some(next), Some(bad)) = (&view, next, &bad) {
-            // Bad payloads are damage if more data follows the bundle. In the journal's last bundle
-            // they indicate a torn write.
+            // A payload with a bad checksum counts as corruption if more data follows this write (bundle). In the
+            // journal's very last write, a bad checksum indicates a torn write instead.
             if bad.is_empty() || end.is_some() || scan.bundle_after(next).is_some() {
                 scan.report(at, view, bad, &mut found);
                 prev_crc = Some(view.crc);
@@ -239,8 +241,8 @@ impl Scan<'_> {
         usize::try_from(inside).unwrap_or(usize::MAX / 2) + JOURNAL_BLOCK_BYTES
     }
 
-    /// Returns the bundle at position `at` if its checksum, sequence number, LSN and CRC chain are
-    /// all valid for that position.
+    /// Returns the bundle (a set of records written with one sync) at byte position `at`. Returns `None` if its
+    /// checksum, segment number, LSN or link to the previous bundle's CRC is wrong for that position.
     fn bundle_at(&self, at: usize, prev_crc: Option<u32>) -> Option<BundleView> {
         let view = BundleView::read(self.bytes.get(at..)?)?;
         let lsn = self.header.first_lsn + (at - JOURNAL_BLOCK_BYTES) as u64;
@@ -288,7 +290,7 @@ impl Scan<'_> {
     }
 }
 
-/// Returns the live segments sorted by sequence number. The sequence may have gaps.
+/// Returns the journal segments that are still in use, sorted by sequence number. The sequence may have gaps.
 pub(crate) fn in_order(files: &[JournalFile]) -> Vec<(&JournalFile, SegmentHeader)> {
     let live = files.iter().filter_map(|file| Some((file, file.header?)));
     let by_seq: BTreeMap<u64, _> = live.map(|live| (live.1.seg_seq, live)).collect();

@@ -146,8 +146,8 @@ fn check(config: &JournalConfig) -> Result<(), OpenError> {
 
 type PreparedStore = (Box<dyn DirLock>, NodeMeta, RecoveredStore);
 
-/// The largest increment of the incarnation number. The increment is random, so that peers can tell
-/// apart two processes started from copies of the same directory.
+/// The maximum amount by which a restart increases the incarnation number, which identifies one run of the node.
+/// The amount is random, so that peers can tell apart two processes started from copies of the same directory.
 const INCARNATION_STEP_MAX: u64 = 1 << 32;
 
 /// Locks the directory, reads its identity and recovers its contents. A new directory is assigned a

@@ -1,4 +1,5 @@
-//! Replays journal frames on top of a checkpoint image to find each Raft group's entries.
+//! Finds each Raft group's entries by replaying the journal's records (frames), starting from the state that the
+//! last checkpoint saved (the checkpoint image).
 //!
 //! Invariants:
 //! - Frames are replayed in journal order.
@@ -18,7 +19,7 @@ use crate::log::position::LogPosition;
 use crate::wal::frame::{FLAG_RESET, FrameHeader, FrameKind, read_create, read_log_start};
 use crate::{Damage, LogKind};
 
-/// The journal location of an entry's most recent frame.
+/// The location of the most recent copy of a Raft entry in the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Locator {
     pub(crate) slot: u32,
@@ -27,7 +28,7 @@ pub(crate) struct Locator {
     pub(crate) len: u32,
 }
 
-/// The state of one group according to the checkpoint image and the replayed frames.
+/// The state of one Raft group according to the last checkpoint and the journal records replayed so far.
 pub(crate) struct RaftGroupReplay {
     pub(crate) image: RaftGroupImage,
     pub(crate) entries: BTreeMap<LogIndex, Locator>,
@@ -37,13 +38,14 @@ pub(crate) struct RaftGroupReplay {
 /// All groups.
 #[derive(Default)]
 pub(crate) struct Replay {
-    /// The groups as stored in the checkpoint image, used when a RENEW frame is replayed.
+    /// Each Raft group as the last checkpoint saved it. Needed to replay a RENEW record, which replaces a group
+    /// with an empty group that has the same id.
     images: BTreeMap<RaftGroupId, RaftGroupImage>,
     pub(crate) groups: BTreeMap<RaftGroupId, RaftGroupReplay>,
     pub(crate) deleted: BTreeSet<RaftGroupId>,
-    /// Groups that have frames in the journal but whose CREATE frame was lost.
+    /// Raft groups that have records in the journal, but whose creation record (the CREATE frame) was lost.
     pub(crate) lost: BTreeMap<RaftGroupId, Damage>,
-    /// Whether the replay has encountered any lost frames so far.
+    /// Whether the replay has found any unreadable or missing journal records so far.
     pub(crate) has_damage: bool,
 }
 
@@ -107,9 +109,11 @@ impl Replay {
         }
     }
 
-    /// Whether a frame for a group that is listed as deleted was written before the deletion and
-    /// can be skipped. After journal damage, the frame may instead belong to a renewed group whose
-    /// RENEW frame was lost, so it is not skipped.
+    /// For a Raft group that is listed as deleted, returns whether a journal record (frame) of this `kind` was
+    /// written before the deletion and can be skipped.
+    ///
+    /// After journal damage, the record may instead belong to a new group with the same id whose RENEW record was
+    /// lost. In that case the record is kept.
     fn predates_deletion(&self, kind: FrameKind) -> bool {
         match kind {
             FrameKind::Create => true,
@@ -120,9 +124,11 @@ impl Replay {
         }
     }
 
-    /// Replays a RENEW frame, which discards all earlier state of the group, including a deletion.
-    /// If the checkpoint image already contains the renewed group, the image is newer than this
-    /// frame, and the group starts from the image instead of an empty log.
+    /// Replays a RENEW record, which replaces a Raft group (even a deleted one) with an empty group that has the
+    /// same id.
+    ///
+    /// If the last checkpoint already contains the replacement group, the checkpoint is newer than this record. The
+    /// group then starts from the checkpoint's state instead of from an empty log.
     fn renew(&mut self, id: RaftGroupId, kind: LogKind, meta: Bytes) {
         let taken = self.images.get(&id).filter(|image| image.meta == meta);
         let image = taken.cloned();
@@ -146,7 +152,8 @@ impl Replay {
         }
     }
 
-    /// Marks all groups as damaged, because the lost frames could belong to any of them.
+    /// Marks all Raft groups as damaged, because the unreadable part of the journal could have held records of any
+    /// group.
     pub(crate) fn damage_all(&mut self, damage: Damage) {
         self.has_damage = true;
         for group in self.groups.values_mut() {

@@ -23,7 +23,8 @@ use crate::segment::state_file::read_whole;
 
 const RESCUE_FILE: &str = "rescue";
 
-/// Copies a group's journal entries to its rescue file, unless the file already exists.
+/// Copies a damaged Raft group's entries from the journal to a separate file (the rescue file), so that the
+/// journal's space can be reused. Does nothing if that file already exists.
 pub(crate) fn write(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -36,7 +37,8 @@ pub(crate) fn write(
     let io = |source| OpenError::io(dir, source);
     vfs.create_dir_all(dir).map_err(io)?;
     if vfs.open(&dir.join(RESCUE_FILE), OpenMode::READ).is_ok() {
-        // Keep the existing file: the startup that wrote it could still read more of the journal.
+        // Keep the existing file. It was written during an earlier startup, when more of the journal was still
+        // readable.
         return Ok(());
     }
     let mut bytes = Vec::new();
@@ -52,7 +54,8 @@ pub(crate) fn write(
         .map_err(io)
 }
 
-/// Reads the rescue file up to its first corrupt entry. Returns no entries if there is no file.
+/// Reads the rescue file (the saved copy of a damaged Raft group's journal entries) up to its first corrupt entry.
+/// Returns no entries if there is no such file.
 pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> io::Result<BTreeMap<LogIndex, Entry>> {
     let mut rest = match read_whole(vfs, &dir.join(RESCUE_FILE)) {
         Ok(bytes) => bytes,
@@ -70,7 +73,8 @@ pub(crate) fn read(vfs: &dyn Vfs, dir: &Path) -> io::Result<BTreeMap<LogIndex, E
     Ok(entries)
 }
 
-/// Removes the rescue file of a group that is no longer damaged.
+/// Removes the rescue file (the saved copy of a damaged Raft group's journal entries) once the group is no longer
+/// damaged.
 pub(crate) fn remove(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
     match vfs.remove_file(&dir.join(RESCUE_FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -144,8 +144,8 @@ impl Recovery<'_> {
         );
         let strict = self.mode != RecoveryMode::AcceptLoss;
         let growing = growing.filter(|growing| strict && growing.first_index == first_index);
-        // If the log start is at or beyond the synced position, no file is guaranteed to be
-        // complete: a reset or purge may have left files that were never fully synced.
+        // If the log start is at or beyond the position that the last checkpoint synced, any file may be
+        // incomplete. A snapshot installation or a purge may have left files that were never fully synced.
         let promised = strict && start < synced;
         let trusted = promised && (growing.is_some() || first_index < synced);
         let path = self.dir.join(file_name(first_index, FileKind::Log));
@@ -158,7 +158,8 @@ impl Recovery<'_> {
         let len_bytes = file.len_bytes()?;
         let must_be_whole = trusted && growing.is_none();
         if self.may_write() && !must_be_whole {
-            // Rewrite before validating: the kernel may drop clean pages between two reads, but not dirty ones.
+            // Rewrite the unsynced bytes before validating them, which makes their pages dirty. The kernel may drop
+            // clean pages from the page cache between two reads, but it keeps dirty pages.
             let from = growing.map_or(0, |growing| growing.len_bytes);
             write_back(&*file, from..len_bytes)?;
         }
@@ -200,7 +201,8 @@ impl Recovery<'_> {
         }
         if !whole && self.may_write() {
             file.set_len(meta.len_bytes)?;
-            // Sync the truncation now, because the segment may be sealed without another write.
+            // Sync the truncation now, because the segment may be closed without ever being written and synced
+            // again.
             file.sync_data()?;
         }
         if whole && self.take_summary(&mut meta.clone(), len_bytes)? {
@@ -213,7 +215,8 @@ impl Recovery<'_> {
 
     fn push(&mut self, meta: SegmentMeta) {
         self.out.written = meta.end;
-        // Only the last segment can grow. Seal the previous one even if its index file is missing.
+        // Only the last segment can be appended to. Mark the previous segment as closed, even if its index file is
+        // missing.
         if let Some(last) = self.out.list.last_mut() {
             last.sealed = true;
         }
@@ -258,8 +261,8 @@ impl Recovery<'_> {
         Ok(true)
     }
 
-    /// Scans the entries after the end of `meta` and adds them to it. Returns `true` if the rest of
-    /// the file is valid.
+    /// Scans the entries in the file that follow the part that `meta` already describes, and extends `meta` to
+    /// cover them. Returns `true` if the rest of the file is valid.
     fn scan_rest(
         &mut self,
         file: &Arc<dyn VfsFile>,
@@ -305,7 +308,7 @@ impl Recovery<'_> {
         }
     }
 
-    /// Returns the log position stored in the state file for `index`, or `None` if the file is
+    /// Returns the log position stored in the state machine snapshot file for `index`, or `None` if the file is
     /// missing or corrupt.
     fn read_state(&self, index: LogIndex, unsynced: bool) -> io::Result<Option<LogPosition>> {
         let path = self.dir.join(file_name(index, FileKind::State));
@@ -330,8 +333,8 @@ impl Recovery<'_> {
         let files = named.iter().filter(|(kind, _)| *kind == FileKind::State);
         for (_, index) in files {
             let boundary = boundaries.iter().find(|at| at.next_index() == *index);
-            // A state file is written after its last entry, so it can be unsynced even if that
-            // entry is synced.
+            // A snapshot file is written after the last entry that it covers, so the file can be unsynced even if
+            // that entry is synced.
             let unsynced = *index >= self.image.synced.next_index();
             let torn_perhaps = |index: LogIndex| {
                 let image = self.image;
@@ -344,8 +347,9 @@ impl Recovery<'_> {
             match position.filter(|position| position.next_index() == *index) {
                 Some(position) => self.out.states.push(position),
                 None if torn_perhaps(*index) && self.may_write() => {
-                    // The file is torn, or belongs to entries lost in a crash. Remove it now: once later
-                    // entries are synced, recovery would trust it without reading it.
+                    // The snapshot file is torn, or reflects entries that were lost in a crash. Remove the file
+                    // now. Once later entries are synced, a future recovery would trust the file without reading
+                    // it.
                     let path = self.dir.join(file_name(*index, FileKind::State));
                     self.vfs.remove_file(&path)?;
                     self.vfs.sync_dir(self.dir)?;

@@ -1,8 +1,9 @@
-//! Recovers the whole store from its checkpoint image, journal and partition segments.
+//! Recovers a node's whole storage from its last checkpoint, its journal (write-ahead log) and its partition
+//! segments.
 //!
-//! Recovery loads the newest valid checkpoint image and replays the journal from the segment that
-//! the image names. For each Raft group it then validates the partition segments and loads the
-//! entries that exist only in the journal into memory.
+//! Recovery loads the newest valid checkpoint file (the image), which names the journal segment at which replay
+//! starts. After replaying the journal, recovery validates each Raft group's partition segments. Entries that exist
+//! only in the journal are loaded into memory.
 //!
 //! Invariants:
 //! - Recovery can be repeated after a crash. It discards only unsynced or obsolete data, and
@@ -45,7 +46,7 @@ pub(crate) struct RecoveredRaftGroup {
     pub(crate) kind: LogKind,
     pub(crate) meta: Bytes,
     pub(crate) state: LogState,
-    /// The group's files that the first checkpoint must sync.
+    /// The Raft group's files that may be unsynced. The first checkpoint after startup must sync them.
     pub(crate) unsynced: Vec<String>,
 }
 
@@ -72,10 +73,10 @@ pub(crate) struct JournalReplay {
     /// The sequence number of the first missing journal segment.
     pub(crate) missing: Option<u64>,
     pub(crate) generation: u64,
-    /// The raw bytes of the checkpoint image that was loaded.
+    /// The raw bytes of the checkpoint file that recovery loaded.
     image_bytes: Bytes,
     pub(crate) scan_from_seq: u64,
-    /// The highest entry index of each group, per live journal segment.
+    /// For each journal segment in use (by sequence number), the highest entry index of each Raft group in it.
     entries: BTreeMap<u64, BTreeMap<RaftGroupId, LogIndex>>,
 }
 
@@ -88,8 +89,9 @@ pub(crate) fn recover(
     mode: RecoveryMode,
 ) -> Result<RecoveredStore, OpenError> {
     let mut journal = replay_journal(vfs, dir, meta, mode)?;
-    // A missing journal segment may have held Raft votes, so no group can safely run. A repair can
-    // continue from the checkpoint image, but without an image even the list of groups is lost.
+    // A missing journal segment may have held Raft votes, so it is unsafe to run any group. Only a repair
+    // (`AcceptLoss`) may continue, and only if a checkpoint exists. Without a checkpoint, even the list of groups
+    // is lost.
     let is_given_up = mode == RecoveryMode::AcceptLoss && journal.generation > 0;
     if let Some(seg_seq) = journal.missing.filter(|_| !is_given_up) {
         return Err(OpenError::Damaged {
@@ -141,7 +143,7 @@ pub(crate) fn recover(
     })
 }
 
-/// Loads the checkpoint image and replays the journal. Does not change the contents of any file.
+/// Loads the last checkpoint and replays the journal on top of it. Does not change the contents of any file.
 pub(crate) fn replay_journal(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -203,7 +205,7 @@ impl JournalReplay {
         self.replay.damage_all(Damage::JournalGap { seg_seq });
     }
 
-    /// Replays one segment and returns the CRC of its last bundle.
+    /// Replays one journal segment, and returns the CRC of the segment's last write (bundle).
     fn take_segment(
         &mut self,
         bytes: &[u8],
@@ -254,8 +256,8 @@ fn read_segment(
     }
     let (opened, direct) = open_for_writing(vfs, &file.path)?;
     if !direct {
-        // Reuse the header bytes from the first read. Recovery already depends on them, and the
-        // page cache may have dropped them since.
+        // Use the header bytes that were read when the journal files were listed. Recovery already depends on those
+        // bytes, and the page cache may have dropped them since.
         bytes.pad_to(bytes.len().max(file.start.len()));
         bytes.bytes_from(0)[..file.start.len()].copy_from_slice(&file.start);
         keep(&*opened, bytes.as_slice())?;
@@ -263,7 +265,7 @@ fn read_segment(
     Ok(bytes)
 }
 
-/// Returns the valid checkpoint image with the highest generation, and its raw bytes.
+/// Reads both checkpoint files, and returns the newest valid one (by generation number) with its raw bytes.
 fn newest_image(vfs: &dyn Vfs, dir: &Path) -> Result<(CheckpointImage, Bytes), OpenError> {
     let mut newest = CheckpointImage::default();
     let mut newest_bytes = Bytes::new();
@@ -278,7 +280,7 @@ fn newest_image(vfs: &dyn Vfs, dir: &Path) -> Result<(CheckpointImage, Bytes), O
             Ok(image) if image.generation >= newest.generation => {
                 (newest, newest_bytes) = (image, bytes);
             }
-            // This image is older or torn, so the other image file is used.
+            // Of the two checkpoint files, this one is older or torn, so it is ignored.
             Ok(_) | Err(ImageError::Damaged) => {}
             Err(ImageError::Newer(found)) => {
                 return Err(OpenError::NewerFormat {
@@ -313,7 +315,8 @@ fn make_durable(vfs: &dyn Vfs, dir: &Path, journal: &JournalReplay) -> Result<()
     Ok(())
 }
 
-/// Splits the journal files into sealed segments with live frames and free files for reuse.
+/// Divides the journal files into two sets: completed segments whose records are still needed, and free files that
+/// can be reused.
 fn sort_files(
     vfs: &dyn Vfs,
     journal: &mut JournalReplay,

@@ -39,9 +39,8 @@ pub(crate) fn write_back_all(vfs: &dyn Vfs, path: &Path) -> io::Result<Arc<dyn V
     Ok(file)
 }
 
-/// Writes `bytes`, which were read earlier from the start of the file, back and syncs them. The
-/// file is not read again, because the kernel may have dropped its clean pages and would then
-/// return older data.
+/// Writes `bytes` to the start of the file and syncs the file. The caller passes bytes that it read from there
+/// earlier. Reading the file again could return older data, because the kernel may have dropped the cached pages.
 pub(crate) fn keep(file: &dyn VfsFile, bytes: &[u8]) -> io::Result<()> {
     file.write_at(bytes, 0)?;
     file.sync_data()

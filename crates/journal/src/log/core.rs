@@ -32,8 +32,8 @@ pub(crate) struct RaftGroupCore {
     node: Weak<Node>,
     state: Mutex<LogState>,
     high_watermark: watch::Sender<Offset>,
-    /// Serializes state file writes. The writing thread holds the guard rather than the async
-    /// caller, because the caller can be cancelled during the write.
+    /// Serializes the writes of state machine snapshot files. The thread that writes the file holds the guard,
+    /// because the async caller can be cancelled during the write.
     pub(crate) state_file_turn: Arc<tokio::sync::Mutex<()>>,
     /// Whether the group's directory entry has been synced to disk.
     dir_is_durable: AtomicBool,
@@ -130,7 +130,8 @@ impl RaftGroupCore {
         drop(state);
         refuse(&node, refused);
         if let Some(done) = done {
-            // The append is empty. Complete it once all previously queued frames are durable.
+            // There are no entries to write. Queue a barrier that calls `done` once all previously queued changes
+            // are durable.
             self.push_frame(&node, FrameBody::Nothing, 0, Some(done));
         }
         Ok(())
@@ -191,7 +192,7 @@ impl RaftGroupCore {
         self.state.lock().deleted = true;
     }
 
-    /// Drops a deleted group's entries and returns their bytes to the memory budget.
+    /// Drops a deleted Raft group's entries from memory, and subtracts their size from the node's memory usage.
     pub(crate) fn forget(&self, node: &Node) {
         let mut state = self.state.lock();
         let uncommitted_bytes = std::mem::take(&mut state.uncommitted_bytes);
@@ -206,7 +207,7 @@ impl RaftGroupCore {
         node.budget.dropped(freed_bytes);
     }
 
-    /// Queues a frame that changes nothing in memory.
+    /// Queues a record (frame) for the journal writer, without changing the Raft group's in-memory state.
     pub(crate) fn push_frame(
         self: &Arc<Self>,
         node: &Node,
@@ -220,8 +221,10 @@ impl RaftGroupCore {
         refuse(node, refused);
     }
 
-    /// Like `push_frame`, for a caller that holds the group's lock. The caller passes the returned frames to
-    /// `refuse` after it releases the lock.
+    /// Like `push_frame`, for a caller that already holds the Raft group's lock.
+    ///
+    /// If the journal writer has stopped, returns the record (frame) that could not be queued. The caller must
+    /// release the lock and then pass the result to `refuse`.
     #[must_use]
     pub(crate) fn push_frame_locked(
         self: &Arc<Self>,
@@ -240,8 +243,8 @@ impl RaftGroupCore {
         }])
     }
 
-    /// Updates the group after one of its frames became durable. The journal writer calls this in
-    /// journal order.
+    /// Updates the Raft group's in-memory state after one of its journal records (frames) became durable. The
+    /// journal writer calls this method in the order of the records in the journal.
     pub(crate) fn frame_durable(self: &Arc<Self>, node: &Node, body: &FrameBody, seg_seq: u64) {
         let mut state = self.state.lock();
         match body {
@@ -270,7 +273,8 @@ impl RaftGroupCore {
                     state.durable_start = *position;
                 }
                 if *reset {
-                    // A reset discards all earlier files, so these two fields must not refer to any of them.
+                    // Installing a snapshot (a reset) discards all of the log's earlier files, so `synced` and
+                    // `synced_growing` must no longer refer to those files.
                     state.synced = *position;
                     state.synced_growing = None;
                 }
@@ -289,7 +293,8 @@ impl RaftGroupCore {
         if push {
             node.work.push_dirty(self.clone(), node.clock.now());
         }
-        // File cleanup is skipped while a truncation or purge is in flight, so queue it now.
+        // The removal of obsolete files is skipped while a truncation or purge is not yet durable, so queue the
+        // removal now.
         if matches!(
             body,
             FrameBody::LogStart { .. } | FrameBody::TruncateFrom(_)
@@ -312,8 +317,8 @@ impl RaftGroupCore {
         if push {
             node.work.push_dirty(self.clone(), node.clock.now());
         }
-        // Do not wake the worker while the disk is full, because that would cut short its retry
-        // pause.
+        // Do not wake the background worker while the disk is full, because the worker is pausing before it retries
+        // a failed write.
         if node.budget.is_write_due() && !node.health.is_disk_full() {
             node.work.wake();
         }
@@ -384,7 +389,8 @@ impl RaftGroupCore {
     pub(crate) fn reappend(self: &Arc<Self>, node: &Node, seg_seq: u64) -> u64 {
         let state = self.state.lock();
         if state.deleted {
-            // The group may have been renewed, and no old frame may follow the RENEW frame.
+            // This deleted Raft group may have been replaced by a new group with the same id. No entry of the old
+            // group may be written to the journal after the record of that replacement (the RENEW frame).
             return 0;
         }
         let applied = state.applied.next_index();
@@ -429,8 +435,8 @@ impl RaftGroupCore {
     /// Marks the group as damaged and requests a checkpoint to persist the mark, because the next
     /// startup might not detect the damage itself.
     pub(crate) fn set_damage(&self, damage: Damage) {
-        // Ignore damage in a poisoned store. After a failed sync a file may lack data that is still
-        // in the journal, and the next startup restores that data.
+        // Ignore the damage if the node's storage has already stopped after an I/O error. After a failed sync, a
+        // file may lack data that is still in the journal, and the next startup restores that data.
         let node = self.node();
         if node.is_ok_and(|node| node.health.poisoned().is_some()) {
             return;
@@ -453,7 +459,7 @@ pub(crate) fn frame_bytes(payload_bytes: usize) -> u64 {
     (FRAME_HEADER_BYTES + payload_bytes) as u64
 }
 
-/// Returns an error if the store is poisoned or shutting down.
+/// Returns an error if the node's storage has stopped after an I/O error or is shutting down.
 pub(crate) fn check_open(node: &Node) -> Result<(), AppendError> {
     match node.health.poisoned() {
         Some(cause) => Err(AppendError::Poisoned(cause)),
@@ -462,7 +468,8 @@ pub(crate) fn check_open(node: &Node) -> Result<(), AppendError> {
     }
 }
 
-/// Fails the callbacks of frames that were queued after the journal writer stopped.
+/// Passes an error to the callbacks of journal records (frames) that were submitted after the journal writer
+/// stopped.
 pub(crate) fn refuse(node: &Node, frames: Vec<QueuedFrame>) {
     for done in frames.into_iter().filter_map(|frame| frame.done) {
         done(Err(node.stopped()));

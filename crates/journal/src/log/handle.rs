@@ -115,9 +115,10 @@ impl RaftGroupLog {
         self.core.admit(bytes)
     }
 
-    /// Whether this follower can accept `bytes` of entries from its leader. They are accepted on a
-    /// full disk as long as the journal and memory have space, because they may include the trim
-    /// command that frees the disk.
+    /// Whether this follower has space for `bytes` of entries from its leader.
+    ///
+    /// Even on a full disk, entries are accepted as long as the journal and memory have space, because the entries
+    /// may include the command that trims the log and frees disk space.
     #[must_use]
     pub fn has_room_for_sent(&self, bytes: u64) -> bool {
         self.core.has_room_for_sent(bytes)
@@ -212,15 +213,19 @@ impl RaftGroupLog {
         self.core.read_entries(range, max_bytes).await
     }
 
-    /// Records that all entries up to and including `id` are committed and applied. Calls `state`
-    /// synchronously if the state machine must be captured here, for example at a segment roll.
+    /// Records that all entries up to and including `id` are committed and applied.
+    ///
+    /// The `state` callback serializes the state machine. It is called synchronously if a snapshot is needed at
+    /// this entry, for example because a new segment starts after the entry.
     pub fn applied(&self, id: LogId, state: &mut dyn FnMut() -> Bytes) {
         self.core.applied(id, state);
     }
 
-    /// Closes the growing segment after `id`, the last applied entry, if the segment has records.
-    /// Use this when all of those records are to be deleted, because only closed segments can be
-    /// removed. Calls `state` synchronously if a segment is closed. Applies to `Data` groups only.
+    /// Closes the partition's active segment after `id`, the last applied entry, if the segment has records. Use
+    /// this before deleting all of the segment's records, because only closed segments can be removed.
+    ///
+    /// If a segment is closed, `state` is called synchronously to take a snapshot of the state machine. Applies
+    /// only to logs of kind `LogKind::Data`.
     pub fn close_segment(&self, id: LogId, state: &mut dyn FnMut() -> Bytes) {
         self.core.close_segment(id, state);
     }
@@ -231,15 +236,17 @@ impl RaftGroupLog {
         self.core.lock().applied_floor()
     }
 
-    /// Returns the newest saved state at or below `applied_floor`. A restart replays the log from
-    /// this state. May read one file.
+    /// Returns the newest saved snapshot of the state machine at or below `applied_floor`, the last entry that is
+    /// both applied and durable. A restart replays the log from this snapshot. May read one file.
     #[must_use]
     pub fn latest_state(&self) -> Option<(LogId, Bytes)> {
         self.core.latest_state()
     }
 
-    /// Returns the state for a Raft snapshot: the state at the chosen log start for a `Data` group,
-    /// or the latest state for a `State` group. May read one file.
+    /// Returns the serialized state machine to use as a Raft snapshot. May read one file.
+    ///
+    /// For a `LogKind::Data` log, this is the state at the log start that `advance_log_start` selected. For a
+    /// `LogKind::State` log, it is the most recently saved state.
     #[must_use]
     pub fn state_at_log_start(&self) -> Option<(LogId, Bytes)> {
         self.core.state_at_log_start()
@@ -257,14 +264,15 @@ impl RaftGroupLog {
     /// Removes the entries up to and including `upto`. Their files are deleted in the background.
     ///
     /// # Errors
-    /// Returns `NotCovered` if no saved state covers `upto`. The limit is the position chosen by
-    /// `advance_log_start` for a `Data` group, and the latest state for a `State` group.
+    /// Returns `NotCovered` if no saved snapshot of the state machine covers `upto`. A `LogKind::Data` log can be
+    /// purged up to the position that `advance_log_start` selected, and a `LogKind::State` log up to its latest
+    /// snapshot.
     pub fn purge(&self, upto: LogId) -> Result<(), AppendError> {
         self.core.purge(upto)
     }
 
-    /// The newest entry that [`purge`](Self::purge) would accept. It is at or before `log_start` if
-    /// there is nothing left to purge.
+    /// The newest entry up to which [`purge`](Self::purge) may remove the log. If there is nothing left to purge,
+    /// that entry is at or before `log_start`.
     #[must_use]
     pub fn purgeable(&self) -> Option<LogId> {
         self.core.purgeable()
@@ -278,7 +286,8 @@ impl RaftGroupLog {
         self.core.advance_log_start(before)
     }
 
-    /// Installs a Raft snapshot: the log now starts after `log_start`, with `state` as its state.
+    /// Installs a Raft snapshot. The log now starts after the entry `log_start`, and `state` is the serialized
+    /// state machine as of that entry.
     ///
     /// # Errors
     /// Returns `StateBehind` and changes nothing if the log is already applied up to `log_start`.
@@ -349,7 +358,7 @@ impl RaftGroupLog {
         segments.iter().map(|segment| segment.size_bytes).sum()
     }
 
-    /// The partition segments, oldest first; the last one grows.
+    /// The partition's segments, oldest first. The last one is the active segment.
     #[must_use]
     pub fn segments(&self) -> Vec<SegmentInfo> {
         self.core.segment_infos()
@@ -362,9 +371,8 @@ impl RaftGroupLog {
         self.core.lock().growing_from()
     }
 
-    /// Sets the size and time span at which this group's segments are rolled. `None` selects the
-    /// node's default. The setting is not persisted, so the caller must repeat it after each
-    /// restart.
+    /// Sets the size and the time span at which this log closes its active segment and starts a new one. `None`
+    /// selects the node's default. The setting is not persisted, so the caller must repeat it after each restart.
     pub fn set_roll(&self, segment_bytes: Option<u64>, segment_ms: Option<i64>) {
         let mut state = self.core.lock();
         state.segments.roll_bytes = segment_bytes;

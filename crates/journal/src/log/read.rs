@@ -27,17 +27,18 @@ use crate::segment::sparse_index::{IndexWalk, SparseIndex};
 use crate::shared::Node;
 use crate::{ReadError, SegmentInfo};
 
-/// How far behind a recovery read the page cache is dropped. The kernel drops only whole folios of up to 2 MiB.
+/// When old entries are read for a lagging replica, this many bytes before the read position are evicted from the
+/// page cache. The range is large because the kernel drops only whole folios (groups of pages) of up to 2 MiB.
 const EVICTED_BEHIND_BYTES: u64 = 8 << 20;
 
 /// A read of one segment, planned under the group's lock.
 struct ColdRead {
     first_index: LogIndex,
     len_bytes: u64,
-    /// The start position from the growing segment's in-memory index. It is `None` for a sealed
-    /// segment, whose index file is consulted instead.
+    /// The byte position at which the read starts, taken from the active segment's in-memory index. For a closed
+    /// segment this is `None`, and the position is looked up in the segment's index file.
     position: Option<u64>,
-    /// Collects index points during the read if the segment's sparse index has a gap.
+    /// Collects the missing sparse index entries during the read, if part of the segment is not indexed yet.
     walk: Option<IndexWalk>,
 }
 
@@ -97,8 +98,8 @@ impl RaftGroupCore {
                 if entry.index >= wanted.end || (bytes > max_bytes && !out.is_empty()) {
                     return ControlFlow::Break(());
                 }
-                // Stop if another entry of the same size would exceed the limit. Otherwise it would
-                // be read now and again by the next call.
+                // Stop if one more entry of the same size would exceed `max_bytes`. Such an entry would be read
+                // from disk twice: now, and again by the next call.
                 let is_full = bytes + entry.encoded_len() > max_bytes;
                 out.push(entry);
                 stop_when(is_full)
@@ -237,8 +238,9 @@ impl RaftGroupCore {
                 }
                 collect(&mut out, entry)
             });
-            // Only Raft reads by index. It sends old entries once, to a recovering replica, and caching
-            // gigabytes of them would evict what consumers read.
+            // Only Raft replication reads by log index, and it sends old entries just once, to a replica that is
+            // catching up. Drop those entries from the page cache, because gigabytes of them would evict the
+            // records that consumers read.
             let is_old = appended_at_ms.saturating_add(RECOVERED_AGE_MS) < blocking.clock.wall_ms();
             if is_old && matches!(seek, Seek::Index(_)) {
                 let behind = position.saturating_sub(EVICTED_BEHIND_BYTES)..position;
@@ -250,7 +252,8 @@ impl RaftGroupCore {
             match scanned {
                 Ok(_) => Ok(out),
                 Err(ScanError::Io(error)) => Err(error),
-                // A removed segment is truncated while readers may still have it open.
+                // This is not corruption. The segment was removed from the log, and the file of a removed segment
+                // is truncated even while readers still have it open.
                 Err(ScanError::Damage(_)) if !group.has_segment(cold.first_index) => {
                     Err(io::ErrorKind::NotFound.into())
                 }
@@ -262,8 +265,8 @@ impl RaftGroupCore {
         };
         match node.spawn.blocking(read).await.map_err(|_| stopped())? {
             Ok(out) => Ok(Some(out)),
-            // `None` makes the caller retry, which is correct for a purged segment but would loop
-            // forever for a deleted group.
+            // The segment's file is gone. If the segment was purged, return `None`, which makes the caller retry.
+            // If the whole Raft group was deleted, return an error, because the caller would retry forever.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let state = self.lock();
                 if state.deleted {
@@ -295,12 +298,13 @@ impl RaftGroupCore {
         let key = (self.id, cold.first_index);
         let opened = node.cache.open(&*node.vfs, &dir, key, false);
         if self.lock().deleted {
-            // Evict the file, or a renewed group with the same id would find it in the cache.
+            // Evict the file from the cache of open files. Otherwise, a new Raft group that reuses this id would
+            // find the old group's file there.
             node.cache.forget_group(self.id);
             return Err(io::ErrorKind::NotFound.into());
         }
         let missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
-        // A segment of the log that has no file is lost, so a retry cannot help.
+        // The segment still belongs to the log, but its file is missing. The data is lost, so a retry cannot help.
         if opened.as_ref().is_err_and(missing) && self.has_segment(cold.first_index) {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

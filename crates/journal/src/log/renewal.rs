@@ -40,13 +40,15 @@ pub(crate) struct SetAside {
 }
 
 impl Journal {
-    /// Durably replaces a damaged, lost or deleted group with an empty one. `meta` must differ from
-    /// all earlier meta data of this id. The files of a damaged group are kept in the `damaged`
-    /// directory. Repeating the call with the same `meta` has no effect.
+    /// Durably replaces a damaged, lost or deleted Raft group with an empty group that has the same id. The files
+    /// of a damaged group are kept in the `damaged` directory.
+    ///
+    /// `meta` must differ from all meta data that this id has had before. Repeating the call with the same `meta`
+    /// has no effect.
     ///
     /// # Errors
-    /// Fails if the group never existed or no checkpoint image records it as damaged. If the store
-    /// fails during the call, the group accepts no changes until a renewal succeeds.
+    /// Fails if the group never existed, or if its damage has not been recorded by a checkpoint. If the storage
+    /// fails during the call, the group accepts no changes until a later call succeeds.
     pub async fn renew_group(
         &self,
         id: RaftGroupId,
@@ -72,7 +74,8 @@ impl Journal {
             if !former.lock().damage_recorded {
                 return Err(StoreError::NotDamaged(id));
             }
-            // This takes the group's lock before RENEW is queued, so no frame of the old group can follow RENEW.
+            // Stop the old Raft group before queueing the journal record that replaces it (RENEW). `mark_deleted`
+            // takes the group's lock, so no record of the old group can follow the RENEW record.
             former.mark_deleted().await;
         }
         self.set_aside(id, was_deleted).await?;
@@ -134,7 +137,8 @@ impl Journal {
     }
 }
 
-/// Replaces the old group with the renewed one in the group table. Runs on the journal thread.
+/// Replaces the old Raft group with `new_group`, which has the same id, in the node's table of groups. Runs on the
+/// journal's writer thread.
 fn replace_group(node: &Node, new_group: Arc<RaftGroupCore>) {
     let id = new_group.id;
     let mut groups = node.groups.lock();
@@ -149,7 +153,8 @@ fn replace_group(node: &Node, new_group: Arc<RaftGroupCore>) {
 }
 
 impl SetAside {
-    /// Moves or removes the files. Runs on the background worker, which is their only writer.
+    /// Moves the Raft group's files to the `damaged` directory, or removes them if the group was deleted. Runs on
+    /// the background worker, which is the only writer of those files.
     pub(crate) fn carry_out(&self, node: &Node) -> io::Result<()> {
         let (vfs, dir) = (&*node.vfs, &node.config.dir);
         if self.was_deleted {
@@ -181,7 +186,8 @@ impl SetAside {
 
     /// Tells the waiting caller that the files are moved.
     pub(crate) fn finish(self) {
-        // Ignore a dropped receiver: a cancelled caller will retry the renewal.
+        // The receiver is gone if the caller was cancelled. Ignore that, because the caller will try again to
+        // replace the Raft group.
         let _gone = self.done.send(());
     }
 }

@@ -1,4 +1,5 @@
-//! Advances the start of a Raft group's log: saves states, purges entries and installs snapshots.
+//! Advances the start of a Raft group's log: saves snapshots of the state machine, purges entries and installs
+//! snapshots from the leader.
 //!
 //! Invariants:
 //! - An entry is purged only if a durable state covers it.
@@ -83,8 +84,8 @@ impl RaftGroupCore {
             position.next_offset <= before
                 && position.next_index() > wanted
                 && position.id <= floor
-                // The boundary's files must be synced. Files at the synced position itself may
-                // still be unsynced.
+                // The files at the new log start must already be synced. The comparison is strict because the files
+                // at exactly the `synced` position may still be unsynced.
                 && position.next_index() < synced
                 // Keep at least one entry, because an empty log can be replicated only by snapshot.
                 && position.id < last
@@ -94,7 +95,7 @@ impl RaftGroupCore {
         found.id
     }
 
-    /// Returns the newest state that a restart could use. May read one small file.
+    /// Returns the newest snapshot of the state machine that a restart could use. May read one small file.
     pub(crate) fn latest_state(&self) -> Option<(LogId, Bytes)> {
         let (in_file, recent) = {
             let state = self.lock();
@@ -113,7 +114,8 @@ impl RaftGroupCore {
         }
     }
 
-    /// Returns the state to use for a Raft snapshot.
+    /// Returns the serialized state machine to use as a Raft snapshot, with the id of the last entry that it
+    /// covers.
     pub(crate) fn state_at_log_start(&self) -> Option<(LogId, Bytes)> {
         match self.kind {
             LogKind::State => self.latest_state(),
@@ -140,8 +142,8 @@ impl RaftGroupCore {
                 };
                 drop(state);
                 if wanted != Some(*position) {
-                    // A newer state replaced this one, and the old file was removed before it could
-                    // be opened. Retry with the newer state.
+                    // A newer snapshot replaced the one that was being read, and the old file was removed before it
+                    // could be opened. Retry with the newer snapshot.
                     return self.state_at_log_start();
                 }
                 self.set_damage(Damage::StateMissing { index });
@@ -205,8 +207,8 @@ impl RaftGroupCore {
         finished.await.unwrap_or(Err(StoreError::Closed))
     }
 
-    /// Resets the in-memory log to start at `position` and queues the `LOG_START` frame that
-    /// records the reset.
+    /// Resets the in-memory log to start at `position`, and queues a `LOG_START` record that stores the reset in
+    /// the journal.
     fn start_over(
         self: &Arc<Self>,
         node: &Arc<Node>,
@@ -313,8 +315,8 @@ impl RaftGroupCore {
         let mut all = known.iter().chain(&state.segments.states).chain(&from_tail);
         let exact = all.find(|position| position.id == Some(id)).copied();
         exact.or((self.kind == LogKind::State).then_some(LogPosition {
-            // An approximate position is enough: `State` groups have no records, and each later
-            // entry carries its own append time.
+            // An approximate position is enough. A `LogKind::State` log contains no Kafka records, so offsets do
+            // not matter, and each later entry carries its own append time.
             id: Some(id),
             ..state.applied
         }))
@@ -368,7 +370,7 @@ fn drop_all(state: &mut LogState, position: LogPosition) -> DroppedBytes {
     dropped
 }
 
-/// The newest state file that a restart could use.
+/// The log position of the newest state machine snapshot file that a restart could use.
 pub(crate) fn newest_state(state: &LogState) -> Option<LogPosition> {
     let floor = next_index(state.applied_floor());
     let mut states = state.segments.states.iter().rev();
@@ -377,8 +379,8 @@ pub(crate) fn newest_state(state: &LogState) -> Option<LogPosition> {
         .copied()
 }
 
-/// Moves the log start to `position`, which must be at or below the applied entry. Returns the
-/// bytes that no longer need to be written and the bytes freed from memory.
+/// Moves the log start to `position`, which must be at or below the last applied entry. Returns two sizes: the
+/// bytes of purged entries that no longer need to be written to a segment, and the bytes freed from memory.
 pub(crate) fn move_start(state: &mut LogState, position: LogPosition) -> (u64, u64) {
     let start = position.next_index();
     state.start = position;
@@ -403,8 +405,8 @@ pub(crate) fn move_start(state: &mut LogState, position: LogPosition) -> (u64, u
         .is_some_and(|roll| roll.after.next_index() <= start);
     rolls.retain(|roll| roll.after.next_index() > start);
     if !is_written || is_next_gone {
-        // The background worker may be writing these entries right now. Their bytes are released
-        // here, so invalidate that write to avoid releasing them twice.
+        // The background worker may be writing the purged entries to a segment right now. Invalidate that write, or
+        // the worker would subtract their size from the node's memory usage a second time.
         state.overtaken += 1;
     }
     (unwritten_bytes, freed_bytes)

@@ -25,25 +25,25 @@ use crate::log::term_index::TermIndex;
 use crate::segment::list::{Roll, SegmentList};
 use crate::{AppendError, Damage, JournalConfig, LogKind};
 
-/// The default number of applied bytes between captures of the state machine. This bounds the
-/// replay after a restart.
+/// The default number of bytes of entries that are applied between two snapshots of the state machine. This bounds
+/// the replay after a restart.
 const STATE_EVERY_BYTES: u64 = 1 << 20;
-/// Larger states are left out of checkpoint images. Recovery then uses the state file at the start
-/// of the segment.
+/// The size of the largest state machine snapshot that a checkpoint saves. If the snapshot is larger, crash
+/// recovery uses the older snapshot that was saved at the start of the segment.
 const RECENT_STATE_BYTES_MAX: usize = 64 << 10;
 
 /// What the group's mutex guards.
 pub(crate) struct LogState {
     pub(crate) damage: Option<Damage>,
-    /// Whether a durable checkpoint image records the group as damaged.
+    /// Whether a checkpoint has durably recorded that this Raft group is damaged.
     pub(crate) damage_recorded: bool,
     pub(crate) deleted: bool,
     pub(crate) vote: Option<Bytes>,
-    /// Whether the group was damaged at startup and its journal entries were copied to a rescue
-    /// file.
+    /// Whether the Raft group was found damaged at startup, and its entries were therefore copied from the journal
+    /// to a separate file (the rescue file).
     pub(crate) rescued: bool,
-    /// The journal segment that holds the group's RENEW frame. Older segments hold none of its
-    /// data.
+    /// If this Raft group replaced an earlier group with the same id, the journal segment that records the
+    /// replacement. Older journal segments hold no data of this group.
     pub(crate) begun_seq: u64,
     /// The last purged entry.
     pub(crate) start: LogPosition,
@@ -58,21 +58,24 @@ pub(crate) struct LogState {
     pub(crate) written: LogPosition,
     /// The position up to which partition segments are synced.
     pub(crate) synced: LogPosition,
-    /// The state of the growing segment at its last sync.
+    /// The size and summary of the partition's active segment as of the last time that its file was synced.
     pub(crate) synced_growing: Option<GrowingImage>,
-    /// A state captured between rolls, to go into the next checkpoint image.
+    /// A snapshot of the state machine that was taken partway through the active segment, with its log position.
+    /// The next checkpoint saves this snapshot to disk, so that a restart has fewer entries to replay.
     pub(crate) recent_state: Option<(LogPosition, Bytes)>,
     /// Applied bytes since the last captured state.
     pub(crate) bytes_since_state: u64,
-    /// The state is captured again after this many applied bytes.
+    /// The number of bytes of entries to apply before the next snapshot of the state machine is taken.
     pub(crate) state_every_bytes: u64,
-    /// Incremented on each truncation and reset, to recognize completions of discarded appends.
+    /// A counter that increases with each truncation and each snapshot installation. It lets the log recognize the
+    /// completion of an append whose entries have since been discarded.
     pub(crate) generation: u64,
-    /// Incremented on each reset, to discard the results of file writes that started earlier.
+    /// A counter that increases whenever the log is discarded, by a snapshot installation or by the deletion of the
+    /// Raft group. The result of a file write that started before the increase is ignored.
     pub(crate) resets: u64,
     /// Incremented when a purge removes entries that the background worker had yet to write.
     pub(crate) overtaken: u64,
-    /// Truncations, purges and resets whose frames are not durable yet.
+    /// The number of truncations, purges and snapshot installations that are not yet durable in the journal.
     pub(crate) structural_in_flight: u32,
     pub(crate) uncommitted_bytes: u64,
     pub(crate) queued_bytes: u64,
@@ -175,7 +178,7 @@ impl LogState {
         Ok(stamped)
     }
 
-    /// Adds a stamped entry and returns what it costs in memory.
+    /// Adds an entry whose offsets are already assigned, and returns the entry's memory usage in bytes.
     pub(crate) fn push(&mut self, entry: Arc<Entry>) -> u64 {
         self.terms.push(entry.index, entry.term);
         let slot = TailSlot::new(entry, self.generation);
@@ -186,7 +189,7 @@ impl LogState {
         charge_bytes
     }
 
-    /// Removes the entries from `index` on and returns their bytes.
+    /// Removes the entries from `index` on, and returns the bytes of memory that this frees.
     pub(crate) fn truncate_from(&mut self, index: LogIndex) -> Result<u64, AppendError> {
         if index < self.applied.next_index() {
             return Err(AppendError::Applied {
@@ -213,7 +216,7 @@ impl LogState {
         Ok(freed_bytes)
     }
 
-    /// The log id of `index`, the last purged entry included.
+    /// The log id of the entry at `index`, if that entry is in the log or is the last purged entry.
     pub(crate) fn log_id_at(&self, index: LogIndex) -> Option<LogId> {
         if self.start.id.is_some_and(|id| id.index == index) {
             return self.start.id;
@@ -223,7 +226,8 @@ impl LogState {
         Some(LogId { term, index })
     }
 
-    /// The end of what may be written to partition segments, exclusive.
+    /// The index of the first entry that may not be written to a partition segment yet. All earlier entries are
+    /// both applied and durable.
     pub(crate) fn writable_end(&self) -> LogIndex {
         self.applied.next_index().min(next_index(self.durable))
     }
@@ -242,13 +246,13 @@ impl LogState {
 
     /// Whether the group has entries that can be written to its partition segment.
     pub(crate) fn is_dirty(&self) -> bool {
-        // Wait until pending truncations, purges and resets are durable, because no file may depend
-        // on them before that.
+        // Wait until pending truncations, purges and snapshot installations are durable in the journal. Until then,
+        // no segment file may reflect those changes.
         let settled = self.structural_in_flight == 0;
         !self.deleted && settled && self.written.next_index() < self.writable_end()
     }
 
-    /// Whether the background worker has entries to write or a segment to roll for this group.
+    /// Whether the background worker has work to do for this Raft group: entries to write, or a segment to close.
     pub(crate) fn has_work(&self) -> bool {
         let rolls = &self.segments.rolls;
         let reached = |roll: &Roll| roll.after.next_index() <= self.written.next_index();
@@ -308,7 +312,7 @@ impl LogState {
         Some(committed_bytes)
     }
 
-    /// Closes the growing segment after `id`, the last applied entry, if the segment has records.
+    /// Closes the partition's active segment after `id`, the last applied entry, if the segment has records.
     /// Returns whether the segment was closed.
     pub(crate) fn close_segment(&mut self, id: LogId, state: &mut dyn FnMut() -> Bytes) -> bool {
         let is_last = self.applied.id == Some(id);
@@ -327,17 +331,17 @@ impl LogState {
         boundary.next_offset
     }
 
-    /// Records a state that was captured at the last applied entry.
+    /// Records a snapshot of the state machine that was taken at the last applied entry.
     fn note_state(&mut self, captured: &Bytes) {
         self.bytes_since_state = 0;
-        // Capture large states less often, so that capturing stays cheap relative to the applied
-        // bytes.
+        // Take large snapshots less often, so that their cost stays small relative to the bytes of entries applied.
         self.state_every_bytes = STATE_EVERY_BYTES.max(16 * captured.len() as u64);
         let small = captured.len() <= RECENT_STATE_BYTES_MAX;
         self.recent_state = small.then(|| (self.applied, captured.clone()));
     }
 
-    /// Schedules a segment roll after the last applied entry.
+    /// Schedules the active segment to be closed after the last applied entry, so that later entries go to a new
+    /// segment. `state` is the snapshot of the state machine at that entry, if one was taken.
     fn roll(&mut self, state: Option<Bytes>) {
         self.segments.planned_bytes = 0;
         self.segments.planned_first_ms = None;
@@ -347,8 +351,8 @@ impl LogState {
         });
     }
 
-    /// Builds this group's part of a checkpoint image. The vote and state may be newer than those
-    /// in the journal, but the log start is always the durable one.
+    /// Returns the data that a checkpoint saves for this Raft group. The vote and the state machine snapshot may be
+    /// newer than what is durable in the journal, but the log start is always the durable one.
     pub(crate) fn image(&self, id: RaftGroupId, kind: LogKind, meta: Bytes) -> RaftGroupImage {
         let floor = self.applied_floor();
         let recent = self.recent_state.as_ref();
@@ -382,8 +386,8 @@ impl LogState {
         if highest < kept {
             return false;
         }
-        // Entries that are written but not synced may have been evicted from memory, so their
-        // journal location is unknown. Assume that they pin the segment.
+        // Entries that are in a partition segment but not yet synced may have been evicted from memory, so it is
+        // unknown which journal segment holds them. Assume that they still need this journal segment.
         self.written.next_index() > kept
             || self
                 .tail

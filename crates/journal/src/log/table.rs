@@ -25,7 +25,7 @@ use crate::{Damage, Journal, LogKind, RaftGroupLog, StoreError, SyncReceipt};
 pub(crate) struct RaftGroupTable {
     pub(crate) live: BTreeMap<RaftGroupId, Arc<RaftGroupCore>>,
     pub(crate) deleted: BTreeSet<RaftGroupId>,
-    /// Groups that lost journal frames, possibly including their CREATE frame.
+    /// Raft groups that lost records in the journal, possibly including the record of their creation.
     pub(crate) lost: BTreeMap<RaftGroupId, Damage>,
 }
 
@@ -36,13 +36,13 @@ impl Journal {
         self.node().groups.lock().live.keys().copied().collect()
     }
 
-    /// Lists the damaged and lost groups in ascending order. The flag tells whether the damage is
-    /// durably recorded, so that it is still known after a restart.
+    /// Lists the damaged and lost Raft groups in ascending order of id. The `bool` is `true` if the group's damage
+    /// is durably recorded, so that the damage is still known after a restart.
     #[must_use]
     pub fn damaged_groups(&self) -> Vec<(RaftGroupId, bool)> {
         let groups = self.node().groups.lock();
-        // A lost group always counts as recorded, because the next startup finds the loss in the
-        // journal or in the checkpoint image.
+        // A Raft group whose creation record was lost always counts as durably recorded, because the next startup
+        // finds the loss again in the journal or in the last checkpoint.
         let lost = groups.lost.keys().map(|id| (*id, true));
         let damaged = groups.live.values().filter_map(|group| {
             let state = group.lock();
@@ -52,8 +52,8 @@ impl Journal {
         all.into_iter().collect()
     }
 
-    /// Lists groups that have frames in the journal but whose creation was lost. Their ids can be
-    /// renewed but not created again.
+    /// Lists the Raft groups that have records in the journal, but whose creation record was lost. Their ids can be
+    /// reused only through `renew_group`, not through `create_group`.
     #[must_use]
     pub fn lost_groups(&self) -> Vec<(RaftGroupId, Damage)> {
         let groups = self.node().groups.lock();
@@ -106,8 +106,8 @@ impl Journal {
             kind,
             meta: meta.clone(),
         };
-        // Add the group to the table on the journal thread, so that every checkpoint image taken
-        // after the CREATE frame includes it.
+        // Add the Raft group to the table on the journal's writer thread, so that every checkpoint taken after the
+        // group's creation record is written includes the group.
         let (table, new_group) = (Arc::downgrade(node), made.clone());
         let join = move || {
             if let Some(node) = table.upgrade() {
@@ -125,7 +125,7 @@ impl Journal {
         }
     }
 
-    /// Whether the group was deleted and has not been renewed since.
+    /// Whether the Raft group was deleted, and its id has not been reused for a new group since.
     #[must_use]
     pub fn is_deleted(&self, id: RaftGroupId) -> bool {
         self.node().groups.lock().deleted.contains(&id)
@@ -137,7 +137,8 @@ impl Journal {
     /// The group does not exist, or the store failed.
     pub async fn delete_group(&self, id: RaftGroupId) -> Result<(), StoreError> {
         let node = self.node();
-        // Deletions may run concurrently with each other, but not with a renewal.
+        // Deletions may run concurrently with each other, but not with `renew_group`, which replaces a Raft group
+        // with an empty one.
         let _no_renewal = node.renewals.read().await;
         let group = {
             let groups = node.groups.lock();
@@ -165,7 +166,7 @@ impl Journal {
     }
 }
 
-/// Returns an error if the meta data is too large for a frame.
+/// Returns an error if a Raft group's meta data is too large to be stored in one journal record.
 pub(crate) fn check_meta(node: &Node, meta: &Bytes) -> Result<(), StoreError> {
     let (size_bytes, limit_bytes) = (meta.len() as u64, node.frame_bytes_max() / 2);
     if size_bytes > limit_bytes {
@@ -189,7 +190,8 @@ pub(crate) fn same_group(
     }
 }
 
-/// Queues a frame and waits until it is durable. On success, `effect` runs on the journal thread.
+/// Queues a journal record (frame) and waits until it is durable. On success, `effect` runs on the journal's writer
+/// thread.
 pub(crate) async fn durable(
     node: &Node,
     group: &Arc<RaftGroupCore>,

@@ -69,7 +69,7 @@ impl Tail {
         &self.front
     }
 
-    /// The position after the last slot: the end of the log.
+    /// The position after the newest entry, which is the end of the log.
     pub(crate) fn end(&self) -> LogPosition {
         self.slots.back().map_or(self.front, position_after)
     }
@@ -90,7 +90,8 @@ impl Tail {
         self.slots.get_mut(slot_index)
     }
 
-    /// The position after entry `index`, if that entry is in the tail or immediately precedes it.
+    /// The log position after entry `index`, if that entry is in memory or immediately precedes the oldest entry in
+    /// memory.
     pub(crate) fn position_after(&self, index: LogIndex) -> Option<LogPosition> {
         if self.front.id.is_some_and(|id| id.index == index) {
             return Some(self.front);
@@ -108,7 +109,7 @@ impl Tail {
         )
     }
 
-    /// Iterates over the slots, starting with the first entry that ends after `offset`.
+    /// Iterates over the entries in memory, starting with the first entry that ends after `offset`.
     pub(crate) fn reaching_beyond(&self, offset: Offset) -> impl Iterator<Item = &TailSlot> {
         let below = |slot: &TailSlot| slot.entry.next_offset() <= offset;
         self.slots.range(self.slots.partition_point(below)..)
@@ -146,7 +147,8 @@ impl Tail {
         freed
     }
 
-    /// Drops all entries and restarts the tail at `front`. Returns the bytes freed.
+    /// Drops all entries from memory, so that the next entry follows the log position `front`. Returns the bytes
+    /// freed.
     pub(crate) fn reset(&mut self, front: LogPosition) -> u64 {
         let freed = self.slots.iter().map(|slot| slot.charge_bytes).sum();
         self.slots = VecDeque::new();

@@ -20,12 +20,12 @@ use crate::log::core::RaftGroupCore;
 
 /// The number of bytes that eviction tries to free from a group before moving to the next.
 const SHARE_BYTES_MIN: u64 = 256 << 10;
-/// The smallest chunk size for segment writes. A chunk ends with the entry that reaches
-/// the size.
+/// The lower bound for the size of one write (chunk) to a partition segment. Entries are never split, so a write
+/// ends with the first entry that reaches the chunk size.
 const WRITE_CHUNK_BYTES_MIN: u64 = 256 << 10;
 pub(crate) const WRITE_CHUNK_BYTES_MAX: u64 = 1 << 20;
-/// The largest chunk size while a backlog builds up. Each sync waits for a journal write of up to
-/// 4 MiB, so with smaller chunks the segments could never keep up with the journal.
+/// The upper bound for the size of one write to a partition segment while unwritten entries pile up. Each segment
+/// sync waits for a journal write of up to 4 MiB, so smaller writes could never keep up with the journal.
 const WRITE_CHUNK_BYTES_BACKLOG: u64 = 8 << 20;
 
 /// The budget of one node.
@@ -33,7 +33,8 @@ pub(crate) struct TailBudget {
     limit_bytes: u64,
     /// The committed bytes that may accumulate before they are written to partition segments.
     gathered_bytes_max: u64,
-    /// Written entries are evicted while total usage exceeds this value.
+    /// The cache limit. While the entries in memory exceed this size, those that are already in a partition segment
+    /// are evicted.
     kept_bytes_max: u64,
     tail_bytes: AtomicU64,
     unwritten_bytes: AtomicU64,
@@ -47,8 +48,8 @@ impl TailBudget {
     pub(crate) fn new(limit_bytes: u64, journal_bytes: u64) -> Self {
         Self {
             limit_bytes,
-            // Also scale with the journal size, because unwritten entries pin journal segments and
-            // must be replayed after a restart.
+            // Also scale with the size of the journal. Entries that are not yet in a partition segment keep journal
+            // space from being reused, and must be replayed after a restart.
             gathered_bytes_max: limit_bytes.min(journal_bytes) / 8,
             kept_bytes_max: limit_bytes / 4,
             tail_bytes: AtomicU64::new(0),
@@ -66,15 +67,17 @@ impl TailBudget {
         self.unwritten_bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether adding `bytes` to the unwritten entries would exceed the limit.
+    /// Whether `bytes` more would exceed the memory limit for entries that are not yet in a partition segment.
     pub(crate) fn is_full(&self, bytes: u64) -> bool {
         let unwritten = self.unwritten_bytes();
         unwritten > 0 && unwritten + bytes > self.limit_bytes
     }
 
-    /// Whether an append of `bytes` must wait for segment writes to free memory. It waits only if
-    /// such a write is due. Uncommitted entries are freed only by a commit, and blocking this
-    /// append could prevent that commit.
+    /// Whether an append of `bytes` must wait until the background worker frees memory by writing entries to
+    /// partition segments.
+    ///
+    /// The append waits only if enough committed entries have accumulated for such a write. Otherwise the memory is
+    /// held by uncommitted entries, and blocking the append could prevent the commit that frees them.
     pub(crate) fn is_writer_behind(&self, bytes: u64) -> bool {
         self.is_full(bytes) && self.is_write_due()
     }
@@ -85,9 +88,11 @@ impl TailBudget {
         self.unwritten_bytes() + bytes > self.limit_bytes * 2 && self.is_write_due()
     }
 
-    /// Whether a recovering replica with `group_bytes` of unwritten entries must wait for segment
-    /// writes. Recovery leaves half of the memory to producers, but each replica gets a small share
-    /// so that it makes progress.
+    /// Whether a replica that is catching up must wait until entries in memory are written to partition segments.
+    /// `group_bytes` returns the size of that replica's unwritten entries.
+    ///
+    /// Such replicas leave half of the memory to producers, but each one may always use a small amount so that it
+    /// makes progress.
     pub(crate) fn is_recovery_ahead(&self, group_bytes: impl FnOnce() -> u64) -> bool {
         self.unwritten_bytes() > self.limit_bytes / 2
             && self.is_write_due()
@@ -148,13 +153,14 @@ impl TailBudget {
         self.tail_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Adds a group with written entries to the eviction queue. The group must not be in the queue
-    /// already.
+    /// Adds a Raft group to the eviction queue, because some of its entries in memory are now also in a partition
+    /// segment. The group must not be in the queue already.
     pub(crate) fn queue(&self, group: &Arc<RaftGroupCore>) {
         self.turns.lock().push_back(Arc::downgrade(group));
     }
 
-    /// Evicts written entries until usage is within the cache limit or nothing can be evicted.
+    /// Evicts entries that are already in a partition segment, until memory usage is within the cache limit or
+    /// nothing more can be evicted.
     pub(crate) fn enforce(&self) {
         let mut turns_left = self.turns.lock().len().saturating_mul(4);
         while self.tail_bytes() > self.kept_bytes_max && turns_left > 0 {

@@ -29,7 +29,7 @@ pub(crate) struct SegmentSummary {
     /// The position after its last entry.
     pub(crate) end: LogPosition,
     pub(crate) max_timestamp_ms: i64,
-    /// The first index of each term in it.
+    /// The first log index of each Raft term in the segment.
     pub(crate) terms: Vec<(LogIndex, Term)>,
 }
 

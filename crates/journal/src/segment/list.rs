@@ -1,7 +1,8 @@
 //! The in-memory list of one Raft group's partition segments and state files.
 //!
-//! A roll is scheduled when an entry is applied, and performed later when the background worker has
-//! written that entry. Until then, the captured state waits in `rolls`.
+//! Closing the active segment and starting a new one is called a *roll*. A roll is scheduled when an entry is
+//! applied, and is performed after the background worker has written that entry. Until then, the snapshot of the
+//! state machine at that entry waits in `rolls`.
 //!
 //! Invariants:
 //! - The segments cover a contiguous range of log indexes, and only the last segment grows.
@@ -30,8 +31,8 @@ pub(crate) struct SegmentMeta {
     pub(crate) max_timestamp_ms: i64,
     /// Full: it never grows again.
     pub(crate) sealed: bool,
-    /// The in-memory sparse index of a growing segment, or of a segment whose index file is
-    /// missing. Other sealed segments keep their index on disk.
+    /// The segment's sparse index, which is kept in memory only for the active segment and for a segment whose
+    /// index file is missing. All other segments keep their index on disk.
     pub(crate) index: Option<SparseIndex>,
 }
 
@@ -52,18 +53,18 @@ impl SegmentMeta {
 /// A decision to roll after an entry.
 pub(crate) struct Roll {
     pub(crate) after: LogPosition,
-    /// The state machine's state at the roll position. It is `None` for `State` groups, which save
-    /// their state explicitly.
+    /// A snapshot of the state machine at the position where the new segment starts. This is `None` for a
+    /// `LogKind::State` log, whose snapshots are saved explicitly.
     pub(crate) state: Option<Bytes>,
 }
 
 /// All segments of a group.
 #[derive(Default)]
 pub(crate) struct SegmentList {
-    /// The segment size at which this group rolls, overriding the node's default.
+    /// The size at which this log closes its active segment and starts a new one. Overrides the node's default.
     pub(crate) roll_bytes: Option<u64>,
-    /// The segment time span in milliseconds at which this group rolls, overriding the node's
-    /// default.
+    /// The time span in milliseconds after which this log closes its active segment and starts a new one. Overrides
+    /// the node's default.
     pub(crate) roll_ms: Option<i64>,
     pub(crate) list: Vec<SegmentMeta>,
     pub(crate) rolls: VecDeque<Roll>,
@@ -71,12 +72,12 @@ pub(crate) struct SegmentList {
     pub(crate) states: Vec<LogPosition>,
     /// Applied bytes since the last roll decision.
     pub(crate) planned_bytes: u64,
-    /// The append time of the first entry after the last scheduled roll.
+    /// The append time of the first entry in the segment that receives newly applied entries.
     pub(crate) planned_first_ms: Option<i64>,
 }
 
 impl SegmentList {
-    /// Forgets all segments and states; the settings stay.
+    /// Forgets all segments and snapshot files, but keeps the configured limits on segment size and time span.
     pub(crate) fn clear(&mut self) {
         *self = Self {
             roll_bytes: self.roll_bytes,
@@ -102,8 +103,8 @@ impl SegmentList {
             .find(|segment| segment.first.next_offset <= offset && offset < segment.end.next_offset)
     }
 
-    /// The newest segment boundary, including scheduled rolls: the position at which the segment
-    /// for newly applied entries starts.
+    /// The log position at which the segment for newly applied entries starts. That segment may be only scheduled
+    /// so far, and not yet exist on disk.
     pub(crate) fn last_boundary(&self) -> Option<&LogPosition> {
         let written = self.list.last().map(|last| match last.sealed {
             true => &last.end,
@@ -142,8 +143,8 @@ impl SegmentList {
         }
     }
 
-    /// Accounts for an applied entry of `size_bytes`. Returns whether the segment must roll after
-    /// it, using the group's limits if set and the node's defaults otherwise.
+    /// Accounts for an applied entry of `size_bytes`. Returns whether the active segment must be closed after this
+    /// entry, using the log's own size and time limits if they are set and the node's defaults otherwise.
     pub(crate) fn plan(
         &mut self,
         size_bytes: u64,
@@ -153,8 +154,8 @@ impl SegmentList {
         let max_bytes = self.roll_bytes.unwrap_or(config.partition_segment_bytes);
         let max_ms = self.roll_ms.unwrap_or(config.partition_segment_ms);
         self.planned_bytes += size_bytes;
-        // A log begins with membership entries that have no append time. They must not start the
-        // timer for time-based rolls.
+        // A log begins with Raft membership entries that have no append time. Those entries must not count toward
+        // the time span after which a segment is closed.
         if appended_at_ms > 0 {
             self.planned_first_ms.get_or_insert(appended_at_ms);
         }

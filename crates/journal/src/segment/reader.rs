@@ -25,7 +25,7 @@ pub(crate) enum ScanError {
     Damage(Damage),
 }
 
-/// Calls `visit` for each entry in the byte `range` of the file until it breaks. Returns the
+/// Calls `visit` for each entry in the byte `range` of the file, until `visit` returns `Break`. Returns the byte
 /// position after the last visited entry.
 pub(crate) fn scan(
     file: &dyn VfsFile,
@@ -33,7 +33,7 @@ pub(crate) fn scan(
     mut visit: impl FnMut(Entry, u64) -> ControlFlow<()>,
 ) -> Result<u64, ScanError> {
     let mut position = range.start;
-    // The first header shows whether the entries are large.
+    // Start by reading only the first entry's header, whose size field determines how much to read next.
     let mut chunk_bytes = HEADER_BYTES;
     while position < range.end {
         let damage = ScanError::Damage(Damage::Checksum { position });
@@ -68,7 +68,8 @@ pub(crate) fn scan(
                         let position = position + used;
                         return Err(ScanError::Damage(Damage::Checksum { position }));
                     }
-                    // A large entry is read exactly, with the next header, so that no part of it is read twice.
+                    // For a large entry, read exactly that entry plus the next entry's header, so that no part of a
+                    // large entry is read twice.
                     chunk_bytes = match needed > CHUNK_BYTES / 4 {
                         true => needed + HEADER_BYTES,
                         false => CHUNK_BYTES - HEADER_BYTES,

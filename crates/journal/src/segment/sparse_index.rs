@@ -44,7 +44,7 @@ struct IndexGap {
 }
 
 impl SparseIndex {
-    /// Creates an index with no points, whose gap is the unscanned range `bytes`.
+    /// Creates an empty sparse index for a segment whose byte range `bytes` has not been indexed yet.
     pub(crate) fn with_gap(bytes: Range<u64>) -> Self {
         Self {
             points: Vec::new(),
@@ -65,8 +65,8 @@ impl SparseIndex {
         self.gap = None;
     }
 
-    /// Returns a collector for the points in the gap, or `None` if there is no gap. The read that
-    /// feeds it must start at or before the gap.
+    /// Returns a collector of index points for the part of the segment that is not indexed yet (the gap), or `None`
+    /// if the whole segment is indexed. The read that feeds the collector must start at or before the gap.
     pub(crate) fn walk(&self) -> Option<IndexWalk> {
         let gap = self.gap.as_ref()?;
         let before = |point: &IndexPoint| point.position < gap.bytes.start;
@@ -149,7 +149,8 @@ impl SparseIndex {
     }
 }
 
-/// Collects the missing index points while a sequential read passes through the gap.
+/// Collects the missing index points while a sequential read passes through the part of a segment that is not
+/// indexed yet.
 pub(crate) struct IndexWalk {
     last_point: Option<u64>,
     from: u64,
@@ -159,7 +160,7 @@ pub(crate) struct IndexWalk {
 }
 
 impl IndexWalk {
-    /// Processes the entry at `position`. Entries before the gap are ignored.
+    /// Processes the entry at byte `position`. Entries before the unindexed part of the segment are ignored.
     pub(crate) fn note(&mut self, entry: &Entry, position: u64) {
         if position != self.end {
             return;

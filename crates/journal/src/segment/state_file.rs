@@ -4,8 +4,8 @@
 //! reserved u16 | group u64 | term u64 | index u64 | next_offset i64 | appended_at_ms i64 | len u64
 //! | reserved u32 | crc32c u32 of bytes 0..60 and of the state.
 //!
-//! An explicitly saved state is written to a temporary file, synced and renamed before it is
-//! acknowledged. A state written at a segment roll is synced by the next checkpoint.
+//! An explicitly saved snapshot is written to a temporary file, synced and renamed before it is acknowledged. A
+//! snapshot that is written because a new segment starts is synced by the next checkpoint.
 
 use std::io;
 use std::path::Path;
@@ -20,7 +20,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"FSTA");
 const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 64;
 
-/// Encodes a state file for `state` as of entry `position.id`.
+/// Encodes the file that stores `state`, a snapshot of the state machine as of entry `position.id`.
 pub(crate) fn encode(group: RaftGroupId, position: &LogPosition, state: &[u8]) -> Vec<u8> {
     let id = position.id.unwrap_or_default();
     let mut out = Vec::with_capacity(HEADER_BYTES + state.len());
@@ -40,7 +40,8 @@ pub(crate) fn encode(group: RaftGroupId, position: &LogPosition, state: &[u8]) -
     out
 }
 
-/// Decodes a state file into its position and state. Returns `None` if the file is corrupt.
+/// Decodes a snapshot file into its log position and the serialized state machine. Returns `None` if the file is
+/// corrupt.
 pub(crate) fn decode(group: RaftGroupId, bytes: &Bytes) -> Option<(LogPosition, Bytes)> {
     let mut fields = bytes.get(..HEADER_BYTES)?;
     let state = bytes.slice(HEADER_BYTES..);

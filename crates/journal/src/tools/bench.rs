@@ -105,7 +105,7 @@ pub enum BenchError {
     /// An append was refused for good.
     #[error(transparent)]
     Append(#[from] AppendError),
-    /// A batch of that size cannot be made.
+    /// A record batch of the requested size cannot be built.
     #[error("batch size of {batch_bytes} bytes is out of range")]
     BatchBytes {
         /// The size asked for.

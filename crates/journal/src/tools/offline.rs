@@ -133,7 +133,7 @@ impl OfflineStore {
         Ok(damages)
     }
 
-    /// Calls `visit` for each entry of a group in order until it breaks, and returns a summary of
+    /// Calls `visit` for each entry of a Raft group in order, until `visit` returns `Break`. Returns a summary of
     /// what was read.
     ///
     /// # Errors

@@ -27,7 +27,8 @@ pub struct GivenUp {
     pub damage: Damage,
     /// The readable prefix ended before this index.
     pub from_index: LogIndex,
-    /// Whether the group is still damaged because the state for its log start is missing.
+    /// Whether the Raft group is still damaged, because the state machine snapshot for the start of its log is
+    /// missing.
     pub is_beyond_repair: bool,
 }
 

@@ -7,8 +7,8 @@
 
 use crate::wal::file_header::JOURNAL_BLOCK_BYTES;
 
-/// The capacity retained between bundles. A larger allocation is released when the next small
-/// bundle is written.
+/// The buffer capacity that is kept between journal writes. A larger allocation is released at the next small
+/// write.
 const KEPT_BYTES: usize = 4 << 20;
 
 /// The write buffer of the journal.

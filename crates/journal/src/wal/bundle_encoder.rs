@@ -1,4 +1,4 @@
-//! Encodes queued frames as one bundle.
+//! Encodes queued journal records (frames) as one bundle, the unit that is written with one sync.
 //!
 //! This is the only place where the body of a batch is copied on its way to the journal. Payload
 //! CRCs are computed from the copy while it is still in the CPU cache.
@@ -16,14 +16,15 @@ use crate::wal::queue::{FrameBody, QueuedFrame};
 
 /// Where in the journal a bundle goes.
 pub(crate) struct BundleLocation {
-    /// The segment header to write first, if this is the segment's first bundle.
+    /// The segment header to write before the records, if this is the first write to the journal segment.
     pub(crate) segment_header: Option<SegmentHeader>,
     pub(crate) seg_seq: u64,
     pub(crate) first_lsn: u64,
     pub(crate) prev_bundle_crc: u32,
 }
 
-/// The size of a bundle of these frames, including padding and excluding any segment header.
+/// The size of one journal write (a bundle) that holds these records, including padding and excluding any segment
+/// header.
 pub(crate) fn padded_bytes(frames: &[QueuedFrame]) -> usize {
     let body: u64 = frames
         .iter()
@@ -101,8 +102,8 @@ fn put_frame(header: &Header, body: &FrameBody, buffer: &mut AlignedBuffer) {
     frame.write(buffer.bytes_from(at));
 }
 
-/// Returns the kind, flags and log id for a frame's header, or `None` for a barrier, which is not
-/// written.
+/// Returns the kind, flags and log id for the header of a journal record (frame). Returns `None` for
+/// `FrameBody::Nothing`, which only waits for earlier records and is not written.
 fn describe(body: &FrameBody) -> Option<(FrameKind, u8, LogId)> {
     let none = LogId::default();
     let described = match body {

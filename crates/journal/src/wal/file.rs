@@ -25,7 +25,8 @@ pub(crate) struct WriteMode {
 }
 
 impl WriteMode {
-    /// Records and logs the write mode of the first file. Later calls have no effect.
+    /// Records and logs whether the journal uses direct or buffered I/O. Only the call for the first journal file
+    /// that is opened has an effect.
     pub(crate) fn note(&self, path: &Path, direct: bool) {
         let writes = if direct {
             JournalWrites::Direct
@@ -50,7 +51,7 @@ impl WriteMode {
     }
 }
 
-/// Opens or creates a journal file for writing. The flag is `true` if writes are durable without a
+/// Opens or creates a journal file for writing. The returned `bool` is `true` if writes are durable without a
 /// separate sync.
 pub(crate) fn open_for_writing(vfs: &dyn Vfs, path: &Path) -> io::Result<(Arc<dyn VfsFile>, bool)> {
     let direct = OpenMode {

@@ -10,7 +10,7 @@
 use bytes::{Buf as _, BufMut as _};
 use floe_model::NodeUuid;
 
-/// Bytes before the first bundle; also the alignment of every journal write.
+/// The size of the header block at the start of a journal segment. Every journal write is aligned to this size.
 pub(crate) const JOURNAL_BLOCK_BYTES: usize = 4096;
 /// The format version of segment headers, bundles and frames.
 pub const JOURNAL_VERSION: u16 = 1;

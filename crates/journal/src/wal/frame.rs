@@ -20,8 +20,8 @@ use crate::log::position::LogPosition;
 
 /// Bytes before the payload.
 pub(crate) const FRAME_HEADER_BYTES: usize = 48;
-/// Marks an APPEND frame that repeats an entry from an older journal segment, so that the older
-/// segment can be reused.
+/// Marks an APPEND record that repeats an entry from an older journal segment, so that the older segment can be
+/// reused.
 pub(crate) const FLAG_REAPPEND: u8 = 1;
 /// Marks a `LOG_START` frame that discards the entire log, including entries after the new start.
 pub(crate) const FLAG_RESET: u8 = 2;
@@ -42,8 +42,8 @@ pub(crate) enum FrameKind {
     Create = 5,
     /// Deletes the group. Only a RENEW frame can reuse its id.
     Delete = 6,
-    /// Replaces the group with an empty one. The payload has the same format as CREATE, with meta
-    /// data that this id has not used before.
+    /// Replaces the Raft group with an empty group that has the same id. The payload has the same format as that of
+    /// `Create`, and its meta data must differ from all earlier meta data of this id.
     Renew = 7,
 }
 

@@ -22,7 +22,8 @@ use crate::wal::space::FreeSegment;
 
 /// Segments kept ready.
 const AHEAD: usize = 2;
-/// The size of one write. The larger, urgent size applies when no free journal file is left.
+/// The size of one write of zeros to a new journal file. `URGENT_CHUNK_BYTES` is used instead when no free journal
+/// file is left.
 const CHUNK_BYTES: u64 = 256 << 10;
 const URGENT_CHUNK_BYTES: u64 = 1 << 20;
 /// The pause between chunks, which leaves the disk free for journal writes.

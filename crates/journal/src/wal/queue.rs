@@ -57,7 +57,8 @@ pub(crate) enum FrameBody {
         kind: LogKind,
         meta: Bytes,
     },
-    /// A barrier that writes no frame. Its callback runs once all earlier frames are durable.
+    /// A barrier that writes nothing to the journal. Its callback runs once all changes queued before it are
+    /// durable.
     Nothing,
 }
 
@@ -108,7 +109,7 @@ impl JournalQueue {
         self.inner.lock().bytes
     }
 
-    /// How long the writer has had work without finishing a bundle.
+    /// How long the journal writer has had queued work without completing a write.
     pub(crate) fn busy_for(&self) -> Duration {
         let since = self.inner.lock().busy_since;
         since.map_or(Duration::ZERO, |since| {

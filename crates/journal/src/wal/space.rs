@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 pub(crate) struct FreeSegment {
     pub(crate) slot: u32,
     pub(crate) file: Arc<dyn VfsFile>,
-    /// Opened for direct synchronous writes; otherwise each write needs a sync.
+    /// Whether the file was opened for direct, synchronous writes. If not, each write must be followed by a sync.
     pub(crate) direct: bool,
     /// Whether the file was preallocated by writing all of its blocks.
     pub(crate) prewritten: bool,
@@ -44,7 +44,7 @@ pub(crate) struct JournalSpace {
     reserve: usize,
     /// Held for one move.
     inner: Mutex<Inner>,
-    /// The newest segment that holds a synced bundle.
+    /// The sequence number of the newest journal segment that holds synced data.
     begun_seq: AtomicU64,
     prewriter: IoWake,
 }
@@ -52,7 +52,7 @@ pub(crate) struct JournalSpace {
 struct Inner {
     free: VecDeque<FreeSegment>,
     sealed: VecDeque<SealedSegment>,
-    /// The number of journal files, including those held by the writer and the prewriter.
+    /// The number of journal files, including those that are currently being written or preallocated.
     total: usize,
     next_slot: u32,
     closing: bool,
@@ -62,7 +62,7 @@ struct Inner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct JournalUse {
     pub(crate) free: usize,
-    /// The number of segments with live frames, including the one being written.
+    /// The number of journal segments whose records are still needed, including the segment that is being written.
     pub(crate) used: usize,
     pub(crate) sealed: usize,
     pub(crate) max: usize,
@@ -97,13 +97,14 @@ impl JournalSpace {
         }
     }
 
-    /// Records that a bundle in segment `seg_seq` is durable. Returns whether it is the segment's
-    /// first bundle.
+    /// Records that a write to journal segment `seg_seq` is durable. Returns whether this was the first write to
+    /// that segment.
     pub(crate) fn set_begun(&self, seg_seq: u64) -> bool {
         self.begun_seq.swap(seg_seq, Ordering::AcqRel) != seg_seq
     }
 
-    /// The newest segment that holds a synced bundle; 0 before the first.
+    /// The sequence number of the newest journal segment that holds synced data, or 0 if nothing has been synced
+    /// yet.
     pub(crate) fn begun_seq(&self) -> u64 {
         self.begun_seq.load(Ordering::Acquire)
     }
@@ -129,8 +130,8 @@ impl JournalSpace {
         }
     }
 
-    /// Takes a free file for the writer. If there is none, returns `Err` with the slot in which the
-    /// writer must create one.
+    /// Takes a free journal file for the writer. If no file is free, returns `Err` with the slot (file number)
+    /// under which the writer must create a new file.
     pub(crate) fn take(&self) -> Result<FreeSegment, u32> {
         let mut inner = self.inner.lock();
         let taken = inner.free.pop_front();
@@ -146,8 +147,8 @@ impl JournalSpace {
         inner.next_slot - 1
     }
 
-    /// Allocates a slot for the prewriter if fewer than `ahead` files are free and the pool may
-    /// grow.
+    /// Allocates the slot (file number) for a new journal file to preallocate. Returns a slot only if fewer than
+    /// `ahead` files are free and the journal is below its maximum number of files.
     pub(crate) fn slot_to_prewrite(&self, ahead: usize) -> Option<u32> {
         let inner = self.inner.lock();
         let wanted = inner.free.len() < ahead && inner.total < self.segments_max;
@@ -155,7 +156,7 @@ impl JournalSpace {
         wanted.then(|| self.new_slot())
     }
 
-    /// Releases a slot whose file could not be created.
+    /// Releases the slot (file number) of a journal file that could not be created.
     pub(crate) fn abandon(&self) {
         self.inner.lock().total -= 1;
     }
@@ -168,7 +169,8 @@ impl JournalSpace {
         self.inner.lock().sealed.push_back(segment);
     }
 
-    /// The sealed segments, oldest first, with their groups.
+    /// The journal segments that are no longer being written, oldest first. Each item has the segment's sequence
+    /// number and the highest entry index of each Raft group in that segment.
     pub(crate) fn sealed(&self) -> Vec<(u64, Arc<BTreeMap<RaftGroupId, LogIndex>>)> {
         let inner = self.inner.lock();
         let describe = |segment: &SealedSegment| (segment.seg_seq, segment.entries.clone());

@@ -35,8 +35,8 @@ use crate::{StoreError, SyncReceipt};
 /// Largest bundle, unless one frame is larger.
 const BUNDLE_BYTES_MAX: u64 = 4 << 20;
 const BUNDLE_FRAMES_MAX: usize = 4096;
-/// After this much idle time the writer appends an empty bundle. Recovery can then recognize
-/// corruption of the preceding bundle as damage rather than a torn write.
+/// After this much idle time, the writer appends an empty bundle (a journal write without records). Because valid
+/// data then follows the last real write, crash recovery can tell corruption of that write from a torn write.
 const CLOSING_BUNDLE_AFTER: Duration = Duration::from_millis(100);
 /// A safety margin for disk space that others may consume between the free space check and the
 /// write.
@@ -59,18 +59,19 @@ pub(crate) struct JournalWriter {
     current: Option<CurrentSegment>,
     end: JournalEnd,
     buffer: AlignedBuffer,
-    /// Taken from the queue and not written yet.
+    /// Journal records that were taken from the queue and have not been written yet.
     taken: Vec<QueuedFrame>,
-    /// The segment of a bundle that is durable but whose callbacks have not run yet.
+    /// The journal segment of the latest write, if that write is durable but its callbacks have not run yet.
     written: Option<u64>,
-    /// The time of the last data bundle, if no empty closing bundle follows it yet.
+    /// The time of the last journal write that contained records. This becomes `None` once the writer has marked
+    /// that write as complete by appending an empty write (see `CLOSING_BUNDLE_AFTER`).
     open_since: Option<Duration>,
 }
 
 struct CurrentSegment {
     seg_seq: u64,
     segment: FreeSegment,
-    /// Bytes used; 0 while the header is not written.
+    /// The number of bytes used in the segment file, which is 0 until the segment header is written.
     used_bytes: u64,
     entries: BTreeMap<RaftGroupId, LogIndex>,
 }
@@ -114,7 +115,7 @@ impl JournalWriter {
         }
     }
 
-    /// Writes the frames in `taken` as one bundle.
+    /// Writes the records in `self.taken` to the journal together, with one sync.
     fn write_taken(&mut self) -> Step {
         let padded = padded_bytes(&self.taken) as u64;
         if let Err(wait) = self.reserve_space(padded) {
@@ -236,8 +237,8 @@ impl JournalWriter {
         Ok(())
     }
 
-    /// Whether the disk has space for the next bundle. A preallocated file needs no additional
-    /// space.
+    /// Whether the disk has space for the next journal write, of `padded` bytes. A preallocated file needs no
+    /// additional space.
     fn can_grow(&self, current: &CurrentSegment, padded: u64) -> bool {
         if current.segment.prewritten {
             return true;
@@ -278,7 +279,8 @@ impl JournalWriter {
         }
     }
 
-    /// Handles an empty queue: writes one empty closing bundle after a delay, then sleeps.
+    /// Handles an empty queue. After a delay, appends one empty write that shows crash recovery that the preceding
+    /// write was complete, and then sleeps.
     fn idle(&mut self) -> Step {
         let Some(since) = self.open_since else {
             return Step::Idle;
