@@ -56,13 +56,15 @@ pub(crate) struct Core {
     pub(crate) layouts: Layouts,
     pub(crate) retries: AtomicU64,
     pub(crate) dialler: Arc<Dialler>,
-    /// The node that responded last. Requests that any node can serve go there first.
+    /// The address of the node that responded most recently. Requests that any node can serve are sent there first.
     pub(crate) preferred: Mutex<Option<String>>,
-    /// A node to try before `preferred`, for the next metadata request only.
+    /// The address of a node to ask before `preferred`, whose metadata may be stale. Applies only to the next
+    /// metadata request.
     pub(crate) second_opinion: Mutex<Option<String>>,
     /// Connections for administration and group coordination, which have only small responses.
     pub(crate) control: Connections,
-    /// State for requests that older releases do not support. Such a node closes the connection.
+    /// Separate connections and state for requests that older releases do not support. A node of an older release
+    /// closes the connection when it receives such a request.
     pub(crate) newer: NewerRequests,
 }
 

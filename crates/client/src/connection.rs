@@ -64,7 +64,8 @@ impl Dialler {
             None => connect_client(&self.env, addr, cluster_id).await?,
         };
         if let Some(found) = connection.server().cluster_id {
-            // The first id wins. Concurrent first connections use the same seeds, so they agree.
+            // Keep the cluster id from the first successful connection. Connections that are opened concurrently at
+            // startup use the same seed addresses, so they report the same id.
             self.cluster_id.get_or_init(|| found);
         }
         self.connects.fetch_add(1, Ordering::Relaxed);
@@ -110,7 +111,8 @@ impl Connections {
         }
     }
 
-    /// Returns the connection to `addr`, and opens it if necessary. The transport limits the time.
+    /// Returns the connection to `addr`, and opens it if necessary. There is no timeout here, because the RPC layer
+    /// limits how long connecting can take.
     pub(crate) async fn get(&self, addr: &str) -> Result<ClientConnection, Arc<ConnectError>> {
         let dial = match self.look_up(addr) {
             ConnectionLookup::Connection(connection) => return Ok(connection),
@@ -122,8 +124,8 @@ impl Connections {
         outcome
     }
 
-    /// Like [`Self::get`], but waits at most `timeout`. The next caller resumes an unfinished
-    /// attempt.
+    /// Like [`Self::get`], but waits at most `timeout`. A connection attempt that has not finished by then is kept,
+    /// and the next caller continues to wait for it.
     pub(crate) async fn get_within(
         &self,
         addr: &str,
@@ -148,7 +150,7 @@ impl Connections {
         self.dialler.env.clock.now()
     }
 
-    /// Returns the end of the backoff, if the last attempt to connect to `addr` failed.
+    /// Returns the time at which the reconnect backoff for `addr` ends, if the last attempt to connect failed.
     pub(crate) fn down_until(&self, addr: &str) -> Option<Duration> {
         let slots = self.slots.lock();
         match slots.get(addr).map(|slot| &slot.state) {
@@ -192,7 +194,8 @@ impl Connections {
         ConnectionLookup::Dialling(dial)
     }
 
-    /// Records the outcome of `dial`. Only the first waiter's call has an effect.
+    /// Records the outcome of the connection attempt `dial`. Every caller that waited for the attempt calls this
+    /// method, but only the first call has an effect.
     fn settle(
         &self,
         addr: &str,

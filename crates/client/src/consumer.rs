@@ -234,7 +234,8 @@ impl Consumer {
             }
         }
         drop(holding);
-        // Pausing dropped their prefetched batches, which frees memory for other partitions.
+        // Pausing dropped the prefetched batches of these partitions, so the fetcher has memory for other
+        // partitions.
         self.shared.fetch_wake.notify_one();
     }
 
@@ -350,9 +351,12 @@ impl Consumer {
     /// Commits the returned messages if auto-commit is enabled, and leaves the group.
     ///
     /// # Errors
-    /// The errors of the final commit. `Fenced` also if a partition was reassigned earlier with
-    /// uncommitted messages, unless this consumer has since regained it and those offsets are
-    /// committed. `Unavailable` if the leave request fails; the member is then removed when its
+    /// The errors of the final commit.
+    ///
+    /// `Fenced` if this consumer lost a partition earlier while messages from that partition were uncommitted.
+    /// There is no such error if the consumer has since regained the partition and those messages are committed.
+    ///
+    /// `Unavailable` if the request to leave the group fails. In that case, the group removes the member when its
     /// session times out.
     pub async fn close(mut self) -> Result<(), Error> {
         self.current = None;

@@ -175,8 +175,8 @@ impl Error {
             | Cause::Option { .. }
             | Cause::NotAssigned
             | Cause::NoGroup => ErrorKind::InvalidInput,
-            // The cluster is incompatible only if every address is. The others may be down only
-            // briefly.
+            // Report `Incompatible` only if every address failed for that reason. An address that failed for
+            // another reason may be down only briefly.
             Cause::Unreachable { attempts }
                 if !attempts.is_empty() && attempts.iter().all(Attempt::is_incompatible) =>
             {
@@ -403,7 +403,7 @@ impl StdError for Error {
 }
 
 impl Attempt {
-    /// The node is starting, or its address is still being looked up.
+    /// Whether a retry may succeed soon, because the node is still starting or its DNS lookup is still in progress.
     pub(crate) fn may_succeed_soon(&self) -> bool {
         matches!(
             &*self.error,
@@ -411,7 +411,8 @@ impl Attempt {
         )
     }
 
-    /// The node is reachable, but this client cannot use it.
+    /// Whether the node is reachable, but this client cannot use it, for example because TLS or authentication
+    /// failed.
     fn is_incompatible(&self) -> bool {
         match &*self.error {
             ConnectError::Refused(refusal) => *refusal != Refusal::NotReady,

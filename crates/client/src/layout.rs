@@ -106,7 +106,7 @@ impl Layouts {
         self.known.lock().topics.get(topic).cloned()
     }
 
-    /// Whether a response with this metadata version is older than the cached layout of the topic.
+    /// Whether a response with this metadata version is older than the topic's cached metadata.
     pub(crate) fn is_stale(&self, topic: &TopicName, metadata_version: u64) -> bool {
         let known = self.known.lock();
         known
@@ -115,7 +115,8 @@ impl Layouts {
             .is_some_and(|layout| layout.metadata_version > metadata_version)
     }
 
-    /// Removes a topic that is missing at `metadata_version`, unless the cached layout is newer.
+    /// Removes a topic from the cache because a response at `metadata_version` omitted it. The topic stays if its
+    /// cached metadata is newer than that response.
     pub(crate) fn forget(&self, topic: &TopicName, metadata_version: u64) {
         let mut known = self.known.lock();
         let is_older = |layout: &&Arc<Layout>| layout.metadata_version <= metadata_version;
@@ -137,7 +138,7 @@ impl Layouts {
         }
     }
 
-    /// Returns the leader of a partition, its epoch and its address.
+    /// Returns the node id, leader epoch and address of a partition's leader.
     pub(crate) fn leader(&self, key: PartitionKey) -> Option<(NodeId, LeaderEpoch, String)> {
         let known = self.known.lock();
         let layout = known.topics.get(known.names.get(&key.topic_id)?)?;
@@ -262,7 +263,8 @@ impl KnownLayouts {
                     match new.partitions.get_mut(index) {
                         Some(now) if was.is_older_than(*now) => moves += 1,
                         Some(now) => *now = *was,
-                        // Partitions are never removed, so this response is stale.
+                        // The response lacks a cached partition. Partitions are never removed, so the response is
+                        // stale and the cached entry is kept.
                         None => new.partitions.push(*was),
                     }
                 }

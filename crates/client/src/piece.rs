@@ -95,7 +95,8 @@ impl PieceReader {
                 .pause(error)
                 .await
                 .map_err(|error| error.in_partition(topic, *partition))?;
-            // Fail if the topic was deleted. Any other failure recurs in the next attempt.
+            // Refresh the topic's metadata, and fail if the topic was deleted. Other refresh errors are ignored
+            // here, because they recur in the next attempt.
             match self
                 .client
                 .fresh_layout_of(topic, false, retry.left())
@@ -164,7 +165,7 @@ impl PieceReader {
     }
 }
 
-/// Whether the topic may have been recreated with a new id since its layout was cached.
+/// Whether the error suggests that the cached topic id is stale, because the topic may have been recreated.
 fn is_stale(error: &Error) -> bool {
     error.code() == Some(ErrorCode::UnknownTopicOrPartition)
 }

@@ -40,7 +40,8 @@ use crate::{Client, Error, Record};
 /// How long `build` may take to find the topic and get a producer id. A shorter delivery timeout
 /// overrides it.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(30);
-/// The records of a batch expire together, so one may fail early by up to the delivery timeout divided by this.
+/// Limits how early a record can time out. All records of a batch expire together with the oldest one, so a record
+/// may fail early by up to `delivery_timeout / EXPIRY_STEPS`.
 const EXPIRY_STEPS: u32 = 8;
 
 /// Sends records to one topic. Built with [`Client::producer`]. Clones share their buffers and
@@ -110,9 +111,9 @@ impl Producer {
             let limit = builder.delivery_timeout.min(BUILD_TIMEOUT);
             let clock = &client.core.env.clock;
             let deadline = clock.now() + limit;
-            // Ask the node that responded last, which may have just recreated the topic. Another
-            // node could still report the old topic, and keys would then map to the wrong
-            // partitions.
+            // Clear `second_opinion`, so that the metadata request goes to the node that responded last. That node
+            // may have just recreated the topic. Another node could still report the old topic, and keys would then
+            // map to the wrong partitions.
             client.core.second_opinion.lock().take();
             let layout = client.fresh_layout_of(&topic, true, limit).await?;
             let identity = match builder.acks {
@@ -122,8 +123,8 @@ impl Producer {
                     let step = "getting a producer id";
                     Some(made.map_err(|error| error.in_topic(&topic).at_step(step))?)
                 }
-                // Idempotence needs quorum acks: a lost acknowledged batch would leave a gap in the
-                // sequence.
+                // Idempotence needs quorum acks. With weaker acks, an acknowledged batch can be lost, which would
+                // leave a gap in the sequence numbers.
                 Acks::Leader | Acks::None => None,
             };
             let batch_bytes_max = layout
@@ -247,8 +248,8 @@ impl Producer {
     /// Flushes and closes the producer. Later calls on its clones fail with `Closed`.
     ///
     /// # Errors
-    /// Returns the failed records whose error was not already reported through their [`Delivery`].
-    /// If they exceed the buffer size, only the newest are returned and the rest are counted.
+    /// Returns the failed records whose error was not already reported through their [`Delivery`]. If these records
+    /// exceed the buffer size, only the newest are returned and the rest are counted.
     pub async fn close(self) -> Result<(), Undelivered> {
         let shared = &self.handle.shared;
         shared

@@ -36,7 +36,8 @@ pub(crate) const PATIENT_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SupportedBy {
     AllReleases,
-    /// Nodes of the first release close the connection when they receive the request.
+    /// Only releases after Floe's first release support the request. A node of the first release closes the
+    /// connection when it receives the request.
     NewerReleases,
 }
 
@@ -50,7 +51,7 @@ pub(crate) struct Call {
     pub(crate) is_unsure: bool,
 }
 
-/// The cached address of a group's coordinator. Each consumer or admin call has its own.
+/// The cached address of a group's coordinator. Each consumer and each admin call has a separate cache.
 #[derive(Debug)]
 pub(crate) struct Coordinator {
     pub(crate) group: GroupName,
@@ -89,8 +90,8 @@ pub(crate) fn stored_group(name: impl Into<String>) -> Result<GroupName, Error> 
 }
 
 impl Connections {
-    /// Makes one attempt at one address, including connecting. The request may have taken effect
-    /// even if this fails.
+    /// Sends a request once to the node at `addr`, connecting first if necessary. The request may have taken effect
+    /// even if this method fails.
     pub(crate) async fn ask<T, F>(
         &self,
         addr: &str,
@@ -126,8 +127,8 @@ impl Connections {
     }
 }
 
-/// Whether the request reached no node. The node at this address may have left the cluster, so
-/// other nodes are still worth trying.
+/// Whether the request failed because no connection could be opened. The node that was tried may have left the
+/// cluster, so other nodes are still worth trying.
 fn is_unreachable(error: &Error) -> bool {
     matches!(error.cause(), Cause::Unreachable { .. })
 }
@@ -298,8 +299,9 @@ impl Client {
         }
     }
 
-    /// Looks up the coordinator. If the response names the address that just `failed`, the
-    /// responding node may be cut off from the cluster, so a second node is asked as well.
+    /// Looks up the address of the group's coordinator. `failed` is the coordinator address at which a request just
+    /// failed. If the lookup returns that same address, the responding node may be cut off from the cluster, so a
+    /// second node is asked as well.
     async fn find_coordinator(
         &self,
         coordinator: &Coordinator,
@@ -332,7 +334,8 @@ impl Client {
         self.ask_any(timeout, ask).await
     }
 
-    /// Repeats `round` with backoff until it succeeds, fails permanently or times out.
+    /// Tries the request on every known node (one `round`), and repeats the round with backoff until the request
+    /// succeeds, fails permanently or times out.
     async fn rounds<T, F>(
         &self,
         timeout: Duration,

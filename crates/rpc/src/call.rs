@@ -44,7 +44,7 @@ impl From<RpcError> for CallError {
     }
 }
 
-/// A request and how long its caller waits.
+/// A request, together with the time (`ttl`) for which the caller waits for the reply.
 #[derive(Debug)]
 pub struct TimedRequest<Req> {
     pub(crate) ttl: Duration,
@@ -76,8 +76,8 @@ pub(crate) struct Pulse {
     pub(crate) closed: CancellationToken,
 }
 
-/// tarpc checks its deadline against the real clock. This margin makes Floe's timeout, which may
-/// use simulated time, expire first.
+/// Added to the deadline that is passed to tarpc, which checks deadlines against the real clock. The margin ensures
+/// that Floe's own timeout, which may use simulated time, expires before tarpc's deadline.
 const DEADLINE_SLACK: Duration = Duration::from_secs(5);
 /// The timeout that `context::current` sets outside a handler.
 const CONTEXT_DEFAULT: Duration = Duration::from_secs(10);
@@ -140,7 +140,7 @@ impl<Req: RequestName, Resp> Stub for CallStub<Req, Resp> {
     type Req = Req;
     type Resp = Resp;
 
-    /// The context's deadline is replaced by the stub's timeout.
+    /// Sends the request with this stub's timeout. The deadline in the caller's context is ignored.
     async fn call(&self, _: context::Context, request: Req) -> Result<Resp, RpcError> {
         let received = self.pulse.received.load(Ordering::Relaxed);
         let timed = TimedRequest {

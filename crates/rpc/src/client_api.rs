@@ -50,8 +50,8 @@ use floe_access::{AclEdit, UserName};
 use floe_model::{ErrorCode, GroupName, LeaderEpoch, NodeAddress, NodeId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 
-/// The prefix that marks an authorization failure. A new error code would break programs that match
-/// on all codes.
+/// The prefix of the reason text that marks an `InvalidRequest` failure as an authorization failure. A prefix is
+/// used because a new error code would break programs that match on all codes.
 const DENIAL: &str = "access denied: ";
 
 /// Why a request or a part of it failed.
@@ -94,7 +94,7 @@ impl Failure {
         }
     }
 
-    /// A failure that is specific to this node: the request may succeed on another, such as `leader`.
+    /// Creates a failure that is specific to this node. The request may succeed on another node, such as `leader`.
     #[must_use]
     pub fn elsewhere(code: ErrorCode, leader: Option<LeaderHint>) -> Self {
         Self {
@@ -115,12 +115,12 @@ impl fmt::Display for Failure {
     }
 }
 
-/// The node to which the client should send the request instead.
+/// Part of an error response: names the current leader, to which the client should resend the request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderHint {
     /// The node.
     pub node: NodeId,
-    /// The leader's epoch. A client ignores a hint whose epoch is lower than the one it knows.
+    /// The leader's epoch. A client ignores the hint if it already knows of a leader with a higher epoch.
     pub epoch: LeaderEpoch,
 }
 
@@ -179,17 +179,18 @@ pub trait ClientApi {
     async fn node_stats() -> Result<NodeStats, Failure>;
     /// Injects, heals or describes faults on this node, if its configuration allows that.
     async fn chaos(request: ChaosRequest) -> Result<ChaosState, Failure>;
-    /// Returns the id of the topic that currently has this name, even if this node's metadata was
-    /// stale.
+    /// Returns the id of the topic that currently has this name. The result is up to date even if this node's
+    /// metadata was stale when the request arrived.
     async fn current_topic(name: TopicName) -> Result<TopicId, Failure>;
-    /// Raises the feature level to the newest that all nodes support, or only reports each node's
-    /// level.
+    /// Raises the cluster's feature level (the version of its message and file formats) to the newest level that
+    /// all nodes support. A dry run only reports the level that each node supports.
     async fn upgrade_cluster(request: UpgradeCluster) -> Result<ClusterLevel, Failure>;
     /// Returns the problems that this node has detected in itself and in the cluster.
     async fn findings() -> Result<NodeFindings, Failure>;
     /// Returns the operational state of every node.
     async fn node_states() -> Result<Vec<NodeState>, Failure>;
-    /// Starts or cancels a drain, removal or rebalance. A dry run only returns the plan.
+    /// Starts or cancels an operation that moves replicas: draining a node, removing a node, or rebalancing. A dry
+    /// run only returns the planned moves.
     async fn order_moves(request: OrderMoves) -> Result<MovePlan, Failure>;
     /// Sets the replication factor of a topic. Returns the number of partitions affected.
     async fn set_replication(request: SetReplication) -> Result<u32, Failure>;
@@ -201,7 +202,7 @@ pub trait ClientApi {
     async fn describe_access(question: AccessQuestion) -> Result<AccessReport, Failure>;
     /// Changes users, ACLs and quotas atomically.
     async fn alter_access(request: AccessEdits) -> Result<(), Failure>;
-    /// Like `describe_access` without ACLs and quotas, but lists only this user, if it exists.
+    /// Like `describe_access`, but omits ACLs and quotas, and lists only the user `name`, if that user exists.
     async fn describe_user(name: UserName) -> Result<AccessReport, Failure>;
     /// Lists all ACLs, including those for address ranges, and all quotas.
     async fn list_acls() -> Result<AclListing, Failure>;

@@ -28,7 +28,8 @@ pub type ClientCalls = ClientApiClient<CallStub<ClientApiRequest, ClientApiRespo
 pub struct ClientConnection {
     stub: CallStub<ClientApiRequest, ClientApiResponse>,
     server: PeerIdentity,
-    /// Held only so that the connection ends with its last clone.
+    /// The task that drives the connection. The handle is held only so that dropping the last clone aborts the
+    /// task.
     _driver: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -80,8 +81,8 @@ pub async fn connect_client(
     connect_client_at(env, Port::Client, addr, cluster).await
 }
 
-/// Like [`connect_client`], for any kind of port. Even a port that refuses clients reveals whether
-/// it belongs to another cluster.
+/// Like [`connect_client`], but `port` selects the kind of port to connect to. This is useful even on a port that
+/// refuses clients, because the handshake still reveals whether the node belongs to another cluster.
 ///
 /// # Errors
 /// The same as [`connect_client`].

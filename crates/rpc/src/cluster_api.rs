@@ -14,7 +14,8 @@ use crate::Payload;
 /// A request to another node's broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClusterRequest {
-    /// Asks a seed for its identity and for what it knows about the cluster's formation.
+    /// Asks a seed node (one of the configured initial members) for its identity, and for what it knows about the
+    /// cluster's formation.
     ProbeSeed {
         /// The sender's configured cluster name.
         cluster_name: String,
@@ -28,33 +29,35 @@ pub enum ClusterRequest {
     },
     /// Asks the receiver to confirm that it is still the controller, and to return its read index.
     MetadataReadIndex,
-    /// Asks the receiver to hand over groups that it leads.
+    /// Asks the receiver to transfer its leadership of these Raft groups to other nodes.
     TransferLeaders {
-        /// The groups and the nodes that should lead them.
+        /// Each Raft group, with the node that should become its leader.
         moves: Vec<(RaftGroupId, NodeId)>,
     },
     /// Asks the controller for the replication progress of the metadata replicas.
     DescribeMetadataGroup,
-    /// Sends the sender's facts and requests the receiver's. The receiver must support feature
-    /// level 2.
+    /// Sends the sender's status report (`NodeFacts`), and requests the receiver's status report in return. The
+    /// receiver must support feature level 2.
     ExchangeFacts {
         /// As [`NodeFacts`](crate::NodeFacts) encodes them.
         facts: Payload,
     },
-    /// Tells the receiver that it was explicitly chosen to lead these groups, so it must keep
-    /// leading them.
+    /// Tells the receiver that it was explicitly chosen as the leader of these Raft groups, so the receiver must
+    /// keep leading them.
     KeepLeaders {
         /// The groups.
         groups: Vec<RaftGroupId>,
     },
-    /// Asks the receiver to mark its data directory with a feature level.
+    /// Asks the receiver to record a feature level in its data directory, so that releases that do not support the
+    /// level refuse to open the directory.
     Seal {
         /// The level.
         level: Level,
     },
     /// Asks the controller whether the sender may stop now.
     MayStop {
-        /// Whether the sender is about to stop, so that no other node may stop in the meantime.
+        /// Whether the sender is about to stop. If so, a positive answer also reserves the right to stop for the
+        /// sender, so that no other node may stop in the meantime.
         takes_turn: bool,
     },
     /// Asks which nodes have lagging replicas in the Raft groups that the receiver leads.
@@ -64,8 +67,8 @@ pub enum ClusterRequest {
         /// For pagination: the first group to list.
         from: RaftGroupId,
     },
-    /// Requests the log positions of groups that the receiver leads. The receiver must support
-    /// feature level 5.
+    /// Requests the commit position and high watermark of Raft groups that the receiver leads. The receiver must
+    /// support feature level 5.
     LogPositions {
         /// The Raft groups. Those that the receiver does not lead are left out of the reply.
         groups: Vec<RaftGroupId>,
@@ -86,7 +89,8 @@ pub enum ClusterReply {
     },
     /// To `MetadataReadIndex`.
     ReadIndex {
-        /// Metadata applied up to this index includes every change acknowledged before the request.
+        /// The read index. Once a node has applied the metadata log up to this index, its metadata includes every
+        /// change that was acknowledged before the request.
         index: Option<LogIndex>,
     },
     /// To `TransferLeaders`.
@@ -107,7 +111,7 @@ pub enum ClusterReply {
     MayStop(StopVerdict),
     /// To `NodesBehind`.
     NodesBehind {
-        /// The lagging nodes. This includes the receiver while any of its own replicas is
+        /// The nodes that have lagging replicas. The responding node lists itself while any of its own replicas is
         /// incomplete.
         nodes: Vec<NodeId>,
     },
@@ -141,7 +145,7 @@ pub struct StoredReplicas {
     pub next: Option<RaftGroupId>,
 }
 
-/// The metadata group as its leader sees it.
+/// The state of the Raft group that stores the metadata, as seen by that group's leader (the controller).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MetadataGroup {
     /// The controller.
@@ -163,7 +167,8 @@ pub struct MetadataReplica {
     pub node_uuid: NodeUuid,
     /// Whether it votes.
     pub votes: bool,
-    /// The first entry that the replica is not known to have. `None` until it has responded.
+    /// The index of the first entry that the replica is not known to have. `None` until the replica has responded
+    /// to the leader.
     pub log_end: Option<LogIndex>,
 }
 
@@ -178,7 +183,8 @@ pub struct SeedState {
     pub node_uuid: NodeUuid,
     /// The encoded command with which the node registers with the controller.
     pub registration: Payload,
-    /// The founding record, once the node has a metadata replica or is about to create one.
+    /// The cluster id and the initial voters of the metadata Raft group. `None` until the node has a metadata
+    /// replica or is about to create one.
     pub founding: Option<FoundingRecord>,
 }
 
@@ -211,8 +217,8 @@ pub struct StopVerdict {
     pub behind: Vec<NodeId>,
     /// Groups without a leader.
     pub without_leader: u32,
-    /// Nodes whose state is unknown, because they did not respond or their release lacks the
-    /// request.
+    /// Nodes whose state is unknown, because they did not respond to the query about lagging replicas, or run a
+    /// release that does not support that query.
     pub unasked: Vec<NodeId>,
 }
 

@@ -24,7 +24,8 @@ pub struct ServerLimits {
     pub requests_in_flight: usize,
     /// The total frame size of the requests in progress. One request is always admitted.
     pub bytes_in_flight: usize,
-    /// How long the peer may leave a reply unread while other connections wait for its memory.
+    /// How long the peer may leave a reply unread while other connections wait for the memory that the reply
+    /// occupies.
     pub taking_limit: Duration,
 }
 
@@ -45,14 +46,15 @@ pub struct LinkLimits {
     pub append_bytes: usize,
     /// Time for an append call to be answered.
     pub append_timeout: Duration,
-    /// The number of append calls in flight above which only full calls are sent.
+    /// Once this many append calls are in flight, another call is sent only if it is full, meaning that it has
+    /// reached `call_bytes` or `call_appends`.
     pub append_calls: usize,
-    /// The maximum number of append calls in flight. Multiplied by `call_bytes`, it is the link's
-    /// window.
+    /// The maximum number of append calls in flight, including calls that have reached their size limit. This
+    /// number times `call_bytes` is the amount of data that the link can have in flight.
     pub full_calls: usize,
     /// Appends in one call.
     pub call_appends: usize,
-    /// The size limit of one call. Only a call with a single append may exceed it.
+    /// The size limit of one RPC call that carries appends. Only a call with a single append may exceed the limit.
     pub call_bytes: usize,
 }
 

@@ -48,13 +48,16 @@ pub struct PeerTarget {
     pub node_id: NodeId,
     /// Its peer listener, `host:port`.
     pub addr: String,
-    /// An alternative address and the disk id expected there, tried when `addr` stays unreachable.
+    /// An alternative address of the peer, and the disk id that the node at that address must have. The link tries
+    /// this address when `addr` stays unreachable.
     pub other_addr: Option<(String, NodeUuid)>,
-    /// The peer's registered disk id, if known. A node with another disk is refused.
+    /// The id of the disk with which the peer is registered, if known. The link refuses a node that reports a
+    /// different disk id.
     pub node_uuid: Option<NodeUuid>,
 }
 
-/// Whether the peer can be reached. Follows the control connection.
+/// Whether the peer can be reached, judged by the state of the link's control connection (the one for votes and
+/// heartbeats).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkState {
     /// Connected.
@@ -123,8 +126,8 @@ struct LinkCore {
 }
 
 impl PeerLink {
-    /// Starts the link's tasks on the current runtime. Each handshake sends the current value of
-    /// `me`.
+    /// Starts the link's tasks on the current runtime. `me` holds this node's identity, and each handshake sends
+    /// the latest value of `me`.
     #[must_use]
     pub fn start(
         env: &Env,
@@ -173,11 +176,12 @@ impl PeerLink {
         }
     }
 
-    /// Queues an append behind all earlier appends of its group, before returning the future.
+    /// Queues a Raft append behind all earlier appends of the same Raft group. The append is queued when this
+    /// method is called, not when the returned future is first polled.
     ///
-    /// Appends of many groups share one call and its outcome, so the receiver must not let one
-    /// group delay the others for long. While the link is down this fails immediately, and the
-    /// caller must rate-limit its retries.
+    /// Appends of many Raft groups share one RPC call and its outcome, so the receiver must not let one group delay
+    /// the other groups for long. While the link is down, the append fails immediately, and the caller must
+    /// rate-limit its retries.
     pub fn append(
         &self,
         request: AppendEntries,

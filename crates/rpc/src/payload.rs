@@ -17,8 +17,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limits::BUFFER_BYTES;
 
-/// Under `PinPolicy::Bounded`, a payload is copied if its buffer is more than this many times
-/// larger.
+/// Under `PinPolicy::Bounded`, a payload is copied out of the receive buffer if the buffer is more than this many
+/// times larger than the payload.
 const PIN_FACTOR: usize = 4;
 
 /// Opaque bytes on the wire.
@@ -28,9 +28,11 @@ pub struct Payload(pub Bytes);
 /// Whether small payloads may keep their whole frame alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PinPolicy {
-    /// For requests, because a server may keep their payloads for a long time.
+    /// Small payloads are copied out of the frame. Used for requests, because a server may keep request payloads
+    /// for a long time.
     Bounded,
-    /// For replies and single values, whose payloads all have about the same lifetime.
+    /// Every payload shares the frame's buffer. Used for replies and standalone values, whose payloads all have
+    /// about the same lifetime.
     Free,
 }
 
@@ -71,7 +73,8 @@ fn share(part: &[u8]) -> Bytes {
     })
 }
 
-/// Returns the size of the buffer that `part`, just decoded from the current frame, keeps alive.
+/// Returns how many bytes of memory `part` keeps allocated. `part` must just have been decoded from the current
+/// frame; if it is a slice of that frame, it keeps the frame's whole buffer allocated.
 pub(crate) fn held_by(part: &Bytes) -> usize {
     FRAME.with_borrow(|frame| match frame {
         Some((frame, _)) if lies_in(frame, part) => frame.len().max(BUFFER_BYTES),

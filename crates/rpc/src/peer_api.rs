@@ -25,10 +25,10 @@ pub trait PeerApi {
     async fn snapshot_chunk(request: SnapshotChunk) -> SnapshotReply;
     /// Sends a heartbeat that lists the Raft groups that the sender leads.
     async fn beat(beat: Beat) -> BeatReply;
-    /// Asks whether the receiver also considers these groups to have no leader.
+    /// Asks whether the receiver agrees with the sender that these Raft groups have no leader.
     async fn agree_leaderless(request: AgreeLeaderless) -> AgreeLeaderlessReply;
-    /// Reports where the logs of a restarted node end, so that the receiver can check them against
-    /// the entries that the node acknowledged earlier.
+    /// Sent by a restarted node to report where its Raft logs end, so that the receiver can check that the logs
+    /// still contain every entry that the node acknowledged before the restart.
     async fn last_log_ids(request: LastLogIds) -> LastLogIdsReply;
     /// Cluster matters: formation, registration, metadata.
     async fn cluster(request: ClusterRequest) -> Result<ClusterReply, Failure>;
@@ -89,13 +89,13 @@ pub struct AppendReply {
 pub enum AppendOutcome {
     /// All entries are durable.
     Appended,
-    /// The entries up to this one are durable, and the rest were not accepted.
+    /// The entries up to and including this log id are durable. The later entries of the request were not accepted.
     AppendedUpto(Option<LogId>),
     /// The follower's log does not contain the entry `prev`.
     Conflict,
     /// The replica has seen this higher vote.
     HigherVote(Payload),
-    /// The node does not have this group, or has a different replica of it.
+    /// The receiving node has no replica of this Raft group, or its replica is not the one that was addressed.
     UnknownReplica,
     /// The replica's log is damaged.
     Damaged,
@@ -131,7 +131,7 @@ pub enum VoteReply {
         /// The end of the voter's log.
         last_log_id: Option<LogId>,
     },
-    /// The node does not have this group, or has a different replica of it.
+    /// The receiving node has no replica of this Raft group, or its replica is not the one that was addressed.
     UnknownReplica,
     /// The replica may not vote: damaged, fenced or stopped.
     MayNotVote,
@@ -179,12 +179,12 @@ pub struct SnapshotChunk {
 /// The answer to a [`SnapshotChunk`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotReply {
-    /// The chunk is accepted; after the last chunk, the whole snapshot is. Carries the receiver's
-    /// vote.
+    /// The receiver accepted the chunk or, if this was the last chunk, the whole snapshot. The payload is the
+    /// receiver's encoded Raft vote.
     Accepted(Payload),
     /// Start again from byte 0.
     Restart,
-    /// The node does not have this group, or has a different replica of it.
+    /// The receiving node has no replica of this Raft group, or its replica is not the one that was addressed.
     UnknownReplica,
     /// The store cannot take it.
     Failed,
@@ -195,9 +195,11 @@ pub enum SnapshotReply {
 pub struct Beat {
     /// The sender's incarnation.
     pub incarnation: Incarnation,
-    /// The sequence number on this connection, from 0. Frame 0 carries all claims.
+    /// The sequence number of this heartbeat on its connection, starting at 0. Heartbeat 0 lists all Raft groups
+    /// that the sender leads, and later heartbeats list only the changes.
     pub seq: u64,
-    /// The groups that the sender has started leading since the previous frame. Frame 0 lists all.
+    /// The Raft groups that the sender has started leading since its previous heartbeat. If `seq` is 0, this lists
+    /// all groups that the sender leads.
     pub claims: Vec<Claim>,
     /// Groups no longer led.
     pub withdrawn: Vec<RaftGroupId>,
@@ -217,10 +219,11 @@ pub struct Claim {
 pub enum BeatReply {
     /// The heartbeat was accepted.
     Heard,
-    /// The receiver missed a frame, so the sender must resend all claims as frame 0.
+    /// The receiver missed a heartbeat. The sender must restart at sequence number 0, and list all Raft groups that
+    /// it leads again.
     Restart,
-    /// The heartbeat was accepted, but some claimed groups have a newer leader. Carries the newer
-    /// claims.
+    /// The heartbeat was accepted, but some Raft groups that the sender claims to lead have a newer leader. Lists
+    /// those groups, each with the newer leader epoch.
     Succeeded(Vec<Claim>),
 }
 
@@ -260,7 +263,7 @@ pub enum LeaderlessVerdict {
     MayNotVote,
 }
 
-/// The log ends of the replicas on a restarted node.
+/// Reports the last log entry of each replica on a node that has restarted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastLogIds {
     /// One entry per group, up to a few thousand per message.
@@ -274,7 +277,8 @@ pub struct LogEnd {
     pub group: RaftGroupId,
     /// The restarted replica.
     pub replica: ReplicaId,
-    /// The replica's term at startup. Acknowledgements from earlier terms cannot be checked.
+    /// The replica's Raft term when its node started. Entries that the replica acknowledged in earlier terms cannot
+    /// be checked against this report.
     pub term: Term,
     /// Its last entry when it was started.
     pub last_log_id: Option<LogId>,
@@ -283,7 +287,7 @@ pub struct LogEnd {
 /// The answer to a [`LastLogIds`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastLogIdsReply {
-    /// The groups in which the replica has lost entries that it acknowledged, so that it is
-    /// damaged.
+    /// The Raft groups in which the restarted replica has lost entries that it had acknowledged. Such a replica
+    /// counts as damaged.
     pub damaged: Vec<RaftGroupId>,
 }

@@ -38,7 +38,7 @@ pub struct ClientPort<'a> {
     pub me: &'a PeerIdentity,
     /// The port's TLS configuration, if any.
     pub tls: Option<&'a Arc<dyn Tls>>,
-    /// Authenticates clients. Without it, all clients are anonymous and are accepted.
+    /// Authenticates clients. If this is `None`, every client is accepted as anonymous.
     pub gate: Option<&'a dyn ClientGate>,
     /// Lets handlers pause reading from this connection.
     pub read_gate: Option<&'a ReadGate>,

@@ -108,8 +108,8 @@ pub(crate) fn decode_frame<T: DeserializeOwned>(
     if frame.len() > limit_bytes {
         return Err(WireError::TooLarge { limit_bytes });
     }
-    // bincode's limit is a type parameter. It bounds what a forged length can make the decoder
-    // allocate.
+    // bincode's size limit is a type parameter, so each limit needs its own branch. The limit bounds how much
+    // memory a forged length can make the decoder allocate.
     if limit_bytes <= CONTROL_FRAME_BYTES_MAX {
         let config = config::standard().with_limit::<CONTROL_FRAME_BYTES_MAX>();
         decode_with(frame, pinning, config)

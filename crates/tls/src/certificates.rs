@@ -35,7 +35,7 @@ pub(crate) enum Holder {
     Hosts {
         /// The advertised hosts.
         hosts: Vec<String>,
-        /// The certificates of the same node's peer port.
+        /// The certificates that the same node uses on its peer port (the port for traffic between nodes).
         peer: Option<Arc<Certificates>>,
     },
     /// The URI by which other nodes identify the node.
@@ -153,7 +153,8 @@ impl Certificates {
 
     /// Rejects a renewal that some clients or nodes would refuse although they accept the current certificate.
     fn check_renewal(&self, current: &Credentials, renewed: &Credentials) -> Result<(), String> {
-        // A change of tls.ca alone does not affect what clients see, and removing a CA must take effect.
+        // On a client port, accept a renewal that changes only the CA file (`tls.ca`). Such a change does not
+        // affect the certificate that clients see, and the removal of a CA must take effect.
         if !self.is_of_node() && renewed.certified.cert == current.certified.cert {
             return Ok(());
         }
@@ -179,7 +180,8 @@ impl Certificates {
         }
     }
 
-    /// Why others would refuse the certificate, apart from its dates and names.
+    /// Returns the reasons why clients or other nodes would reject this certificate. The certificate's validity
+    /// period and names are not checked here.
     fn objections(&self, credentials: &Credentials) -> Vec<Objection> {
         let own = objection::to_leaf(&credentials.certified.cert, self.holder.usage());
         match own.is_empty() {
@@ -192,12 +194,13 @@ impl Certificates {
         }
     }
 
-    /// Verifies the chain against the CAs that this node knows. Returns nothing if it knows none.
+    /// Verifies the certificate chain against the CAs that this node trusts. Returns `None` if no CA is configured.
     fn verify_chain(&self, credentials: &Credentials) -> Option<Result<(), Objection>> {
         let authorities = self.authorities(credentials)?;
         let peer_ca = self.holder.peer().and_then(|peer| peer.files.ca.as_ref());
         let ca_file = self.files.ca.as_ref().or(peer_ca)?;
-        // The certificate's own dates are reported separately.
+        // Verify at a time within the certificate's validity period, because a certificate that has expired or is
+        // not yet valid is reported separately.
         let facts = &credentials.facts;
         let at_s = self.now_s().max(facts.begins_at_s).min(facts.ends_at_s);
         let at = UnixTime::since_unix_epoch(Duration::from_secs(at_s.try_into().unwrap_or(0)));
@@ -206,7 +209,8 @@ impl Certificates {
         Some(verified.map_err(|error| Objection::untrusted(ca_file, &error)))
     }
 
-    /// The CAs of these credentials, and for client ports also those of the peer port.
+    /// Returns the CAs that `credentials` trusts. For a client port, the result also includes the CAs that are
+    /// configured for the node's peer port.
     fn authorities(&self, credentials: &Credentials) -> Option<Arc<RootCertStore>> {
         let peer = self.holder.peer();
         let of_peers = peer.and_then(|peer| peer.in_use.load().credentials.authorities.clone());
@@ -217,7 +221,7 @@ impl Certificates {
         (!roots.is_empty()).then(|| Arc::new(roots))
     }
 
-    /// The certificate and its key, if the CAs in use accept it.
+    /// Returns the current certificate and its key, if the certificate is valid and the trusted CAs accept it.
     fn verified_key(&self) -> Option<Arc<CertifiedKey>> {
         let in_use = self.in_use.load();
         let is_verified = self.is_good() && self.objections(&in_use.credentials).is_empty();
@@ -239,8 +243,8 @@ impl Certificates {
         Arc::clone(&self.in_use.load().server)
     }
 
-    /// The TLS configuration for connecting to the same port on another node, as a peer or as the
-    /// console.
+    /// Returns the TLS configuration for connecting to the same kind of port on another node. This node connects to
+    /// peer ports for traffic between nodes, and to client ports on behalf of its web console.
     pub(crate) fn client_config(&self) -> ClientConfig {
         let credentials = &self.in_use.load().credentials;
         let authorities = self.authorities(credentials);

@@ -90,7 +90,8 @@ impl Credentials {
         })
     }
 
-    /// Whether both have the same certificates and CAs. Equal certificates imply equal keys.
+    /// Whether `self` and `other` have the same certificate chain and the same CAs. The private keys are not
+    /// compared, because equal certificates imply equal keys.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.certified.cert == other.certified.cert
             && self.authority_certificates == other.authority_certificates
@@ -127,7 +128,8 @@ fn certified_key(
     let public_key = key.public_key().map(|public| public.to_vec());
     let is_of_key = |certificate: &CertificateDer<'_>| {
         let parsed = X509Certificate::from_der(certificate);
-        // The provider need not export the public key of every key type.
+        // Some key types do not let the cryptography provider export the public key. Such a key is assumed to
+        // match.
         parsed.is_ok_and(|(_, parsed)| {
             public_key
                 .as_deref()

@@ -7,6 +7,7 @@ use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, Error, PeerIncompatible};
 use time::OffsetDateTime;
 
+/// The error text for a CA certificate that is used as a node or client certificate. This can happen because
 /// `openssl req -x509` marks self-signed certificates as CAs by default.
 pub(crate) const IS_CA: &str = "is a CA certificate, which Floe does not accept as the certificate of a node or client; \
     reissue it with basicConstraints=CA:FALSE";

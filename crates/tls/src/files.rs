@@ -53,7 +53,7 @@ pub enum FileFault {
         /// The file of the certificate.
         cert: PathBuf,
     },
-    /// The certificate lacks the node URI, which peer connections require.
+    /// The certificate lacks the URI that identifies this node, which connections between nodes require.
     #[error("the certificate in {} does not name this node, {uri}", .path.display())]
     NotOfNode {
         /// The file.

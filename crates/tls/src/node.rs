@@ -18,7 +18,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// Whether a port with TLS also accepts plaintext connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Both are accepted. The first byte shows which one a client uses.
+    /// The port accepts both TLS and plaintext. The first byte of a connection shows which of them the client uses.
     Optional,
     /// Only TLS is accepted.
     Required,
@@ -42,8 +42,8 @@ pub struct ClientPorts {
 /// The TLS settings for connections between nodes.
 #[derive(Clone, Debug)]
 pub struct PeerPort {
-    /// The certificate presented to other nodes. It must include the CAs that verify their
-    /// certificates.
+    /// The certificate that this node presents to other nodes. The files must include a CA file, which is used to
+    /// verify the certificates of the other nodes.
     pub files: TlsFiles,
     /// Whether TLS is required.
     pub mode: Mode,
@@ -64,8 +64,8 @@ pub struct NodeTlsSettings {
 #[derive(Clone)]
 pub struct NodeTls {
     ports: Vec<(Port, Arc<PortTls>)>,
-    /// The distinct certificates of the ports. The peer port's come first, because the other ports
-    /// also use its CAs.
+    /// The distinct certificate sets that the ports use. The set of the peer port comes first, because the other
+    /// ports also trust the peer port's CAs.
     certificates: Vec<Arc<Certificates>>,
 }
 
@@ -144,8 +144,8 @@ impl NodeTls {
         warnings
     }
 
-    /// Tells the ports whether the cluster requires authentication. Enabling that ends plaintext
-    /// connections between nodes, but not those of clients.
+    /// Tells the ports whether the cluster requires authentication (`is_closed`). Requiring authentication ends
+    /// existing plaintext connections between nodes. Existing plaintext connections of clients stay open.
     pub fn set_closed(&self, is_closed: bool) {
         for (_, port) in &self.ports {
             port.set_closed(is_closed);
@@ -214,8 +214,8 @@ impl<F: Fn(Port) -> Option<Arc<dyn Tls>> + Send + Sync> Net for TlsNet<F> {
     fn certificates(&self) -> Vec<CertificateState> {
         let shown = self.certificates.iter();
         let mut states: Vec<_> = shown.map(|certificates| certificates.state()).collect();
-        // The client and peer ports often share a file, but only one of them may have rejected its
-        // renewal.
+        // The client port and the peer port often share a certificate file, so report each file once. Keep the
+        // fault of either port, because it is possible that only one port rejected a renewed certificate.
         states.dedup_by(|one, kept| {
             let is_same = one.file == kept.file;
             if is_same {

@@ -71,7 +71,7 @@ pub(crate) fn to_leaf(chain: &[CertificateDer<'_>], usage: Usage) -> Vec<Objecti
         return Vec::new();
     };
     let signature = leaf.signature_algorithm.algorithm.to_id_string();
-    // A certificate without the extension may be used for everything.
+    // A certificate without the extended key usage extension may be used by both servers and clients.
     let allowed = leaf.extended_key_usage().ok().flatten();
     let (is_server, is_client) = allowed.map_or((true, true), |allowed| {
         (allowed.value.server_auth, allowed.value.client_auth)
@@ -119,8 +119,8 @@ pub(crate) fn verify(
     Ok(())
 }
 
-/// Whether `current` includes an intermediate certificate, while `renewed` is only a leaf that is
-/// not self-signed.
+/// Whether a renewal loses the intermediate certificates: the `current` chain includes an intermediate certificate,
+/// while the `renewed` chain is only a leaf certificate that is not self-signed.
 pub(crate) fn drops_intermediates(
     current: &[CertificateDer<'_>],
     renewed: &[CertificateDer<'_>],

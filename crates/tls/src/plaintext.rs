@@ -18,7 +18,8 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 /// The unencrypted connections of one port.
 #[derive(Default)]
 pub(crate) struct PlaintextConnections {
-    /// Replaced after it is cancelled, because TLS can become optional again.
+    /// The token that `end_all` cancels to end the registered connections. It is replaced after each cancellation,
+    /// because plaintext connections can be allowed again later.
     ended: Mutex<CancellationToken>,
 }
 

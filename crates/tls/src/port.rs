@@ -35,7 +35,7 @@ const DRAIN_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct PortTls {
     mode: Mode,
     is_closed: AtomicBool,
-    /// Whether TLS was offered after the last reload.
+    /// Whether this port offered TLS after the last reload of the certificate files.
     was_offered: AtomicBool,
     /// For client ports, the mapping from certificates to users.
     principals: Option<Arc<PrincipalRules>>,
@@ -61,8 +61,8 @@ impl PortTls {
         port
     }
 
-    /// Records whether the cluster requires authentication, and ends the plaintext connections that
-    /// this forbids.
+    /// Records whether the cluster requires authentication. If the port requires TLS as a result, ends the existing
+    /// plaintext connections between nodes.
     pub(crate) fn set_closed(&self, is_closed: bool) {
         self.is_closed.store(is_closed, Ordering::Relaxed);
         if self.is_required() {
@@ -70,7 +70,8 @@ impl PortTls {
         }
     }
 
-    /// Ends the unencrypted connections when a renewal has made TLS possible, so that they reconnect with it.
+    /// Called after the certificate files are reloaded. If a renewed certificate has made TLS possible, ends the
+    /// plaintext connections between nodes, so that the nodes reconnect with TLS.
     pub(crate) fn after_reload(&self) {
         let is_offered = self.is_offered();
         let was_offered = self.was_offered.swap(is_offered, Ordering::Relaxed);
@@ -125,7 +126,8 @@ impl PortTls {
         if !self.is_offered() {
             return Ok(self.plaintext(stream).into());
         }
-        // Nodes are identified by URI, so an address that is no valid server name is not an error.
+        // Nodes are identified by the URI in their certificate, not by host name. A placeholder can therefore
+        // replace an address that is not a valid TLS server name.
         let placeholder = || ServerName::try_from("node.floe").expect("a host name");
         let name = server_name(addr).unwrap_or_else(|_| placeholder());
         let connector = TlsConnector::from(Arc::new(self.certificates.client_config()));
@@ -138,12 +140,14 @@ impl PortTls {
         })
     }
 
-    /// Explains a failed connection. Without tls.ca, the console may be unable to verify another
-    /// node. The peer port always has a CA.
+    /// Converts the error of a failed outgoing TLS handshake into a `TlsError`. If no CA file (`tls.ca`) is
+    /// configured, the web console may be unable to verify another node's client port. Connections between peer
+    /// ports are not affected, because a peer port always has a CA.
     fn explain_connect(&self, error: io::Error) -> TlsError {
         match explain(error) {
             error if self.certificates.has_ca() => error,
-            // The caller falls back to plaintext, which the port accepts from every other client too.
+            // TLS is optional here, so return `NotTls`, which makes the caller reconnect in plaintext. The port
+            // accepts plaintext from every other client too.
             TlsError::Certificate(_) | TlsError::Refused { .. } if !self.is_required() => {
                 TlsError::NotTls
             }

@@ -186,8 +186,8 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     }
 }
 
-/// Translates a replacement from Java's syntax, in which `$1x` is the first group and an x, and a backslash
-/// makes the next character literal.
+/// Translates a regex replacement string from Java's syntax to that of the `regex` crate. In Java's syntax, `$1x`
+/// is the first capture group followed by `x`, and a backslash makes the next character literal.
 fn braced(replacement: &str) -> String {
     let mut text = String::new();
     let mut characters = replacement.chars().peekable();

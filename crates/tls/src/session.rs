@@ -23,8 +23,8 @@ use rustls::{
 
 use crate::credentials::Credentials;
 
-/// The console offers this ALPN protocol to ask a client port for the node's peer certificate. It is never
-/// negotiated, and older releases ignore it.
+/// An ALPN protocol name that the web console offers when it connects to a node's client port. It asks the node to
+/// present the certificate of its peer port. The protocol is never negotiated, and older releases ignore it.
 pub(crate) const PEER_IDENTITY_ALPN: &[u8] = b"floe-peer-identity";
 
 /// The clock and cryptography provider for TLS sessions. The process-wide default provider is not
@@ -135,9 +135,9 @@ fn showing(
     config
 }
 
-/// Settings for connecting to a node's peer port, which requires the certificate `own`. The host name is not
-/// verified, because nodes can change hosts. The certificate is checked against the identity that the node claims
-/// instead.
+/// Builds the configuration for connecting to another node's peer port, with `own` as this node's client
+/// certificate. The server's host name is not verified, because nodes can change hosts. Instead, the server's
+/// certificate is checked against the node identity that the server claims.
 pub(crate) fn to_node(
     authorities: Arc<RootCertStore>,
     own: &Credentials,
@@ -149,11 +149,11 @@ pub(crate) fn to_node(
     )
 }
 
-/// Builds the configuration of the console, which connects to the client port of every node.
+/// Builds the TLS configuration of the web console, which connects to the client port of every node.
 ///
-/// `own` is the certificate of this node's client port. Its root CA may not be configured here, so
-/// the console also accepts that same certificate, or one from the same intermediate CA. With
-/// `has_peer_ca`, it asks the node to present its peer certificate instead.
+/// `own` is the certificate of this node's client port. The root CA of `own` may not be configured on this node, so
+/// the console also trusts a server that presents `own` itself, or a certificate from the same intermediate CA. If
+/// `has_peer_ca` is true, the console asks the server to present the certificate of its peer port instead.
 pub(crate) fn for_console(
     authorities: Arc<RootCertStore>,
     own: &Credentials,
@@ -199,16 +199,17 @@ fn trusting(
 /// A condition under which a server's certificate is accepted.
 #[derive(Debug)]
 enum Trust {
-    /// It chains to one of these CAs. The host name is not checked.
+    /// The certificate chains to one of these CAs. The host name is not checked.
     Authorities(Arc<RootCertStore>),
-    /// It chains to one of these CAs and matches the host name, because they may also issue
-    /// certificates to others.
+    /// The certificate chains to one of these CAs and matches the host name. The host name is checked because these
+    /// CAs may also issue certificates to servers outside the cluster.
     IssuersForHost(RootCertStore),
     /// It is exactly this certificate.
     Certificate(CertificateDer<'static>),
 }
 
-/// Accepts a certificate that meets one of the conditions, and otherwise reports why it fails the first.
+/// Accepts a server certificate that meets any condition in `any_of`. If the certificate meets none, the verifier
+/// returns the error of the first condition.
 #[derive(Debug)]
 struct NodeVerifier {
     any_of: Vec<Trust>,

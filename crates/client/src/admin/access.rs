@@ -43,7 +43,8 @@ impl Admin {
                 .client
                 .ask_newer(&addr, "describe_user", self.timeout, ask);
             let answered = match asked.await {
-                // An older node can only list all users.
+                // A node of an older release cannot describe a single user, so list all users and filter the list
+                // here.
                 Err(error) if matches!(error.cause(), Cause::OlderBuild { .. }) => {
                     let all = self.access_at(&addr, AccessQuestion::default()).await;
                     all.map(|mut report| {
@@ -163,8 +164,8 @@ impl Admin {
         self.ask_first_node("alter_acls", ask).await
     }
 
-    /// Sends a request that older nodes do not support to each node in turn, until one gives a
-    /// final response.
+    /// Sends a request to one node after another, until a node returns a result or a non-retriable error. Used for
+    /// requests that nodes of older releases do not support.
     pub(super) async fn ask_first_node<T, F>(
         &self,
         request: &'static str,

@@ -22,8 +22,8 @@ pub struct GroupList {
     pub groups: Vec<GroupListing>,
     /// The total number of coordinators in the cluster.
     pub coordinators: usize,
-    /// One entry for each unreachable coordinator: its node, if known. The groups of these
-    /// coordinators are missing from `groups`.
+    /// One entry for each unreachable group coordinator, with the id of the coordinator's node if that is known.
+    /// The consumer groups of these coordinators are missing from `groups`.
     pub silent: Vec<Option<NodeId>>,
 }
 
@@ -66,7 +66,8 @@ impl Admin {
             }
         }
         let after = self.cluster().await?.coordinators;
-        // A coordinator that moved during the listing may have been missed on both nodes.
+        // A coordinator that moved to another node during the listing may have been missed on both its old and its
+        // new node, so it does not count as listed.
         let was_asked = |(before, after): &(&Option<NodeId>, &Option<NodeId>)| {
             before == after && before.is_some_and(|node| answered.contains(&node))
         };

@@ -181,8 +181,8 @@ impl Admin {
         self.ask_first_node("replication_throttle", ask).await
     }
 
-    /// Looks up the offset at `at` in each partition of a topic. For a timestamp, the offset is
-    /// `None` if the partition has no record at or after that time.
+    /// Looks up the offset of the position `at` (such as the start, the end or a timestamp) in each partition of a
+    /// topic. For a timestamp, the offset is `None` if the partition has no record at or after that time.
     ///
     /// # Errors
     /// `NotFound`, `Unavailable`.

@@ -1,4 +1,5 @@
-//! A consumer's assigned partitions, their prefetched batches, and its lease on them.
+//! A consumer's assigned partitions, their prefetched batches, and the consumer's lease: the time until which the
+//! consumer is certain to still be a member of its group.
 //!
 //! The consumer, the fetcher task and the membership task share this state under one lock.
 //!
@@ -33,7 +34,7 @@ pub(super) struct ReadyBatch {
 /// An offset commit request, which stays the same across retries.
 #[derive(Debug)]
 pub(super) struct Commit {
-    /// Increases with each commit.
+    /// The sequence number of this commit, which is higher than that of every earlier commit.
     pub(super) number: u64,
     pub(super) progress: Vec<Progress>,
 }
@@ -55,15 +56,17 @@ pub(super) struct HeldPartitions {
     turns: VecDeque<PartitionKey>,
     pub(super) ahead_bytes: usize,
     errors: VecDeque<Error>,
-    /// The partition and version of the message that the application is processing.
+    /// The partition of the message that the application is processing, and that partition's version (a number that
+    /// changes on each seek or pause).
     in_progress: Option<(PartitionKey, u64)>,
     waker: Option<Waker>,
-    /// After this time the member may have been expelled. Each heartbeat response extends it.
+    /// The time after which the group may have expelled this member. Each heartbeat response moves this time
+    /// forward.
     pub(super) lease_until: Duration,
     pub(super) member_id: String,
     pub(super) generation: Generation,
-    /// Partitions that were lost with uncommitted progress, and not yet reported. An entry remains
-    /// even if the partition is assigned again.
+    /// Partitions that this consumer lost while it had uncommitted messages from them. An entry stays until the
+    /// loss is reported to the application, even if the partition is assigned to this consumer again.
     lost: BTreeSet<TopicPartition>,
     /// For each previously assigned partition, the offset up to which messages were returned.
     returned_before: BTreeMap<TopicPartition, Offset>,
@@ -132,7 +135,8 @@ impl HeldPartitions {
         let version = self.number();
         if let Some(partition) = self.partitions.get_mut(&key) {
             self.ahead_bytes -= partition.ahead_bytes;
-            // Keep tracking the message in progress under the partition's new version.
+            // The partition's version changes below. Update `in_progress` to match, so that the message that the
+            // application is processing can still be marked as processed.
             if self.in_progress == Some((key, partition.version)) {
                 self.in_progress = Some((key, version));
             }
@@ -142,7 +146,8 @@ impl HeldPartitions {
         }
     }
 
-    /// Returns the partition, unless a pause or seek has changed its version.
+    /// Returns the partition's state if its version is still `version`, which means that the application has not
+    /// paused the partition or seeked in it since then.
     pub(super) fn unmoved(&mut self, key: PartitionKey, version: u64) -> Option<&mut Partition> {
         let partition = self.partitions.get_mut(&key);
         partition.filter(|partition| partition.version == version)
@@ -196,8 +201,8 @@ impl HeldPartitions {
         None
     }
 
-    /// Returns the partition if batches fetched at `version` may still be returned to the
-    /// application.
+    /// Returns the partition's state if batches that were fetched at `version` may still be returned to the
+    /// application. A seek or pause changes the partition's version, and so invalidates those batches.
     pub(super) fn readable(&mut self, key: PartitionKey, version: u64) -> Option<&mut Partition> {
         let partition = self.partitions.get_mut(&key)?;
         (partition.version == version && partition.is_readable()).then_some(partition)
@@ -208,7 +213,8 @@ impl HeldPartitions {
         self.in_progress = Some((key, version));
     }
 
-    /// Marks the message in progress as processed, and returns its partition.
+    /// Marks the message that was last returned to the application as processed, and returns the message's
+    /// partition.
     pub(super) fn finish(&mut self) -> Option<PartitionKey> {
         let (key, version) = self.in_progress.take()?;
         let partition = self.partitions.get_mut(&key)?;
@@ -254,7 +260,7 @@ impl HeldPartitions {
         self.commit(progress)
     }
 
-    /// Records the offsets that the group has stored, except where a later commit is already recorded.
+    /// Records the offsets of a successful commit. Skips partitions for which a later commit is already recorded.
     pub(super) fn committed(&mut self, commit: &Commit) {
         for Progress { key, offset, .. } in &commit.progress {
             let partition = self.partitions.get_mut(key);
@@ -265,7 +271,8 @@ impl HeldPartitions {
         }
     }
 
-    /// Extends the lease after a response from the coordinator.
+    /// Called after a response from the coordinator. Extends the time until which this consumer is certain to be a
+    /// group member, and may therefore return messages.
     pub(super) fn renew_lease(&mut self, lease_until: Duration) {
         self.lease_until = lease_until;
         self.wake();

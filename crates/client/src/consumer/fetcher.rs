@@ -52,7 +52,7 @@ pub(super) struct Fetcher {
     refresh_not_before: Duration,
     /// For each topic that metadata responses omit, the time of the first such response.
     missing_since: BTreeMap<TopicName, Duration>,
-    /// Rotates the order of partitions in a fetch, so that no partition is starved.
+    /// A counter that rotates the order of partitions from one fetch to the next, so that no partition is starved.
     turn: usize,
 }
 

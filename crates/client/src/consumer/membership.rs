@@ -191,8 +191,8 @@ impl Membership {
                     self.interval
                 };
                 let is_changed = self.follow(reply).await;
-                // The rebalance waits for this member to confirm its changed partitions, so
-                // heartbeat now.
+                // If the set of held partitions changed, send the next heartbeat immediately, because the rebalance
+                // waits for this member to confirm the change.
                 self.beat_due = if is_changed {
                     self.now()
                 } else {
@@ -218,8 +218,8 @@ impl Membership {
         if error.code() == Some(ErrorCode::UnknownMember) || is_over {
             let member_id = self.shared.new_member_id();
             let former_id = std::mem::replace(&mut self.shared.holding.lock().member_id, member_id);
-            // The group may reserve partitions for the old id until its session ends, so leave
-            // under that id later.
+            // The group may reserve partitions for the old member id until that id's session ends. Remember the old
+            // id, so that a leave request can be sent for it later.
             self.former_id = is_over.then_some(former_id);
         }
         self.is_member = false;
@@ -299,7 +299,8 @@ impl Membership {
                 .commit_each(commit, self.group().session_timeout / 3)
                 .await
             {
-                // The next owner resumes from the previous commit.
+                // The next owner of these partitions resumes from the last offsets that were committed
+                // successfully.
                 tracing::warn!(%error, "failed to commit the offsets of revoked partitions");
             }
         }
@@ -378,8 +379,8 @@ impl Membership {
             outcome = outcome.and(holding.report_lost());
         }
         if !self.is_member {
-            // A join may still be in flight, so try to leave anyway. If that fails, the session
-            // times out.
+            // A join request may still be in flight, so send a leave request anyway. If the leave request fails,
+            // the group removes the member when its session times out.
             let own_id = self.shared.holding.lock().member_id.clone();
             let own_id = self.has_asked.then_some(own_id);
             let ids = self.former_id.take().into_iter().chain(own_id);
@@ -390,7 +391,8 @@ impl Membership {
         outcome.and(self.leave_group_as(member_id, LEAVE_TIMEOUT).await)
     }
 
-    /// Leaves the group under this member's former id, so that its partitions are reassigned at once.
+    /// Sends a leave request for this consumer's previous member id, so that the group immediately reassigns the
+    /// partitions that it reserves for that id.
     async fn leave_under_former_id(&mut self, timeout: Duration) -> Result<(), Error> {
         if let Some(former_id) = self.former_id.clone() {
             self.leave_group_as(former_id, timeout).await?;
@@ -399,7 +401,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Removes a member from the group. A static member stays, so that it keeps its partitions
+    /// Sends a leave request for `member_id`. Does nothing for a static member, which must keep its partitions
     /// across a restart.
     async fn leave_group_as(&self, member_id: String, timeout: Duration) -> Result<(), Error> {
         if self.group().instance_id.is_some() {

@@ -53,7 +53,7 @@ pub(super) struct Partition {
     pub(super) position: Option<Offset>,
     pub(super) processed: Option<Offset>,
     pub(super) committed: Option<Offset>,
-    /// The number of the commit that set `committed`.
+    /// The sequence number of the commit request that set `committed`. Responses to older commits are ignored.
     pub(super) committed_by: u64,
     /// The offset after the highest message returned so far.
     pub(super) returned: Option<Offset>,
@@ -144,7 +144,8 @@ impl Partition {
         self.is_stuck = false;
     }
 
-    /// Seeks to `offset`. Forgets the committed offset, which says nothing about progress from the new position.
+    /// Seeks to `offset`. Also clears `committed`, because an offset that was committed before the seek does not
+    /// show which messages have been committed since the seek.
     pub(super) fn seek(&mut self, offset: Offset, version: u64) {
         self.version = version;
         self.begin = None;
@@ -181,12 +182,14 @@ impl Partition {
         self.position.min(self.returned) > self.committed.or(self.begin)
     }
 
-    /// Whether `offset` is within the range read since the assignment or last seek, inclusive.
+    /// Whether `offset` lies in the range of offsets that this consumer has read since the partition was assigned,
+    /// or since the last seek. Both ends of the range are included.
     pub(super) fn has_passed(&self, offset: Offset) -> bool {
         self.begin <= Some(offset) && Some(offset) <= self.position.max(self.returned)
     }
 
-    /// Returns the processed offset, if it is ahead of the committed offset.
+    /// Returns the offset up to which the application has processed messages, if that is beyond the committed
+    /// offset.
     pub(super) fn to_commit(&self) -> Option<Offset> {
         self.processed.filter(|_| self.processed > self.committed)
     }

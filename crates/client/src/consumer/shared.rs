@@ -50,9 +50,8 @@ pub(super) struct MembershipSettings {
 }
 
 impl MembershipSettings {
-    /// Returns where to start in a partition without a committed offset. A partition that was
-    /// created after this consumer is read from its beginning, regardless of `start`, because all
-    /// its records are new.
+    /// Returns where to start in a partition that has no committed offset. A partition that was created after this
+    /// consumer was built is read from its beginning, regardless of `start`, because all its records are new.
     pub(super) fn start_of(&self, key: PartitionKey) -> Start {
         let count = self.partition_counts.get(&key.topic_id);
         match count.is_some_and(|&count| key.partition.0 < count) {
@@ -68,7 +67,8 @@ impl ConsumerCore {
         fetch: FetchSettings,
         group: Option<MembershipSettings>,
     ) -> Self {
-        // A consumer without a group needs no lease. A group member gets its lease when it joins.
+        // `lease_until` is the time until which the consumer may return messages. A consumer without a group has no
+        // such limit. A group member may return nothing until it has joined.
         let lease_until = match group {
             Some(_) => Duration::ZERO,
             None => Duration::MAX,

@@ -52,13 +52,13 @@ struct Queue {
 /// The unsent batches of all partitions, and the delivery state shared by the producer's clones.
 pub(super) struct Buffers {
     batch_bytes: usize,
-    /// The maximum time between the `enqueue` calls for the first and last record of a batch. It is
-    /// bounded because the records expire together.
+    /// The maximum time between the `enqueue` calls for the first and the last record of a batch. This time is
+    /// limited because all records of a batch reach their delivery timeout together.
     call_span: Duration,
     compression: Compression,
     queues: Vec<Queue>,
-    /// The number and partition of the oldest batch of each partition that is not held, oldest
-    /// first.
+    /// The partitions that have batches for the sender task to take, as pairs of (number of the oldest batch,
+    /// partition), oldest first. A partition is omitted while the sender still has earlier batches of it.
     by_age: BTreeSet<(u64, u32)>,
     /// The partitions in `by_age` whose oldest batch is full.
     full: BTreeSet<u32>,
@@ -66,7 +66,7 @@ pub(super) struct Buffers {
     sticky: u32,
     rng: Rng,
     next_number: u64,
-    /// The numbers of the batches that are neither acknowledged nor failed.
+    /// The serial numbers of the batches that have been neither acknowledged nor failed.
     unsettled: BTreeSet<u64>,
     /// A lower bound on the enqueue time of every record that is neither acknowledged nor failed.
     pub(super) oldest_call: Duration,
@@ -188,8 +188,8 @@ impl Buffers {
         Ok((delivery, has_news))
     }
 
-    /// Takes up to `count_max` batches of a partition, stopping once `bytes_max` is reached. The
-    /// partition is then held until `release` is called.
+    /// Takes up to `count_max` batches of a partition, stopping once `bytes_max` is reached. The partition is not
+    /// listed as ready to send again until `release` is called.
     pub(super) fn take(
         &mut self,
         partition: PartitionIndex,
@@ -217,7 +217,8 @@ impl Buffers {
         taken
     }
 
-    /// Ends the hold on a partition, so that it can be listed as ready again.
+    /// Called when the sender task has finished the batches that it took from a partition. Allows the partition to
+    /// be listed as ready to send again.
     pub(super) fn release(&mut self, partition: PartitionIndex) {
         if let Some(queue) = self.queues.get_mut(index_of(partition.0)) {
             queue.is_held = false;
@@ -225,8 +226,8 @@ impl Buffers {
         }
     }
 
-    /// Takes every batch whose first record was enqueued at or before `called_by`, including those
-    /// of held partitions.
+    /// Takes every batch whose first record was enqueued at or before the time `called_by`. This includes
+    /// partitions for which the sender task is still sending earlier batches.
     pub(super) fn take_called_by(&mut self, called_by: Duration) -> Vec<OpenBatch> {
         let mut taken = Vec::new();
         for partition in 0..self.partition_count() {
@@ -257,8 +258,8 @@ impl Buffers {
         }
     }
 
-    /// Closes all open batches and returns the number of the next batch. Every record accepted so
-    /// far is then in a batch with a lower number.
+    /// Closes all open batches to further records, and returns the serial number that the next batch will get.
+    /// Every record accepted so far is in a batch with a lower serial number.
     pub(super) fn close_batches(&mut self) -> u64 {
         for partition in 0..self.partition_count() {
             let queue = &mut self.queues[index_of(partition)];
@@ -272,7 +273,7 @@ impl Buffers {
         self.next_number
     }
 
-    /// Whether every batch with a lower number is acknowledged or has failed.
+    /// Whether every batch whose serial number is below `number` has been acknowledged or has failed.
     pub(super) fn is_settled_below(&self, number: u64) -> bool {
         self.unsettled.first().is_none_or(|&first| first >= number)
     }

@@ -40,8 +40,8 @@ impl ProducerBuilder {
         }
     }
 
-    /// Sets how long a record may wait for its batch to fill while earlier requests to the leader
-    /// are in flight. If none is in flight, the record is sent immediately. The default is 5 ms.
+    /// Sets how long a record may wait for its batch to fill while earlier requests to the leader are in flight. If
+    /// no request is in flight, the record is sent immediately. The default is 5 ms.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.linger = linger;
         self

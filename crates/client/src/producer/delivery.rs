@@ -19,7 +19,7 @@ use crate::Error;
 pub struct Ack {
     /// The partition.
     pub partition: PartitionIndex,
-    /// The offset, or -1 with `Acks::None`, because the node then reports none.
+    /// The record's offset. It is -1 with `Acks::None`, because the node reports no offsets in that mode.
     pub offset: Offset,
 }
 

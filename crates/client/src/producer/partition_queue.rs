@@ -1,5 +1,5 @@
-//! The sealed batches of one partition, from when they leave the buffer until they are
-//! acknowledged.
+//! The queue of one partition's batches that have left the producer's buffer and are not yet acknowledged. These
+//! batches are called sealed, because they are encoded and accept no more records.
 //!
 //! This is the client side of idempotent produce. A batch gets its sequence number when it is
 //! sealed and keeps it across retries, so that the leader can detect duplicates.
@@ -83,18 +83,20 @@ pub(super) struct RefreshNeeds {
 pub(super) struct PartitionQueue {
     compression: Compression,
     identity: Option<ProducerIdentity>,
-    /// A producer identity whose sequence has a gap, so this partition must not use it again.
+    /// The producer id and epoch that this partition has stopped using, because failed batches left a gap in the
+    /// sequence numbers. The partition must not use them again.
     retired: Option<ProducerIdentity>,
     next_sequence: Sequence,
     unacked: VecDeque<SealedBatch>,
-    /// How many of `unacked` the request in flight carries.
+    /// The number of batches, counted from the front of `unacked`, that the request in flight carries.
     sent_count: usize,
     in_flight: Option<u64>,
     /// The leader epoch that the last request was sent to.
     asked_epoch: LeaderEpoch,
     backoff: Backoff,
     not_before: Duration,
-    /// Set after a request with several batches is rejected, to find out which batch caused it.
+    /// Whether to send only one batch per request. Set after a request with several batches is rejected, to find
+    /// out which batch caused the rejection.
     one_at_a_time: bool,
     disorder: u32,
     last_error: Option<Error>,
@@ -144,7 +146,7 @@ impl PartitionQueue {
         self.asked_epoch
     }
 
-    /// The enqueue time of the oldest sealed batch.
+    /// Returns the time at which the first record of the oldest unacknowledged batch in this queue was enqueued.
     pub(super) fn oldest_called_at(&self) -> Option<Duration> {
         self.unacked.front().map(|sealed| sealed.called_at)
     }
@@ -168,9 +170,8 @@ impl PartitionQueue {
         self.unacked.push_back(sealed);
     }
 
-    /// Returns the batches for the next request: at least one, and about `bytes_max` in total. A
-    /// batch above the topic's size limit is sent alone, so that its rejection does not affect
-    /// others.
+    /// Returns the batches for the next request: at least one batch, and about `bytes_max` in total. A batch above
+    /// the topic's size limit is sent alone, so that its rejection does not affect other batches.
     pub(super) fn send(
         &mut self,
         request: u64,
@@ -238,8 +239,8 @@ impl PartitionQueue {
         self.in_flight.is_none() && self.last_error.as_ref().is_some_and(|e| !is_answer(e))
     }
 
-    /// Treats all sealed batches as never sent, so that they are sent again under a new producer
-    /// identity.
+    /// Treats all batches in this queue as never sent, so that they are sent again under a new producer id and
+    /// epoch.
     pub(super) fn start_anew(&mut self) {
         self.in_flight = None;
         self.sent_count = 0;

@@ -34,7 +34,7 @@ use crate::{Error, ErrorKind};
 
 /// The minimum interval between two metadata refreshes.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(50);
-/// Metadata of this age is refreshed, to discover new partitions.
+/// The topic's metadata is refreshed when it reaches this age, to discover new partitions.
 const LAYOUT_AGE_MAX: Duration = Duration::from_secs(60);
 /// How long a node may work on a produce request. The request is retried after that.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -46,13 +46,13 @@ pub(super) struct Sender {
     shared: Arc<ProducerCore>,
     connections: Connections,
     layout: Arc<Layout>,
-    /// Nodes that lead some partition of the layout.
+    /// The nodes that lead at least one partition of the topic, according to the metadata in `layout`.
     leaders: BTreeSet<NodeId>,
     /// The current producer id and epoch. `None` unless `acks` is quorum, which idempotence
     /// requires.
     identity: Option<ProducerIdentity>,
     queues: BTreeMap<PartitionIndex, PartitionQueue>,
-    /// Partitions with sealed batches and no request in flight.
+    /// Partitions that have batches waiting in `queues` and no request in flight.
     again: BTreeSet<PartitionIndex>,
     requests: BTreeMap<u64, Request>,
     next_request: u64,

@@ -18,7 +18,8 @@ use crate::connection::{Connections, Dialler};
 use crate::error::Cause;
 use crate::{AccessFault, Client, Error};
 
-/// How long a node is assumed to run an older release. It may be upgraded at any time.
+/// How long the client remembers that a node runs an older release. The time is limited because the node may be
+/// upgraded at any moment.
 const OLDER_FOR: Duration = Duration::from_secs(30);
 
 /// The connections and state for requests that older releases do not support.
@@ -38,8 +39,8 @@ impl NewerRequests {
 }
 
 impl Client {
-    /// Like `ask_any`, for a request that the first release does not support. Fails with
-    /// `Incompatible`, without waiting for the timeout, if every reachable node runs that release.
+    /// Like `ask_any`, but for a request that Floe's first release does not support. If every reachable node runs
+    /// the first release, fails with `Incompatible` without waiting for the timeout.
     pub(crate) async fn ask_any_newer<T, F>(
         &self,
         timeout: Duration,
@@ -96,8 +97,9 @@ impl Client {
         if until.is_some_and(|until| connections.now() < until) {
             return Err(older());
         }
-        // A node that shuts down also closes its connections. The node counts as older only if it
-        // closes the connection twice and serves another request in between.
+        // A node of an older release closes the connection on an unknown request, but so does a node that shuts
+        // down. Conclude that the release is older only if the node closes the connection twice and serves another
+        // request in between.
         for _ in 0..2 {
             match connections.ask(addr, timeout, false, &mut ask).await {
                 Err(error) if matches!(error.cause(), Cause::ConnectionLost { .. }) => {}
@@ -105,7 +107,7 @@ impl Client {
             }
             let stats = |call: Call| async move { call.api.node_stats(call.context).await };
             match self.ask_addr(addr, timeout, stats).await {
-                // A denial also proves that the node answers.
+                // An authorization failure is still a response, so it proves that the node is running.
                 Err(error) if error.access() != Some(AccessFault::Denied) => return Err(error),
                 Ok(_) | Err(_) => {}
             }

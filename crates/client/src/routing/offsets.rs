@@ -45,7 +45,8 @@ impl Client {
                 return Err(error);
             }
             retry.pause(error).await?;
-            // Fail if the topic was deleted. Any other failure recurs in the next attempt.
+            // Refresh the topic's metadata, and fail if the topic was deleted. Other refresh errors are ignored
+            // here, because they recur in the next attempt.
             match self.fresh_layout_of(topic, false, retry.left()).await {
                 Err(error) if is_final(&error) => return Err(error),
                 // The topic was recreated, so the wanted partitions no longer exist.
@@ -71,7 +72,8 @@ impl Client {
             .iter()
             .filter(|(_, start)| matches!(start, Start::Timestamp(_)));
         let ends: Vec<_> = by_time.map(|(key, _)| (*key, Start::End)).collect();
-        // Look up the ends first, so that no record appended between the two lookups is skipped.
+        // Look up the end offsets before the timestamps. In the opposite order, a record that is appended between
+        // the two lookups could be skipped.
         let ends = self.list_offsets(topic, &ends, timeout).await?;
         let found = self.list_offsets(topic, starts, timeout).await?;
         let or_end = |(key, offset): (_, Option<Offset>)| {

@@ -81,8 +81,8 @@ impl Client {
                 Some((addr, Ok(answer))) => {
                     *self.core.preferred.lock() = Some(addr);
                     if !self.core.layouts.merge(&answer) {
-                        // A node that is cut off from the cluster still responds, but with stale
-                        // metadata.
+                        // The response had nothing new. The node may be cut off from the cluster and have stale
+                        // metadata, so send the next metadata request to a different node.
                         self.core.want_second_opinion();
                     }
                     return Ok(answer);
@@ -99,7 +99,7 @@ impl Client {
         }
     }
 
-    /// Fetches the current layout of a topic from the cluster, bypassing the cache.
+    /// Fetches a topic's current partitions and leaders from the cluster, bypassing the cache.
     pub(crate) async fn fresh_layout_of(
         &self,
         topic: &TopicName,

@@ -22,8 +22,8 @@ pub struct ClusterInfo {
     pub nodes: Vec<NodeInfo>,
     /// A version that increases with every metadata change.
     pub metadata_version: u64,
-    /// The last known node of each group coordinator, or `None` if it is unknown. The node may be
-    /// down.
+    /// For each group coordinator, the node on which it was last known to run, or `None` if that is unknown. A
+    /// listed node may be down.
     pub coordinators: Vec<Option<NodeId>>,
 }
 
@@ -40,7 +40,7 @@ pub struct NodeInfo {
     pub http_addr: Option<String>,
     /// The rack, if one is configured.
     pub rack: Option<String>,
-    /// Whether the responding node receives heartbeats from this node.
+    /// Whether the node that produced this response receives heartbeats from the node described here.
     pub alive: bool,
     /// The number of partitions that the node leads, according to the metadata.
     pub leaders: u32,
@@ -127,8 +127,8 @@ pub struct CreateTopic {
     pub if_not_exists: bool,
     /// How long to wait for writable leaders, milliseconds.
     pub timeout_ms: u32,
-    /// A random id that the caller keeps the same across retries. All attempts then create one
-    /// topic, and a delayed attempt cannot recreate it after it was deleted.
+    /// A random id for the new topic, which the caller keeps the same across retries. This ensures that all
+    /// attempts create the same topic, and that a delayed attempt cannot recreate the topic after its deletion.
     pub topic_id: Option<TopicId>,
 }
 
@@ -141,7 +141,8 @@ pub struct AlterTopic {
     pub configs: BTreeMap<String, Option<String>>,
     /// New total number of partitions.
     pub partitions: Option<u32>,
-    /// The same in all retries of one call, so that a delayed attempt cannot undo a later change.
+    /// Identifies this change. All retries of one call use the same id, so that a delayed attempt cannot undo a
+    /// later change.
     pub request_id: RequestId,
 }
 

@@ -58,7 +58,7 @@ pub struct ChaosState {
     pub ready: bool,
     /// Whether a fault is active.
     pub broken: bool,
-    /// The incarnation of the process, which increases with each start.
+    /// A number that identifies this run of the node's process. The number increases with each restart.
     pub incarnation: Incarnation,
     /// The number of operations that faults have affected since the node started.
     pub hits: ChaosHits,

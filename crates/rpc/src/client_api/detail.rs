@@ -97,7 +97,8 @@ pub enum FailureDetail {
         /// The maximum.
         max: u32,
     },
-    /// The fencing token does not belong to the partition's current owner.
+    /// The request's fencing token (a group member's proof that it owns a partition) does not belong to the
+    /// partition's current owner.
     #[error("fencing token {given} does not belong to the partition's owner")]
     Token {
         /// The token in the request.
@@ -169,7 +170,8 @@ pub enum WaitTarget {
     Majority,
 }
 
-/// Explains a minimum partition count greater than one.
+/// Returns the end of the error message for a partition count below `min`, which explains that the count can only
+/// increase. The text is empty if `min` is 1 or less.
 fn only_growing(min: u32) -> String {
     match min.saturating_sub(1) {
         0 => String::new(),

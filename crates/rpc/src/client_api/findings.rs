@@ -1,5 +1,5 @@
-//! Health findings. They are sent as text, so that an older client can display those of a newer
-//! node.
+//! Messages that report a node's health problems (findings). Findings are sent as text, so that an older client can
+//! display kinds of finding that only a newer node knows.
 
 use floe_model::NodeId;
 use serde::{Deserialize, Serialize};
@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 pub struct NodeFindings {
     /// The reporting node.
     pub node: NodeId,
-    /// Whether the node is in contact with the controller. If it is not, the node itself may be
-    /// isolated, and other nodes have a more reliable view of the cluster.
+    /// Whether the reporting node is in contact with the controller. A node without that contact may be isolated,
+    /// so the reports of other nodes are more reliable.
     pub hears_controller: bool,
     /// The findings, most severe first.
     pub findings: Vec<FindingReport>,

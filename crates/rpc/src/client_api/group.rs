@@ -1,4 +1,4 @@
-//! Messages of the native consumer group protocol.
+//! Messages of Floe's own consumer group protocol, which the Rust client uses instead of Kafka's.
 //!
 //! A member joins once and then sends heartbeats. Each heartbeat lists the partitions that the
 //! member holds, and the reply lists those that it should hold. To move a partition, the
@@ -61,8 +61,8 @@ pub struct GroupHeartbeat {
     pub member_id: String,
     /// The latest generation that the member knows.
     pub generation: Generation,
-    /// The partitions that the member holds. It omits a revoked partition once it has stopped
-    /// reading it and has committed its offset.
+    /// The partitions that the member holds. The member omits a revoked partition from this list after it has
+    /// stopped reading the partition and has committed the partition's offset.
     pub held: Vec<PartitionKey>,
 }
 
@@ -71,7 +71,7 @@ pub struct GroupHeartbeat {
 pub struct GroupHeartbeatReply {
     /// The group's generation.
     pub generation: Generation,
-    /// The member's assignment. It must release all other partitions.
+    /// The partitions assigned to the member. The member must release every partition that is not in this list.
     pub assigned: Vec<AssignedPartition>,
     /// Whether a rebalance is in progress.
     pub rebalancing: bool,
@@ -102,16 +102,19 @@ pub struct LeaveGroup {
 pub struct CommitOffsets {
     /// The group.
     pub group: GroupName,
-    /// The member id. It is empty for an offset reset, which requires a group without members.
+    /// The id of the committing member. The id is empty for an administrative offset reset, which is allowed only
+    /// while the group has no members.
     pub member_id: String,
-    /// Increases with each commit of a member, and stays the same on a retry. For each partition
-    /// the higher number wins, whichever commit arrives first. Offset resets do not use it.
+    /// The sequence number of this commit. It increases with each commit of a member, and stays the same on a
+    /// retry. For each partition, the commit with the higher number wins, whichever commit arrives first. Offset
+    /// resets do not use the number.
     pub number: u64,
-    /// The offsets, each with the owner's fencing token. An offset reset has no tokens.
+    /// The offsets to commit, each with the fencing token that proves that the member owns the partition. An
+    /// administrative offset reset has no tokens.
     pub offsets: Vec<(CommittedOffset, Option<FencingToken>)>,
 }
 
-/// A request for committed offsets. The reply omits partitions that have none.
+/// A request for a group's committed offsets. The reply omits partitions that have no committed offset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchOffsets {
     /// The group.

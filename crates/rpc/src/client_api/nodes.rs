@@ -12,13 +12,13 @@ pub struct NodeState {
     pub node: NodeId,
     /// The rack, if one is configured.
     pub rack: Option<String>,
-    /// Whether the responding node receives heartbeats from this node.
+    /// Whether the node that produced this response receives heartbeats from the node described here.
     pub alive: bool,
     /// How long the node has been unreachable, in milliseconds.
     pub silent_ms: u64,
-    /// The desired state that the operator has set.
+    /// The desired state that the operator has set for the node: stay in service, drain, or be removed.
     pub order: NodeOrder,
-    /// The node's release and commit, if it has reported them.
+    /// The release version and Git commit of the node's binary, if the node has reported them.
     pub build: Option<String>,
     /// The size of the node's disk, in bytes.
     pub disk_size_bytes: Option<u64>,
@@ -28,7 +28,8 @@ pub struct NodeState {
     pub clock_offset_ms: Option<i64>,
     /// The number of partitions that the node leads.
     pub leaders: u32,
-    /// The number of replicas on the node, including those of the internal offsets partitions.
+    /// The number of replicas on the node, including replicas of the internal partitions that store committed
+    /// offsets.
     pub copies: u32,
     /// Whether the node is a voter in the metadata quorum.
     pub votes: bool,
@@ -53,7 +54,8 @@ pub struct OrderMoves {
     pub what: MoveOrder,
     /// Whether this is a dry run, which only returns the planned or remaining moves.
     pub is_question: bool,
-    /// The same in all retries of one call, so that a delayed attempt cannot undo a later request.
+    /// Identifies this request. All retries of one call use the same id, so that a delayed attempt cannot undo a
+    /// later request.
     pub request_id: RequestId,
 }
 
@@ -78,7 +80,8 @@ pub enum MoveOrder {
 /// The reassignments that an operation causes or would cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovePlan {
-    /// Whether the operation is in effect. It is not started if any replica is stuck.
+    /// Whether the requested operation is in effect. The operation is not started if any replica cannot be moved
+    /// off its node (see `stuck`).
     pub is_ordered: bool,
     /// The unfinished moves, in the order in which they start. A long list is truncated.
     pub moves: Vec<PlannedMove>,
@@ -86,7 +89,7 @@ pub struct MovePlan {
     pub moves_total: u32,
     /// The total number of bytes that the moves must copy.
     pub bytes: u64,
-    /// The largest number of bytes that any single node sends and receives.
+    /// The number of bytes that the busiest node must send and receive for these moves.
     pub bytes_of_busiest: u64,
     /// The replicas that cannot be moved off their node. A long list is truncated.
     pub stuck: Vec<StuckCopy>,
@@ -112,7 +115,8 @@ pub struct PlannedMove {
 pub enum CopyOf {
     /// A partition of a topic.
     Partition(TopicName, PartitionIndex),
-    /// The internal offsets partition of one group coordinator.
+    /// An internal partition that stores the committed offsets of one group coordinator, like a partition of
+    /// Kafka's `__consumer_offsets`.
     Coordinator(u32),
 }
 

@@ -33,8 +33,8 @@ pub struct GroupPositions {
     pub phase: GroupPhase,
     /// The number of members.
     pub members: u32,
-    /// When the group last committed or lost its last member, in milliseconds since the Unix epoch
-    /// by the cluster's clock. `None` if it has never committed.
+    /// When the group last committed offsets or lost its last member, in milliseconds since the Unix epoch,
+    /// according to the cluster's clock. `None` if the group has never committed offsets.
     pub active_at_ms: Option<i64>,
     /// The committed offsets.
     pub offsets: Vec<CommittedOffset>,

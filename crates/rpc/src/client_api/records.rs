@@ -53,7 +53,7 @@ pub struct ProducePart {
 pub struct ProducePartReply {
     /// The partition.
     pub key: PartitionKey,
-    /// The result. A failure applies to the first failed batch and to all later batches.
+    /// The result for this partition. A failure applies to the first batch that failed and to all later batches.
     pub outcome: Result<ProduceReceipt, Failure>,
 }
 
@@ -75,7 +75,7 @@ pub struct Fetch {
     pub wait_ms_max: u32,
     /// The node responds as soon as this many bytes are available.
     pub min_bytes: u32,
-    /// The approximate size limit of the response. One batch is always allowed.
+    /// The approximate size limit of the response. The response may contain one batch even if that batch is larger.
     pub bytes_max: u32,
     /// The partitions, in the order in which they fill the response.
     pub parts: Vec<FetchPart>,
@@ -90,7 +90,8 @@ pub struct FetchPart {
     pub offset: Offset,
     /// The approximate size limit for this partition.
     pub bytes_max: u32,
-    /// Set by group members. The fetch then succeeds only while the member owns the partition.
+    /// Proof that the fetching consumer owns the partition, sent only by members of a consumer group. If the proof
+    /// is present, the fetch succeeds only while that member owns the partition.
     pub owner: Option<Ownership>,
 }
 

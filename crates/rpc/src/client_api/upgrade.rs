@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 /// A request to raise the cluster's feature level.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpgradeCluster {
-    /// Unreachable nodes not to wait for. Afterwards they cannot rejoin with an older release.
+    /// Unreachable nodes that the upgrade should not wait for. After the upgrade, these nodes cannot rejoin the
+    /// cluster with an older release.
     pub without: Vec<NodeId>,
     /// Whether this is a dry run, which only reports the feature levels.
     pub is_question: bool,
@@ -29,8 +30,8 @@ pub struct ClusterLevel {
 pub struct NodeLevel {
     /// The node.
     pub node: NodeId,
-    /// The newest feature level that the node supports, or `None` while it is unreachable.
+    /// The newest feature level that the node supports, or `None` while the node is unreachable.
     pub newest: Option<Level>,
-    /// The node's release and commit, if it has reported them.
+    /// The release version and Git commit of the node's binary, if the node has reported them.
     pub build: String,
 }

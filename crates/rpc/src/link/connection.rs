@@ -28,7 +28,7 @@ pub(crate) type PeerStub = CallStub<PeerApiRequest, PeerApiResponse>;
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// A connection that ends sooner counts as a failed attempt.
+/// A connection that is lost within this time after opening counts as a failed connection attempt.
 const SETTLED_AFTER: Duration = Duration::from_secs(1);
 
 /// If the usual address fails for this long, the alternative address is tried too.
@@ -39,7 +39,7 @@ pub(crate) struct LinkConnection {
     channel: Channel,
     status: watch::Sender<Status>,
     state: watch::Sender<LinkState>,
-    /// Notified when a caller needs a lazy connection.
+    /// Notified when a caller needs this connection, which opens the connection if it is only opened on demand.
     wanted: Notify,
     /// Notified to end the backoff, because the peer may be up again.
     redial: Notify,
@@ -150,7 +150,8 @@ impl LinkConnection {
         }
     }
 
-    /// Connects, at the `other` address if it is given, and drives the connection until it is lost.
+    /// Connects to the peer, and drives the connection until it is lost. If `other` is given, its address and disk
+    /// id are used instead of those in `target`.
     async fn attempt(
         &self,
         env: &Env,
@@ -226,8 +227,9 @@ impl LinkConnection {
         Ok(())
     }
 
-    /// Dials the alternative address, and gives up when a redial is requested. A refused connection is reported
-    /// as a timeout, because at this address it does not prove that the peer is dead.
+    /// Connects to the peer's alternative address, and gives up if `redial_now` is called in the meantime. A
+    /// refused connection is reported as a timeout, because a refusal at the alternative address does not prove
+    /// that the peer's process has stopped.
     async fn dial_elsewhere(
         &self,
         env: &Env,
@@ -273,8 +275,8 @@ impl LinkConnection {
     }
 }
 
-/// Checks that the node that responded is the expected one, in the same cluster and with the same
-/// disk.
+/// Checks that the responding node (`found`) has the expected node id and disk id, and belongs to the same cluster
+/// as this node (`me`).
 fn check(
     me: &PeerIdentity,
     node_id: NodeId,

@@ -28,9 +28,10 @@ const CONNECTED: u16 = 100;
 const UNREACHABLE: u16 = 101;
 const LAGGING: u16 = 102;
 
-/// Items in one field, whose length must fit 16 bits.
+/// The maximum number of list items in one encoded field, because a field's length must fit in 16 bits.
 const FIELD_ITEMS_MAX: usize = 4096;
-/// The maximum number of items in one list. Such a list fills less than half of a control message.
+/// The maximum number of items in one list of the report. A list of this length fills less than half of the largest
+/// message that the control connection allows.
 const LIST_ITEMS_MAX: usize = 32_768;
 
 impl HealthReport {
@@ -48,7 +49,8 @@ impl HealthReport {
         Payload(out.freeze())
     }
 
-    /// Reads the report from encoded facts. It is empty if the sender's build sends none.
+    /// Reads the health report from a node's encoded status (`facts`). The result is empty if the sender runs a
+    /// release that sends no health report.
     #[must_use]
     pub fn decode(facts: &Payload) -> Self {
         let mut report = Self::default();

@@ -15,7 +15,8 @@ use crate::Payload;
 pub struct NodeFacts {
     /// The newest feature level that the node's release supports.
     pub level_newest: Level,
-    /// The highest feature level whose data may be on the node's disk.
+    /// The feature level recorded in the node's data directory. The node may have stored data in the formats of
+    /// this level, but not of a higher one.
     pub level_sealed: Level,
     /// Its build: release and commit.
     pub build: String,
@@ -33,11 +34,13 @@ pub struct NodeFacts {
     pub is_upgrade_manual: bool,
     /// How the node's peer port is protected.
     pub peer_guard: PeerGuard,
-    /// The SCRAM-SHA-256 record with which other nodes verify the secret of this node's console.
+    /// The SCRAM-SHA-256 credentials of this node's web console. Other nodes use them to verify the secret with
+    /// which the console authenticates.
     pub console_record: Option<ScramRecord>,
 }
 
-/// How the peer port is protected. This matters because every caller on that port has full rights.
+/// How the peer port (the port for traffic between nodes) is protected. This matters because every caller on that
+/// port has full rights.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PeerGuard {
     /// The port is not protected.
@@ -100,7 +103,7 @@ impl NodeFacts {
         Payload(out.freeze())
     }
 
-    /// Decodes facts that any release encoded, and skips unknown fields.
+    /// Decodes a node's status, whichever release encoded it. Unknown fields are skipped.
     #[must_use]
     pub fn decode(facts: &Payload) -> Self {
         let mut found = Self::default();
@@ -146,7 +149,7 @@ impl NodeFacts {
     }
 }
 
-/// Decodes the iterations, two SHA-256 keys and the salt.
+/// Decodes stored SCRAM credentials: the iteration count, two SHA-256 keys and the salt.
 fn scram_record(value: &[u8]) -> Option<ScramRecord> {
     let (iterations, rest) = value.split_first_chunk()?;
     let (stored_key, rest) = rest.split_first_chunk::<32>()?;

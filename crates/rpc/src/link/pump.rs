@@ -1,9 +1,9 @@
 //! Batches the appends of all Raft groups for one peer into few RPC calls.
 //!
-//! Batching needs no timer. While the window of calls is in flight, appends accumulate, and the
-//! next call carries them all. A full call gains nothing by waiting, so it may be sent beyond that
-//! window, which keeps a link with a long round-trip time busy. The limit for full calls increases
-//! while they complete quickly, and decreases otherwise.
+//! Batching needs no timer. While the allowed number of calls is in flight, appends accumulate, and the next call
+//! carries them all. A call that has reached its size limit (a full call) gains nothing by waiting, so full calls
+//! have a higher in-flight limit, which keeps a link with a long round-trip time busy. That limit increases while
+//! full calls complete quickly, and decreases otherwise.
 //!
 //! Appends of the metadata and of committed offsets overtake queued records, so that the cluster
 //! stays manageable while producers saturate the link.
@@ -28,8 +28,8 @@ use crate::{
     AppendEntries, AppendOutcome, AppendReply, CallError, LinkError, LinkLimits, PeerCalls,
 };
 
-/// A full call that takes longer than this indicates a saturated link, where more calls would only
-/// time out.
+/// If a call that was filled to its size limit takes longer than this, the link is considered saturated. Sending
+/// more calls on a saturated link would only make them time out.
 const CONGESTED_AFTER: Duration = Duration::from_millis(400);
 
 /// An append that waits to be sent.
@@ -53,9 +53,10 @@ impl Waiter {
     }
 }
 
-/// The appends that wait for the pump.
+/// The Raft appends that wait to be batched into RPC calls.
 pub(crate) struct AppendQueues {
-    /// Appends of the metadata and of the offsets partitions, which are sent first.
+    /// Appends to the metadata log and to the partitions that store committed offsets. They are sent before
+    /// `records`.
     pub(crate) urgent: mpsc::Receiver<QueuedAppend>,
     pub(crate) records: mpsc::Receiver<QueuedAppend>,
 }
@@ -86,12 +87,14 @@ pub(crate) struct Pump {
     connection: Arc<LinkConnection>,
     limits: LinkLimits,
     clock: Arc<dyn Clock>,
-    /// The current limit on calls in flight for sending a full call.
+    /// The current limit on calls in flight that applies when the next call is full (has reached its size limit).
     full_calls: usize,
-    /// When a full call last succeeded slowly.
+    /// The last time at which a maximum-size call succeeded but took at least `CONGESTED_AFTER`, which indicates
+    /// that the link is saturated.
     saturated_at: watch::Sender<Option<Duration>>,
     queue: AppendQueues,
-    /// The appends for the next call. Only the last of them can push it over the size limit.
+    /// The appends collected for the next call. Their total size can exceed the call's size limit, but only because
+    /// of the last append in the list.
     gathered: Vec<QueuedAppend>,
     gathered_bytes: usize,
 }
@@ -138,7 +141,8 @@ impl Pump {
             let may_send = calls.len() < calls_max.max(1) && !self.gathered.is_empty();
             let may_gather = !self.is_call_full();
             tokio::select! {
-                // Polling the calls first also starts them in order.
+                // The calls in flight are polled before the other branches. This also ensures that the calls start
+                // in the order in which they were created.
                 biased;
                 Some((full_call_sent_at, has_appended)) = calls.next(), if !calls.is_empty() => {
                     if let Some(sent_at) = full_call_sent_at {

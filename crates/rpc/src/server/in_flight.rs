@@ -31,7 +31,7 @@ pub(crate) struct InFlight<Resp> {
     handlers: JoinSet<Option<Result<Resp, ServerError>>>,
 }
 
-/// The properties of a request that the limits apply to.
+/// The properties of one request that count towards the connection's limits on requests in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestLoad {
     pub(crate) id: u64,
@@ -64,8 +64,8 @@ impl<Resp: Send + 'static> InFlight<Resp> {
         below || self.running.is_empty()
     }
 
-    /// Starts the handler of a request. Returns the reply if it is ready; otherwise `finished`
-    /// returns it later.
+    /// Starts the handler of a request. Returns the reply if the handler completes immediately. Otherwise the
+    /// method `finished` returns the reply later.
     pub(crate) async fn start<F>(
         &mut self,
         admitted: RequestLoad,

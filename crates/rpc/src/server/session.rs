@@ -30,13 +30,14 @@ use crate::transport::codec::{IncomingMessage, ReplyWriter, RequestReader};
 use crate::transport::frame::FrameError;
 use crate::{Context, ServerLimits};
 
-/// Lets a handler stop the reading of its connection, so that later requests stay in the socket. Clones share it.
+/// Lets a request handler pause reading from its connection, so that later requests stay in the socket. All clones
+/// control the same connection.
 #[derive(Clone, Default)]
 pub struct ReadGate(Arc<Mutex<()>>);
 
 impl ReadGate {
-    /// Pauses reading until the guard is dropped. If a handler calls this before its first await,
-    /// the next request cannot overtake it.
+    /// Pauses reading from the connection until the returned guard is dropped. If a handler calls this before its
+    /// first await, the next request cannot overtake the handler's request.
     pub async fn close(&self) -> MutexGuard<'_, ()> {
         // Yielding for fairness here would let the next request be read first.
         tokio::task::unconstrained(self.0.lock()).await
@@ -47,14 +48,14 @@ impl ReadGate {
 pub(crate) struct Session<Req, Resp, H, W> {
     requests: FramedRead<ReadHalf<Stream>, RequestReader<Req>>,
     replies: FramedWrite<WriteHalf<Stream>, ReplyWriter>,
-    /// The newest reply, kept until it is written to the socket. Reply memory is accounted for
-    /// until the payloads are dropped, so keeping the reply also covers its encoded copy in
-    /// `replies`. Only up to [`BUFFER_BYTES`] of older replies go uncounted.
+    /// The newest reply, kept until it has been written to the socket. A reply counts against the memory budget for
+    /// replies until its payloads are dropped, so keeping the reply here also accounts for its encoded copy in the
+    /// write buffer of `replies`. At most [`BUFFER_BYTES`] of older replies in that buffer go uncounted.
     unflushed: Option<Response<Resp>>,
     in_flight: InFlight<Resp>,
     handler: H,
     taking_limit: Duration,
-    /// Resolves when other connections wait for reply memory.
+    /// Returns a future that resolves when other connections are waiting for memory for their replies.
     memory_wanted: W,
     read_gate: ReadGate,
 }

@@ -124,8 +124,8 @@ impl<Resp: Serialize> Encoder<&Response<Resp>> for ReplyWriter {
 pub(crate) struct ClientCodec<Req, Resp> {
     limit_bytes: usize,
     pulse: Pulse,
-    /// For each request that awaits a reply, its method: the first byte of the encoded request
-    /// enum.
+    /// Maps the id of each request that awaits a reply to the method that was called. A method is identified by the
+    /// first byte of the encoded request enum.
     awaited: BTreeMap<u64, u8>,
     messages: PhantomData<fn(Req) -> Resp>,
 }

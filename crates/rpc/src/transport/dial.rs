@@ -34,8 +34,8 @@ pub enum ConnectError {
     /// Nobody answered in time.
     #[error("timed out waiting for a response")]
     Timeout,
-    /// The timeout expired mostly during the DNS lookup, which continues. Another attempt may
-    /// succeed.
+    /// The connection attempt timed out, and the DNS lookup used most of the time. The lookup continues in the
+    /// background, so another attempt may succeed.
     #[error("the DNS lookup is slow")]
     SlowLookup,
     /// One side refused the other during the handshake.
@@ -81,8 +81,9 @@ enum HelloExtra<'a> {
 
 /// Connects and sends `hello`. Returns the stream and the identity of the other side.
 ///
-/// A node also sends extension fields. If the peer's release does not support them, the node
-/// reconnects without them, provided that its own disk is still at the first feature level.
+/// When a node connects to a peer, the hello also has extension fields, such as the node's feature levels. If the
+/// peer's release does not support extension fields, the node reconnects without them, provided that the node's own
+/// data directory is still at the first feature level.
 pub(crate) async fn dial(
     env: &Env,
     port: Port,
@@ -140,7 +141,8 @@ async fn greet(
     Ok((stream, server))
 }
 
-/// Turns a stream whose handshake is complete into a stub and the future that drives it.
+/// Sets up RPC on a stream whose handshake is complete. Returns a stub for making calls, and the future that drives
+/// the connection.
 pub(crate) fn open<Req, Resp>(
     stream: Stream,
     frame_bytes_max: usize,

@@ -46,7 +46,8 @@ pub enum FrameError {
         /// The id of the request.
         id: u64,
     },
-    /// The peer did not read a reply in time, while other connections waited for its memory.
+    /// The peer did not read a reply in time, while other connections waited for the memory that the reply
+    /// occupies.
     #[error("the peer did not read a reply in time, and other connections need its memory")]
     NotTaken,
 }

@@ -7,8 +7,8 @@
 //! Invariants:
 //! - No request is read before both sides have accepted.
 //! - A peer that sends nothing or garbage is disconnected within [`HANDSHAKE_TIMEOUT`].
-//! - A node accepts no data from a peer whose disk may hold a feature level that the node cannot
-//!   read.
+//! - A node accepts no data from a peer whose data directory is at a feature level (format version) that the node
+//!   does not support.
 
 use std::future::Future;
 use std::io;
@@ -28,8 +28,8 @@ use crate::{Refusal, wire};
 
 /// The version of the native protocol, which every release supports.
 pub const PROTOCOL_VERSION: u16 = 1;
-/// The protocol version that adds extension fields to the hello. The connecting side first sends
-/// only the header, and continues if the other side replies with the same version.
+/// The protocol version that adds extension fields to the hello (the first handshake message). The connecting side
+/// first sends only the message header, and sends the hello if the server replies with the same version.
 const FIELDS_VERSION: u16 = 2;
 
 const MAGIC: [u8; 4] = *b"FLOE";
@@ -51,10 +51,10 @@ pub struct PeerIdentity {
     pub node_uuid: NodeUuid,
     /// The incarnation of its process.
     pub incarnation: Incarnation,
-    /// Its feature levels. The first release does not send them, and supports only the first level.
+    /// The node's feature levels. Floe's first release does not send this field, and supports only feature level 1.
     #[serde(skip)]
     pub levels: Levels,
-    /// The address of its peer listener, or empty if it did not send one.
+    /// The address at which the node listens for other nodes, or empty if the node did not send an address.
     #[serde(skip)]
     pub peer_addr: String,
 }
@@ -62,7 +62,8 @@ pub struct PeerIdentity {
 /// The feature levels of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Levels {
-    /// The highest feature level whose data may be on the node's disk.
+    /// The feature level recorded in the node's data directory. The node may have stored data in the formats of
+    /// this level, but not of a higher one.
     pub sealed: Level,
     /// The newest feature level that the node's release supports.
     pub newest: Level,
@@ -102,7 +103,8 @@ pub enum HandshakeError {
 /// The first message from the connecting side.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Hello {
-    /// A native client, with the cluster it expects.
+    /// The connecting side is a client of Floe's own protocol. `cluster_id` is the cluster that it expects to
+    /// reach.
     Client { cluster_id: Option<ClusterId> },
     /// A node.
     Peer {
@@ -112,8 +114,8 @@ pub(crate) enum Hello {
     },
 }
 
-/// Sends a hello without extension fields, as the first release does. Returns the server's
-/// identity.
+/// Runs the connecting side of the handshake in the format of Floe's first release, which has no extension fields.
+/// Returns the server's identity.
 pub(crate) async fn dial(
     stream: &mut Stream,
     hello: &Hello,
@@ -131,9 +133,9 @@ pub(crate) async fn dial(
     .await
 }
 
-/// Like `dial`, with the extension fields of the node `me`. The header is sent first on its own.
-/// Otherwise an older node would close the socket with unread bytes, and the TCP reset would
-/// discard its refusal.
+/// Like `dial`, but also sends the extension fields of this node (`me`), such as its feature levels. The message
+/// header is sent before the body, on its own. Otherwise a server of an older release would close the socket with
+/// the body unread, and the resulting TCP reset would discard the server's refusal.
 pub(crate) async fn dial_with_fields(
     stream: &mut Stream,
     hello: &Hello,
@@ -146,7 +148,8 @@ pub(crate) async fn dial_with_fields(
     .await
 }
 
-/// Sends a hello with extension fields and reads the reply. An older release refuses the version.
+/// Sends the first handshake message (`hello`) with extension fields, and reads the reply. A server whose release
+/// has no extension fields refuses the protocol version of this message.
 pub(crate) async fn send_hello(
     stream: &mut Stream,
     extensions: &Fields,
@@ -195,7 +198,8 @@ pub(crate) async fn read_fields(stream: &mut Stream) -> Result<Fields, Handshake
     Ok(decode(&message)?)
 }
 
-/// Reads a hello, lets `check_hello` accept or refuse it, and replies with `me` or the refusal.
+/// Runs the server side of the handshake. Reads the connecting side's first message and passes it to `check_hello`.
+/// Replies with this node's identity (`me`) if the check passes, and with the refusal otherwise.
 pub(crate) async fn accept<T>(
     stream: &mut Stream,
     me: &PeerIdentity,
@@ -209,8 +213,9 @@ pub(crate) async fn accept<T>(
     .await
 }
 
-/// Like `accept`, for the client port. A client authenticates with SCRAM or as the `user` of its
-/// certificate. Without a `gate`, all clients are anonymous and are accepted.
+/// Like `accept`, but for the client port. A client authenticates with SCRAM or with a TLS client certificate, in
+/// which case `user` is the user that the certificate names. If there is no authenticator (`gate`), every client is
+/// accepted as anonymous.
 pub(crate) async fn accept_client(
     stream: &mut Stream,
     me: &PeerIdentity,
@@ -249,7 +254,7 @@ pub(crate) async fn accept_client(
     .await
 }
 
-/// The hello of the connecting side, and its protocol version.
+/// The first handshake message that the connecting side sent, and the protocol version of that message.
 struct Greeting {
     version: u16,
     decoded: Result<(Fields, Hello), Refusal>,
@@ -295,7 +300,8 @@ impl Greeting {
     }
 }
 
-/// Sends the verdict to the connecting side, in the protocol version that it used.
+/// Tells the connecting side whether the handshake is accepted or refused (`verdict`). The reply uses the same
+/// protocol version as the connecting side's first message.
 async fn answer<T>(
     stream: &mut Stream,
     version: u16,
@@ -332,7 +338,7 @@ async fn refuse<T>(
     Err(refusal.into())
 }
 
-/// Converts a refusal about feature levels to one that the first release can decode.
+/// Converts a refusal about feature levels, which Floe's first release cannot decode, to `UnsupportedVersion`.
 fn for_first_release(refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::OldBuild { .. } | Refusal::Unsealed { .. } => Refusal::UnsupportedVersion {
@@ -343,8 +349,8 @@ fn for_first_release(refusal: Refusal) -> Refusal {
     }
 }
 
-/// The numbered extension fields of a hello or its reply. Unknown numbers are skipped. The fields
-/// from 4 upwards are defined in `login`.
+/// The optional extension fields of a handshake message, as pairs of field number and value. A receiver skips
+/// unknown numbers. The field numbers from 4 upwards are defined in the `login` module.
 pub(crate) type Fields = Vec<(u16, String)>;
 const SEALED: u16 = 1;
 const NEWEST: u16 = 2;
@@ -365,7 +371,7 @@ pub(crate) fn field(extensions: &Fields, number: u16) -> Option<&str> {
     found.map(|(_, text)| text.as_str())
 }
 
-/// Completes an identity with the values from the extension fields.
+/// Fills in the feature levels and peer address of `identity` from the handshake's extension fields.
 fn completed(identity: PeerIdentity, extensions: &Fields) -> PeerIdentity {
     let level = |number| {
         let level = field(extensions, number).and_then(|text| text.parse().ok());
@@ -434,8 +440,8 @@ fn decode<T: DeserializeOwned>(body: &Bytes) -> Result<T, Refusal> {
     wire::decode_frame(body, BODY_BYTES_MAX, PinPolicy::Free).map_err(|_| Refusal::Malformed)
 }
 
-/// Checks that two nodes can belong to the same cluster. A node that has no cluster id yet may
-/// connect to any cluster with its configured name, which is how it learns the id.
+/// Checks that two nodes can belong to the same cluster. A node that has no cluster id yet may connect to any
+/// cluster whose name matches the node's configured cluster name. That is how the node learns the cluster id.
 pub(crate) fn same_cluster(ours: &PeerIdentity, theirs: &PeerIdentity) -> Result<(), Refusal> {
     if ours.cluster_name != theirs.cluster_name {
         return Err(Refusal::WrongClusterName {
@@ -449,8 +455,11 @@ pub(crate) fn same_cluster(ours: &PeerIdentity, theirs: &PeerIdentity) -> Result
     }
 }
 
-/// Checks that this node may accept data from the other. Both must support the highest feature
-/// level on either disk, and this node's disk must already be marked with that level.
+/// Checks that this node (`ours`) may accept data from a peer node (`theirs`).
+///
+/// Each node records a feature level (a version of the data formats) in its data directory, given here as `sealed`.
+/// The releases of both nodes must support the higher of the two recorded levels, and this node must already have
+/// recorded that higher level in its own data directory.
 fn levels_fit(ours: Levels, theirs: Levels) -> Result<(), Refusal> {
     let level = ours.sealed.max(theirs.sealed);
     let newest = ours.newest.min(theirs.newest);

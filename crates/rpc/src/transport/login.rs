@@ -17,8 +17,8 @@ use crate::transport::handshake::{
 };
 use crate::{PeerIdentity, Refusal};
 
-/// The extension field with the kind of claim: [`USER`], [`LOCAL`], or [`CONSOLE`] followed by a
-/// node id.
+/// The number of the handshake extension field that says who the client claims to be. The field's value is
+/// [`USER`], [`LOCAL`], or [`CONSOLE`] followed by a node id.
 const CLAIM: u16 = 4;
 /// One message of SCRAM.
 const SCRAM: u16 = 5;
@@ -36,9 +36,9 @@ pub enum LoginClaim {
     User(String),
     /// The local administrator, who can read the node's data directory.
     LocalAdministrator,
-    /// The console of a node, acting for a user whose client certificate that node has verified.
+    /// The web console of a node, acting for a user whose client certificate that node has verified.
     Console {
-        /// The node. The password is the secret of its console.
+        /// The node that runs the web console. The console authenticates with its own secret as the password.
         node: NodeId,
         /// The user.
         user: String,
@@ -89,11 +89,12 @@ pub trait ClientGate: Send + Sync {
     /// Returns a new nonce: at least 128 random bits, as printable characters without a comma.
     fn nonce(&self) -> String;
 
-    /// Returns the SCRAM record against which a claim is verified.
+    /// Returns the SCRAM mechanism and the stored credentials for the identity that a client claims to have.
     fn find(&self, claim: &LoginClaim) -> (Mechanism, FoundRecord);
 
-    /// Whether a proof that failed against `used` would also fail against any newer record. Deliberately slow,
-    /// to slow down password guessing.
+    /// Called when a client's SCRAM proof does not match the stored credentials `used`. Returns whether the failure
+    /// is final, meaning that the proof would also fail against any newer credentials. This method is deliberately
+    /// slow, to slow down password guessing.
     fn is_refusal_final<'a>(
         &'a self,
         claim: &'a LoginClaim,
@@ -106,7 +107,8 @@ pub(crate) fn is_wanted(extensions: &Fields) -> bool {
     field(extensions, CLAIM).is_some()
 }
 
-/// Runs the server side of SCRAM. Returns the caller, and the fields for the node's final reply.
+/// Runs the server side of SCRAM. Returns the authenticated identity of the client, and the extension fields to
+/// send in the node's final handshake reply.
 pub(crate) async fn serve(
     stream: &mut Stream,
     extensions: &Fields,

@@ -70,17 +70,18 @@ pub enum Refusal {
         /// The node.
         node_id: NodeId,
     },
-    /// The release of one side does not support the cluster's feature level.
+    /// One of the two nodes runs a release that does not support the cluster's feature level.
     #[error(
         "the cluster is at feature level {level}, but this node's build supports only up to level {newest}"
     )]
     OldBuild {
-        /// The highest feature level on either disk.
+        /// The higher of the feature levels that the two nodes have recorded in their data directories.
         level: Level,
-        /// The newest feature level that the older side supports.
+        /// The newest feature level that the node with the older release supports.
         newest: Level,
     },
-    /// A disk is not yet marked with the other side's feature level. This is temporary.
+    /// One node has recorded a feature level in its data directory, and the other node has not recorded that level
+    /// yet. This condition is temporary.
     #[error("the data directory is not marked for feature level {level} yet")]
     Unsealed {
         /// The level.

@@ -26,8 +26,8 @@ fn limit(port: Port) -> Duration {
     }
 }
 
-/// Connects to `addr`, with TLS if it is configured for this kind of port. If TLS is optional and
-/// the other side does not seem to support it, reconnects in plaintext.
+/// Connects to `addr`, with TLS if TLS is configured for this kind of port. If TLS is optional and the server does
+/// not seem to support TLS, this function reconnects in plaintext.
 pub(crate) async fn connect(
     env: &Env,
     port: Port,

@@ -15,7 +15,8 @@ use crate::consumer::partition::Partition;
 use crate::error::Cause;
 
 impl HeldPartitions {
-    /// Removes these partitions, and records those that have uncommitted progress.
+    /// Removes these partitions from the assignment. A partition with returned but uncommitted messages is
+    /// remembered, so that its loss can be reported to the application.
     pub(in crate::consumer) fn lose(&mut self, keys: &[PartitionKey]) -> Vec<TopicPartition> {
         let mut names = Vec::new();
         for key in keys {
@@ -46,8 +47,8 @@ impl HeldPartitions {
         Some(partition)
     }
 
-    /// Removes the partitions whose fencing token has changed, because another member owned them in
-    /// between.
+    /// Removes the partitions whose fencing token (the proof of ownership) differs from the token in `assigned`. A
+    /// changed token means that another member has owned the partition in the meantime.
     pub(in crate::consumer) fn lose_interrupted(
         &mut self,
         assigned: &BTreeMap<PartitionKey, AssignedPartition>,
@@ -61,7 +62,8 @@ impl HeldPartitions {
         self.lose(&keys)
     }
 
-    /// Fails if a partition was lost with uncommitted progress. Each loss is reported only once.
+    /// Returns an error if this consumer lost a partition while messages from it were uncommitted. Each loss is
+    /// reported only once.
     pub(in crate::consumer) fn report_lost(&mut self) -> Result<(), Error> {
         match std::mem::take(&mut self.lost).pop_first() {
             Some(name) => Err(Error::from(Cause::Lost).in_partition(&name.topic, name.partition)),
@@ -69,7 +71,8 @@ impl HeldPartitions {
         }
     }
 
-    /// Clears the losses whose progress the group has committed in the meantime.
+    /// Removes partitions from `lost` if the messages that were uncommitted at the time of the loss have since been
+    /// committed. Such a loss no longer needs to be reported.
     pub(in crate::consumer) fn clear_committed_losses(&mut self) {
         let (names, partitions) = (&self.names, &self.partitions);
         let returned_before = &self.returned_before;

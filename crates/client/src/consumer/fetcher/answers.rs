@@ -69,15 +69,16 @@ impl Fetcher {
         }
     }
 
-    /// Tells the application that it receives no records because its password is no longer accepted.
+    /// If `error` means that a node rejected the client's password, reports the error to the application, so that
+    /// the application learns why no records arrive.
     fn report_rejected_login(&self, error: &Error) {
         if error.is_login_rejected() {
             self.shared.holding.lock().report(error.clone());
         }
     }
 
-    /// Buffers the fetched batches of one partition. The response is discarded if the application
-    /// paused the partition or seeked in the meantime, which changes its `version`.
+    /// Buffers the fetched batches of one partition. `version` is the partition's version when the fetch was sent.
+    /// A pause or seek since then has changed the version, and in that case the response is discarded.
     fn take_reply(&mut self, reply: FetchPartReply, version: u64, now: Duration) {
         let key = reply.key;
         if let Err(failure) = &reply.outcome {
@@ -216,8 +217,8 @@ impl Fetcher {
         self.follow_new_leaders(now);
     }
 
-    /// Retries partitions with a new leader immediately, and keeps refreshing metadata for the
-    /// others.
+    /// Retries fetching immediately for partitions that have a new leader. Keeps refreshing the metadata for
+    /// partitions that still wait for a new leader.
     fn follow_new_leaders(&mut self, now: Duration) {
         let layouts = &self.shared.client.core.layouts;
         let mut holding = self.shared.holding.lock();

@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-/// The minimum rebalance timeout used for the lease. A shorter lease could expire between two
-/// heartbeats.
+/// The minimum rebalance timeout that is assumed when computing how long the membership is certain to last (the
+/// lease). With a shorter timeout, the lease could expire between two heartbeats.
 const REBALANCE_LEASE_MIN: Duration = Duration::from_secs(2);
 
 /// The period in which the member cannot have been expelled, derived from its successful requests.

@@ -10,14 +10,14 @@ use super::{Buffers, index_of};
 #[derive(Clone, Copy, Debug)]
 pub(in crate::producer) struct ReadyPartition {
     pub(in crate::producer) partition: PartitionIndex,
-    /// Whether its oldest batch is full or has lingered long enough.
+    /// Whether the partition's oldest batch is full or has waited for the linger time.
     pub(in crate::producer) is_due: bool,
 }
 
 impl Buffers {
-    /// Returns the partitions that have batches to send, oldest first. A partition is due if its
-    /// oldest batch is full or was opened at or before `opened_by`. The other partitions are
-    /// included only with `include_lingering`.
+    /// Returns the partitions that have batches to send, starting with the partition that has the oldest batch. A
+    /// partition is due if its oldest batch is full or was created at or before the time `opened_by`. Partitions
+    /// that are not due yet are included only if `include_lingering` is true.
     pub(in crate::producer) fn ready_partitions(
         &self,
         opened_by: Duration,
@@ -49,7 +49,8 @@ impl Buffers {
         opened.find(|&opened_at| opened_at > opened_by)
     }
 
-    /// Lists a partition as ready, unless it is held or has no batches.
+    /// Lists a partition as ready to send, if it has batches and the sender task is not busy with earlier batches
+    /// of that partition (`is_held`).
     pub(super) fn list(&mut self, partition: u32) {
         let queue = &self.queues[index_of(partition)];
         if let (Some(oldest), false) = (queue.batches.front(), queue.is_held) {

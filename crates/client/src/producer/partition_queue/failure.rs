@@ -72,7 +72,8 @@ impl PartitionQueue {
 
     fn classify(&mut self, error: &Error) -> Verdict {
         let Some(code) = error.code() else {
-            // Without an error code from a node the outcome is unknown, except that an oversized request is never sent.
+            // An error without a code did not come from a node's response, so the outcome is unknown and the batch
+            // is retried. Two errors are final: an oversized request, which is never sent, and a rejected password.
             return match error.cause() {
                 Cause::RequestTooLarge => Verdict::Refused { is_disorder: false },
                 _ if error.is_login_rejected() => Verdict::Refused { is_disorder: false },
@@ -80,10 +81,11 @@ impl PartitionQueue {
             };
         };
         match code {
-            // A metadata refresh shows whether the topic was deleted or this node's metadata is
-            // stale.
+            // Retry. For an unknown topic, a metadata refresh will show whether the topic was deleted or the
+            // responding node's metadata is stale.
             ErrorCode::UnknownTopicOrPartition | ErrorCode::Internal => Verdict::Retry,
-            // A deposed leader may not know about batches that its successor appended.
+            // An earlier attempt has an unknown outcome, so retry with the same producer id. The error may come
+            // from a deposed leader that does not know about batches that its successor appended.
             ErrorCode::UnknownProducer if self.has_doubt() => Verdict::Retry,
             ErrorCode::UnknownProducer if self.identity.is_some() => Verdict::Forgotten,
             ErrorCode::OutOfOrderSequence => {
@@ -130,10 +132,11 @@ impl PartitionQueue {
 
     /// Handles a permanent rejection.
     ///
-    /// If the request had several batches, they are resent one at a time to find the rejected one.
-    /// If that batch was certainly never appended, the later batches are renumbered to close the
-    /// gap. Otherwise all batches with an unknown outcome fail, and the rest need a new producer
-    /// identity.
+    /// If the request had several batches, they are resent one at a time to find the rejected batch.
+    ///
+    /// If the rejected batch was certainly never appended, the later batches get new sequence numbers to close the
+    /// gap. If an earlier attempt may have appended it, all batches with an unknown outcome fail, and the remaining
+    /// batches need a new producer id and epoch.
     fn refused(
         &mut self,
         error: Error,
@@ -176,8 +179,8 @@ impl PartitionQueue {
         (vec![settled], wants)
     }
 
-    /// Fails the batches enqueued at or before `oldest`, and with them all batches whose outcome is
-    /// unknown.
+    /// Fails the batches that were enqueued at or before the time `oldest`. When a batch expires, all batches whose
+    /// outcome is unknown fail with it.
     pub(in crate::producer) fn expire(
         &mut self,
         oldest: Duration,
@@ -208,9 +211,11 @@ impl PartitionQueue {
         self.give_up(|_| true, why)
     }
 
-    /// Fails batches from the front of the queue while their outcome is unknown or `is_over` holds.
-    /// `why` builds the error, given whether the outcome is unknown. This leaves a gap in the
-    /// sequence, so the remaining batches continue under a new producer identity.
+    /// Fails batches from the front of the queue, as long as the front batch has an unknown outcome or satisfies
+    /// `is_over`. `why` builds each batch's error, and its argument says whether the batch's outcome is unknown.
+    ///
+    /// Failing batches leaves a gap in the sequence numbers, so the remaining batches continue under a new producer
+    /// id and epoch.
     fn give_up(
         &mut self,
         is_over: impl Fn(&SealedBatch) -> bool,

@@ -8,8 +8,8 @@ use super::PartitionQueue;
 use crate::producer::undelivered::decode;
 
 impl PartitionQueue {
-    /// Adopts `current` if the queue has no identity and has not retired this one. Returns whether
-    /// the queue now has an identity.
+    /// Starts using the producer id and epoch in `current` if the queue has none. An identity that the queue has
+    /// given up (`retired`) is never used again. Returns whether the queue now has a producer id and epoch.
     pub(in crate::producer) fn identify(&mut self, current: Option<ProducerIdentity>) -> bool {
         if self.identity.is_none() && current != self.retired {
             self.identity = current;
@@ -19,14 +19,15 @@ impl PartitionQueue {
         self.identity.is_some()
     }
 
-    /// Gives up the current identity, because its sequence has a gap.
+    /// Stops using the current producer id and epoch for this partition, because the sequence numbers have a gap.
     pub(super) fn retire(&mut self) {
         if let Some(identity) = self.identity.take() {
             self.retired = Some(identity);
         }
     }
 
-    /// Renumbers the sealed batches from `next_sequence`. None of them may have been appended.
+    /// Assigns new sequence numbers to the queued batches, starting at `next_sequence`. The caller must be certain
+    /// that the leader has appended none of these batches.
     pub(super) fn resequence(&mut self) {
         let Some(identity) = self.identity else {
             return;
@@ -53,7 +54,8 @@ impl PartitionQueue {
     }
 }
 
-/// Returns the sequence number that follows `count` records starting at `base`. It wraps to 0.
+/// Returns the sequence number that follows `count` records starting at `base`. After `i32::MAX`, sequence numbers
+/// wrap to 0.
 pub(super) fn after(base: Sequence, count: u32) -> Sequence {
     let sum = (i64::from(base.0) + i64::from(count)) & i64::from(i32::MAX);
     Sequence(i32::try_from(sum).unwrap_or(0))

@@ -88,8 +88,9 @@ impl Sender {
         self.arrived(partition);
     }
 
-    /// Called when a partition's request has completed. Schedules its remaining sealed batches, or
-    /// else releases its buffer.
+    /// Called when a partition's produce request has completed. If the partition's queue still has batches,
+    /// schedules them for sending. Otherwise allows the sender to take the partition's next batches from the
+    /// producer's buffer.
     pub(super) fn arrived(&mut self, partition: PartitionIndex) {
         if self
             .queues

@@ -43,7 +43,8 @@ impl Sender {
         buffers.oldest_call = oldest.unwrap_or(Duration::MAX);
     }
 
-    /// Fails the remaining batches of stopped partitions. It must run before anything else is sent.
+    /// With `stop_partition_on_failure`, fails the remaining batches of every partition in which a delivery has
+    /// failed. This method must run before any more batches are sent.
     pub(super) fn fail_stopped(&mut self) {
         if !self.shared.stops_on_failure {
             return;

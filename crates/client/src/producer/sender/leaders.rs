@@ -17,10 +17,11 @@ const SLOW_AFTER: Duration = Duration::from_millis(300);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Sender {
-    /// Applies a leader hint that a node returned for `partition`.
+    /// Switches to the new leader of `partition`, after a node has named that leader in an error response.
     pub(super) fn learned(&mut self, partition: PartitionIndex, now: Duration) {
         let known = self.shared.client.core.layouts.topic(&self.shared.topic);
-        // If the topic was recreated under the same name, `take_layout` handles its layout.
+        // Ignore cached metadata with a different topic id, which means that the topic was recreated under the same
+        // name. `take_layout` handles that case.
         let known = known.filter(|layout| layout.topic_id == self.layout.topic_id);
         if let Some(layout) = known {
             self.leaders = layout.leaders();
@@ -66,8 +67,7 @@ impl Sender {
         }
     }
 
-    /// Fails the batches of partitions that no longer exist because the topic was recreated with
-    /// fewer.
+    /// Fails the batches of partitions that no longer exist because the topic was recreated with fewer partitions.
     fn follow_partition_count(&mut self) {
         let partition_count = self.layout.partition_count();
         let gathered = self.shared.buffers.lock().resize(partition_count);

@@ -12,7 +12,7 @@ use crate::producer::partition_queue::PartitionQueue;
 
 /// Requests in flight to one node.
 const REQUESTS_PER_NODE_MAX: usize = 5;
-/// The approximate limit on record bytes per request. One batch is always allowed.
+/// The approximate limit on record bytes per request. A request may carry one batch even if that batch is larger.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
 /// The produce request being assembled for one node.
@@ -29,7 +29,7 @@ enum Readiness {
     Now,
     /// Not before this time.
     At(Duration),
-    /// Only after an event: a response, new metadata or a new producer identity.
+    /// The batches can be sent only after an event: a response, new metadata, or a new producer id and epoch.
     Later,
 }
 
@@ -97,8 +97,8 @@ impl Sender {
         self.leaders.iter().filter(is_idle).copied().collect()
     }
 
-    /// Returns when a partition's batches can be sent. If that is now, `drafts` has an entry for
-    /// its leader.
+    /// Returns when a partition's batches can be sent. If they can be sent now, this method also ensures that
+    /// `drafts` (the produce requests being assembled) has a request for the partition's leader.
     fn readiness(
         &mut self,
         partition: PartitionIndex,
@@ -167,7 +167,7 @@ impl Sender {
         }
     }
 
-    /// Adds the partition's sealed batches to the request for its leader.
+    /// Adds the batches in the partition's queue to the produce request that is being assembled for its leader.
     fn draft_part(&mut self, partition: PartitionIndex, drafts: &mut BTreeMap<NodeId, Draft>) {
         let leadership = self.layout.leadership(partition);
         let draft = leadership.leader.and_then(|node| drafts.get_mut(&node));
