@@ -28,8 +28,8 @@ pub struct TopicShape {
     pub partitions: u32,
 }
 
-/// The partition assignment strategy. Variants may only be appended, because the value is stored in
-/// subscriptions.
+/// The partition assignment strategy. New variants must be added at the end, because this enum is serialized as
+/// part of each member's stored subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Assignor {
     /// Assigns each member a contiguous range of each topic's partitions.
@@ -51,7 +51,7 @@ pub struct Subscriber<'a> {
 /// Owners by partition.
 type Owners = BTreeMap<TopicIdPartition, MemberId>;
 
-/// Computes the target owner of each partition. `present` holds the current owners.
+/// Computes which member should own each partition. `present` maps each partition to its current owner.
 #[must_use]
 pub fn assign(
     assignor: Assignor,
@@ -178,9 +178,9 @@ impl<'a> StickyAssignment<'a> {
         self.owned.entry(member).or_default().insert(id);
     }
 
-    /// Moves one partition from a member to another member that has at least two fewer, and returns
-    /// whether it did. Repeating this terminates, because each move lowers the sum of the squared
-    /// loads.
+    /// Moves one partition from a member to another member that has at least two fewer partitions. Returns
+    /// whether a partition was moved. Calling this method repeatedly terminates, because each move lowers the
+    /// sum of the squares of the members' partition counts.
     fn even_out(&mut self) -> bool {
         let mut givers: Vec<_> = self
             .owned
@@ -199,8 +199,9 @@ impl<'a> StickyAssignment<'a> {
         found.is_some()
     }
 
-    /// Chooses a partition to move away from `giver`, and its new owner. Prefers the least loaded
-    /// eligible member, and then a partition that `giver` does not currently own.
+    /// Chooses a partition to move away from the member `giver`, and the member that receives the partition.
+    /// Prefers the eligible receiver with the fewest partitions. Among equal choices, prefers a partition that
+    /// `giver` did not own before this assignment.
     fn move_from(&self, giver: &MemberId, load: usize) -> Option<(TopicIdPartition, &'a MemberId)> {
         let owned = self.owned.get(giver)?;
         let taker_of = |id: &TopicIdPartition| {

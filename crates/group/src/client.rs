@@ -9,8 +9,8 @@ use floe_model::{MemberId, MemberRecord};
 
 use crate::{Departure, MemberRefusal};
 
-/// The limit on the combined size of a Kafka group's member records, in bytes. It ensures that the
-/// group's record fits in one message between nodes.
+/// The limit on the combined size of the stored member records of a classic or KIP-848 group, in bytes. The
+/// limit ensures that the whole group's metadata record fits in one message between nodes.
 pub(crate) const GROUP_BYTES_MAX: usize = 512 << 10;
 
 /// A member's identity and timeouts, as the client reported them.
@@ -51,7 +51,7 @@ impl Client {
         }
     }
 
-    /// The bytes that the instance id, client id and host occupy in the group's record.
+    /// The number of bytes that the instance id, client id and host occupy in the group's metadata record.
     pub(crate) fn size_bytes(&self) -> usize {
         let instance = self.instance_id.as_ref().map_or(0, String::len);
         instance + self.client_id.len() + self.client_host.len()
@@ -62,7 +62,7 @@ impl Client {
 pub(crate) trait Member {
     /// The member's identity and timeouts.
     fn client(&self) -> &Client;
-    /// An approximate upper bound on the member's size in the group's record.
+    /// An approximate upper bound on the bytes that this member occupies in the group's metadata record.
     fn size_bytes(&self) -> usize;
 }
 
@@ -95,7 +95,8 @@ pub(crate) fn check_instance<M: Member>(
     }
 }
 
-/// Resolves a departure to a member id. Does not check that the id is in the group.
+/// Returns the id of the member that `departure` asks to remove from the group. Does not check that a member
+/// with this id exists.
 pub(crate) fn departing<M: Member>(
     members: &Members<M>,
     departure: &Departure,
@@ -107,9 +108,11 @@ pub(crate) fn departing<M: Member>(
     member_id.cloned().ok_or(MemberRefusal::UnknownMember)
 }
 
-/// Returns `GroupFull` if a change would exceed the limit on members or on record size. After the
-/// change the group has `count` members, and the added or updated member (`known`, if it already
-/// exists) takes `size_bytes`.
+/// Returns `GroupFull` if adding or updating one member would exceed the limit on the number of members or on
+/// the size of the group's metadata record.
+///
+/// `count` is the number of members after the change, and `size_bytes` is the new size of the added or updated
+/// member. `known` is the id of that member if it is already in the group.
 pub(crate) fn check_limits<M: Member>(
     members: &Members<M>,
     known: Option<&MemberId>,

@@ -13,8 +13,9 @@
 //! Invariants:
 //! - A partition is assigned to a member only after its previous owner has released it or has left
 //!   the group.
-//! - A member learns of an epoch, a token or a partition only after the change is stored in the
-//!   cluster metadata and fenced in the offsets log.
+//! - A member learns of an epoch, a fencing token or a partition only after the change is stored in the cluster
+//!   metadata, and the offsets log has the new fence (the log entry that lists which members may commit
+//!   offsets).
 //! - Epochs are group generations and are never reused.
 
 mod admission;

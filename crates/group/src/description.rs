@@ -11,11 +11,12 @@ use crate::{Assignor, Client};
 pub enum GroupState {
     /// No members.
     Empty,
-    /// Classic members are rejoining, or a native group is between two assignments.
+    /// A rebalance is in progress. In a classic group, the members are rejoining. In a group that uses Floe's
+    /// own (native) protocol, the next assignment is not complete yet.
     PreparingRebalance,
     /// Classic: the leader assigns.
     CompletingRebalance,
-    /// KIP-848: members are moving toward their target assignments.
+    /// The members are moving toward their target assignments. Only KIP-848 groups have this state.
     Reconciling,
     /// Every member has its partitions.
     Stable,
@@ -61,10 +62,11 @@ pub struct MemberDescription {
     pub assigned: BTreeSet<TopicIdPartition>,
     /// The member's target assignment.
     pub target: BTreeSet<TopicIdPartition>,
-    /// Classic: the member's metadata for the selected protocol, or for its preferred protocol if
-    /// none is selected.
+    /// In a classic group, the member's `JoinGroup` metadata for the assignment protocol that the group
+    /// selected. If the group has not selected a protocol, this is the metadata for the member's preferred
+    /// protocol.
     pub metadata: Vec<u8>,
-    /// Classic: the member's assignment, which is empty during a rebalance.
+    /// In a classic group, the member's encoded assignment. It is empty during a rebalance.
     pub assignment: Vec<u8>,
 }
 

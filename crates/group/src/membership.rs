@@ -25,29 +25,32 @@ pub enum Event {
     PrepareStandalone,
     /// Time passed; due at [`Membership::next_deadline_ms`].
     Tick,
-    /// The cluster metadata committed the proposal. Carries the current generation and the token of
-    /// each owned partition. Partitions of deleted topics have no token.
+    /// The cluster metadata committed the proposed membership change. The event carries the current generation,
+    /// and the fencing token of each partition that has an owner. Partitions of deleted topics have no token.
     ProposalCommitted(Generation, BTreeMap<TopicIdPartition, FencingToken>),
-    /// The cluster metadata did not confirm the proposal or could not be read.
+    /// The cluster metadata did not confirm the proposed membership change, or the group's record could not be
+    /// read.
     ProposalFailed(Failure),
-    /// The result of `ReadRecord`. If the group has no record, this is an empty one with the
-    /// group's generation.
+    /// The result of the `ReadRecord` action: the group's record in the cluster metadata. If the metadata has
+    /// no record for the group, the event carries an empty record with the group's generation.
     RecordRead(Record),
     /// The offsets log applied the fence.
     FenceApplied(Generation),
-    /// The offsets log did not confirm the fence.
+    /// The offsets log did not confirm the fence, the log entry that lists which members may commit offsets.
     FenceFailed(Failure),
 }
 
-/// The reason why a proposal or a fence was not confirmed.
+/// The reason why a write to the cluster metadata (a proposal) or to the offsets log (a fence) was not
+/// confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// This node is no longer the coordinator: the metadata has a newer coordinator epoch, or the
-    /// offsets log has another leader or a newer fence. The step is not retried.
+    /// This node is no longer the group's coordinator, so the write is not retried. Either the cluster metadata
+    /// has a newer coordinator epoch, or the offsets log has another leader or a newer fence (the entry that
+    /// lists which members may commit offsets).
     NotCoordinator,
-    /// The outcome is unknown because of a timeout, a missing controller, or an unexpected
-    /// generation (which an earlier attempt may have caused). The group reads its record and
-    /// retries.
+    /// It is unknown whether the write took effect. The cause is a timeout, a missing controller, or an
+    /// unexpected generation, which an earlier attempt of the same write may have created. The group reads its
+    /// record from the cluster metadata and retries.
     Unknown,
 }
 
@@ -57,24 +60,27 @@ pub enum Failure {
 pub enum Action {
     /// Send the response to a request. Each request gets exactly one.
     Answer(Ticket, Result<Answer, MemberRefusal>),
-    /// Propose to metadata, then send `ProposalCommitted` or `ProposalFailed`.
+    /// Propose this membership change to the cluster metadata, and report the result to the group with the
+    /// event `ProposalCommitted` or `ProposalFailed`.
     Propose(Proposal),
-    /// Propose to the offsets log, then send `FenceApplied` or `FenceFailed`.
+    /// Append this fence (the list of members that may commit offsets) to the offsets log, and report the
+    /// result to the group with the event `FenceApplied` or `FenceFailed`.
     Fence(Fence),
-    /// Read the group's up-to-date record from the cluster metadata, confirmed by the controller.
-    /// Then send `RecordRead`, or `ProposalFailed` if the read fails.
+    /// Read the group's record from the cluster metadata, after the controller confirms that the metadata is up
+    /// to date. Report the result to the group with the event `RecordRead`, or `ProposalFailed` if the read
+    /// fails.
     ReadRecord,
-    /// Another node is now the coordinator, so drop this membership.
+    /// Drop this group's in-memory state, because another node is now the group's coordinator.
     Close,
 }
 
 /// Whether a client that is not a member can commit offsets for the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StandaloneCommits {
-    /// The group is fenced as empty, so such commits can be proposed.
+    /// The offsets log records that the group has no members, so commits from non-members can be proposed.
     Ready,
-    /// The group is not fenced as empty yet. Send `PrepareStandalone` once, and check again after
-    /// later events.
+    /// The offsets log does not record yet that the group has no members. The coordinator must send the event
+    /// `PrepareStandalone` once, and check again after later events.
     Pending,
     /// The group has members: refuse them.
     HasMembers,
@@ -82,8 +88,9 @@ pub enum StandaloneCommits {
 
 /// One group on its coordinator.
 pub trait Membership: Send {
-    /// Restores the group from the record that the previous coordinator stored in the cluster
-    /// metadata. The group is fenced first, and each member then gets a full session timeout.
+    /// Restores the group from the record that the previous coordinator stored in the cluster metadata. The
+    /// group first writes a fence (the list of members that may commit offsets) to the offsets log. After that
+    /// write, each member gets a full session timeout.
     fn restore(&mut self, now_ms: u64, record: Record) -> Vec<Action>;
 
     /// Handles one event and returns the resulting actions.
@@ -95,8 +102,8 @@ pub trait Membership: Send {
     /// The replication state of the group's membership changes.
     fn replication(&self) -> &Replication;
 
-    /// Whether this state can be dropped without loss, because the group has no members and no
-    /// pending joins.
+    /// Whether the coordinator can drop the group's in-memory state without losing anything, because the group
+    /// has no members and no pending joins.
     fn is_vacant(&self) -> bool;
 
     /// The number of members.

@@ -14,7 +14,7 @@ pub enum MemberRefusal {
     /// Another member has this instance id now.
     #[error("another member has this instance id")]
     FencedInstance,
-    /// Another member has this instance id and has not left.
+    /// Another member already uses the requested instance id, and has not left the group.
     #[error("another member has this instance id and has not left")]
     UnreleasedInstance,
     /// The request does not have the current generation.
@@ -44,8 +44,8 @@ pub enum MemberRefusal {
     /// The request is invalid or does not apply to this group's protocol.
     #[error("invalid request")]
     Invalid,
-    /// The coordinator is still loading the group, or too many requests are waiting for
-    /// replication.
+    /// The coordinator is still loading the group, or too many requests are already waiting for a change to the
+    /// group to be replicated.
     #[error("coordinator is loading")]
     Loading,
     /// Another node is the group's coordinator.

@@ -1,14 +1,14 @@
 //! Replicates a group's membership changes so that they survive a coordinator failover.
 //!
-//! A change is first proposed to the cluster metadata. The result is then written to the offsets
-//! log as a fence, and only after that do members learn of the change. A step with an unknown
-//! outcome is retried after a pause.
+//! A change is first proposed to the cluster metadata. The result is then written to the offsets log as a
+//! fence, an entry that lists which members may commit offsets. Members learn of the change only after both
+//! writes. A write with an unknown outcome is retried after a pause.
 //!
 //! Invariants:
 //! - At most one proposal or fence is in flight, so reading the group's record is enough to resolve
 //!   an unknown outcome.
-//! - The coordinator's current fence changes only here, after both the metadata and the offsets log
-//!   have it.
+//! - The coordinator's in-memory copy of the fence changes only in this module, after both the cluster metadata
+//!   and the offsets log have stored the change.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use floe_model::{
 use crate::offsets::Fence;
 use crate::{Action, Event, Failure};
 
-/// Pause before an unconfirmed step is tried again.
+/// The pause before retrying an unconfirmed write to the cluster metadata or the offsets log.
 const RETRY_MS: u64 = 100;
 
 /// A group's record in the cluster metadata.
@@ -32,13 +32,14 @@ pub struct Record {
     pub protocol: String,
     /// Its members.
     pub members: BTreeMap<MemberId, MemberRecord>,
-    /// Classic: each member's assignment. Empty until the leader has sent the assignments.
+    /// In a classic group, each member's encoded assignment. Empty until the group leader has sent the
+    /// assignments.
     pub assignments: BTreeMap<MemberId, Vec<u8>>,
     /// Native: the owner of each partition.
     pub owners: BTreeMap<TopicIdPartition, PartitionOwner>,
 }
 
-/// A change of the group's record in metadata.
+/// A membership change that the coordinator proposes for the group's record in the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proposal {
     /// The next generation.
@@ -54,14 +55,14 @@ pub enum Proposal {
         /// Native: the new owner of each partition.
         owners: BTreeMap<TopicIdPartition, MemberId>,
     },
-    /// Classic: the leader's assignments, with an entry for every member.
+    /// The assignments that the leader of a classic group computed, with an entry for every member.
     Assignments {
         /// The generation.
         generation: Generation,
         /// Opaque bytes.
         assignments: BTreeMap<MemberId, Vec<u8>>,
     },
-    /// Classic: a restarted static member replaces its old member id.
+    /// A restarted static member of a classic group replaces its old member id with a new id.
     Replacement {
         /// The generation.
         generation: Generation,
@@ -75,8 +76,8 @@ pub enum Proposal {
 }
 
 impl Record {
-    /// Whether the record reflects `proposal`. Only this coordinator can change the record during
-    /// its epoch, so a match proves that the proposal was committed.
+    /// Whether this group record already contains the change in `proposal`. Only this coordinator can change
+    /// the record during its coordinator epoch, so a match proves that the proposal was committed.
     fn has(&self, proposal: &Proposal) -> bool {
         match proposal {
             Proposal::Rebalance {
@@ -101,8 +102,8 @@ impl Record {
         }
     }
 
-    /// Whether `proposal` can still be applied to the record. Resending it is then safe, because it
-    /// cannot be applied twice.
+    /// Whether `proposal` can still be applied to this group record. If so, resending the proposal is safe,
+    /// because a proposal cannot be applied twice.
     fn awaits(&self, proposal: &Proposal) -> bool {
         match proposal {
             Proposal::Rebalance { expected, .. } => self.generation == *expected,
@@ -128,13 +129,14 @@ enum Step {
     Idle,
     /// The first fence of a restored group.
     Loading,
-    /// A proposal was sent to the cluster metadata. `fence` follows if the proposal changes who may
-    /// commit.
+    /// A membership change was proposed to the cluster metadata. If the change affects who may commit offsets,
+    /// `fence` is the entry that must be written to the offsets log next.
     Proposed {
         proposal: Proposal,
         fence: Option<Fence>,
     },
-    /// The proposal is committed, and its fence was sent to the offsets log.
+    /// The cluster metadata has committed the proposal. The resulting fence (the list of members that may
+    /// commit offsets) has been sent to the offsets log.
     Fencing { proposal: Proposal, fence: Fence },
     /// Another node is now the coordinator.
     Closed,
@@ -143,9 +145,11 @@ enum Step {
 /// A completed stage of replication that the group must act on.
 #[derive(Clone, Debug)]
 pub(crate) enum Milestone {
-    /// The offsets log has applied the fence of a restored group.
+    /// Loading is complete: the offsets log has applied the entry that lists the restored group's members (the
+    /// fence).
     Loaded,
-    /// The proposal is committed, and its fence, if it needs one, has been applied.
+    /// The membership change is fully replicated. The cluster metadata has committed the change and, if the
+    /// change affects who may commit offsets, the offsets log has applied it too.
     Done(Proposal),
     /// Another node is now the coordinator.
     Closed,
@@ -154,14 +158,15 @@ pub(crate) enum Milestone {
 /// Tracks the replication of one group's membership changes.
 #[derive(Clone, Debug)]
 pub struct Replication {
-    /// The current fence. It matches the cluster metadata and, once loading has finished, the
-    /// offsets log.
+    /// The current fence, which lists the members that may commit offsets. It matches the cluster metadata.
+    /// Once the group has finished loading, it also matches the offsets log.
     fence: Fence,
-    /// Whether the offsets log has applied a fence from this coordinator.
+    /// Whether the offsets log has applied a fence (a list of the members that may commit) from this
+    /// coordinator.
     is_fenced: bool,
     wants_standalone: bool,
     step: Step,
-    /// When to retry a step whose outcome is unknown.
+    /// The time at which to retry a write to the cluster metadata or the offsets log whose outcome is unknown.
     retry_at_ms: Option<u64>,
 }
 
@@ -185,7 +190,8 @@ impl Replication {
         }
     }
 
-    /// Starts loading a restored group by fencing the generation in `record`.
+    /// Starts loading a restored group. The returned action writes the generation and members in `record` to
+    /// the offsets log as a fence, the entry that determines who may commit offsets.
     pub(crate) fn load(&mut self, record: &Record) -> Action {
         self.fence.generation = record.generation;
         self.fence.members = epochs(&record.members);
@@ -204,7 +210,7 @@ impl Replication {
                 generation: next(*expected),
                 kind: self.fence.kind,
                 members: epochs(members),
-                // The cluster metadata issues the tokens when it commits the proposal.
+                // The cluster metadata issues the partitions' fencing tokens when it commits the proposal.
                 tokens: BTreeMap::new(),
             }),
             Proposal::Assignments { .. } => None,
@@ -219,7 +225,8 @@ impl Replication {
         self.step = Step::Proposed { proposal, fence };
     }
 
-    /// Handles the outcome of the step in flight. Returns the milestone that was reached, if any.
+    /// Handles the outcome of the pending write to the cluster metadata or the offsets log. Returns the stage
+    /// of replication that this outcome completes, if any.
     pub(crate) fn on_event(
         &mut self,
         now_ms: u64,
@@ -266,8 +273,9 @@ impl Replication {
         }
     }
 
-    /// Retries the current step if the retry is due. For a proposal, reads the record to learn
-    /// whether it was committed. A fence is idempotent and is simply resent.
+    /// Retries the pending write if the retry is due. For a proposal to the cluster metadata, the returned
+    /// action reads the group's record to learn whether the proposal was committed. A write to the offsets log
+    /// (a fence) is idempotent, so it is simply resent.
     fn retry(&mut self, now_ms: u64) -> Option<Action> {
         self.retry_at_ms.take_if(|at_ms| *at_ms <= now_ms)?;
         match &self.step {
@@ -338,7 +346,7 @@ impl Replication {
         self.fence.kind
     }
 
-    /// The member's epoch in the current fence, which its commits must carry.
+    /// Returns the member's last fully replicated epoch, which the member's offset commits must carry.
     pub(crate) fn epoch_of(&self, member_id: &MemberId) -> Option<i32> {
         self.fence.members.get(member_id).copied()
     }
@@ -364,7 +372,8 @@ impl Replication {
         self.is_fenced
     }
 
-    /// Whether an empty fence must be written so that non-members can commit.
+    /// Whether the coordinator must first record in the offsets log that the group is empty, so that
+    /// non-members can commit offsets.
     pub(crate) fn must_fence_empty(&self) -> bool {
         self.wants_standalone && !self.is_fenced
     }

@@ -34,7 +34,8 @@ pub struct Departure {
 pub enum MemberRequest {
     /// Classic: join the next generation.
     Join(classic::Join),
-    /// Classic: fetch the member's assignment. The leader also submits all assignments.
+    /// A `SyncGroup` request, with which a member of a classic group fetches its assignment. The group leader's
+    /// request also submits the assignments of all members.
     Sync(classic::Sync),
     /// Classic: keep the session alive.
     Heartbeat(Claim),
@@ -48,14 +49,15 @@ pub enum MemberRequest {
     ConsumerHeartbeat(consumer::Heartbeat),
     /// Native: join the group.
     NativeJoin(consumer::NativeJoin),
-    /// Native: keep the session alive and fetch the assignment.
+    /// A heartbeat of Floe's own (native) protocol, which keeps the session alive and fetches the assignment.
     NativeHeartbeat(consumer::NativeHeartbeat),
     /// Native: leave the group.
     NativeLeave(MemberId),
 }
 
 impl MemberRequest {
-    /// The kind of group that the request is for. `None` if classic and KIP-848 groups both accept it.
+    /// Returns the group protocol that this request belongs to, or `None` if both classic and KIP-848 groups
+    /// accept the request.
     #[must_use]
     pub fn kind(&self) -> Option<MembershipKind> {
         match self {
@@ -68,8 +70,9 @@ impl MemberRequest {
         }
     }
 
-    /// Whether the request may create the group, or change the kind of an empty group. Every native request
-    /// counts as a join, because a native group refuses unknown members itself.
+    /// Whether this request may create the group, or switch an empty group to another protocol. This is true
+    /// for every request of Floe's own (native) protocol, because the state machine of such a group itself
+    /// refuses unknown members.
     #[must_use]
     pub fn is_join(&self) -> bool {
         match self {
@@ -84,8 +87,9 @@ impl MemberRequest {
         }
     }
 
-    /// The refusal for this request if the group is not of the `wanted` kind. A group without members is
-    /// about to become free, so most clients are told to retry.
+    /// Returns the error for this request when the request needs the group protocol `wanted`, but the group
+    /// uses another protocol. A group without members will soon be able to switch protocols, so in that case
+    /// most clients are told to retry.
     #[must_use]
     pub fn wrong_kind_refusal(&self, wanted: MembershipKind, has_members: bool) -> MemberRefusal {
         match wanted {
@@ -109,7 +113,8 @@ pub enum Answer {
     Sync(classic::SyncReply),
     /// The result for each departing member.
     Leave(Vec<Result<(), MemberRefusal>>),
-    /// Propose the commit with this identity. The offsets log validates it again.
+    /// The group accepts the offset commit, which must now be proposed to the offsets log with this committer
+    /// identity. The offsets log validates the identity again.
     Commit(Committer),
     /// The member's epoch and assignment.
     ConsumerHeartbeat(consumer::HeartbeatReply),

@@ -45,8 +45,8 @@ pub struct ServedApi {
     pub max: i16,
     /// The first version with compact lengths and tagged fields, if there is one.
     pub flexible_from: Option<i16>,
-    /// The first version to advertise. It is lower than `min` if some clients require an older
-    /// version to be listed.
+    /// The lowest version that the `ApiVersions` response advertises. This is lower than `min` if some clients
+    /// require an older version to be listed.
     pub advertised_min: i16,
 }
 
@@ -65,8 +65,9 @@ impl ServedApi {
     }
 }
 
-/// Calls `$callback!` with a row per API: key, name, request, response, versions served, first
-/// flexible version, and the first advertised version where it is not the first served.
+/// Invokes the macro `$callback!` with one row per API. A row has the API key, name, request type, response
+/// type, supported versions and first flexible version. If the lowest advertised version differs from the
+/// lowest supported version, the row ends with that advertised version.
 macro_rules! for_each_api {
     ($callback:ident) => {
         $callback! {
@@ -194,7 +195,8 @@ macro_rules! define_apis {
     };
 }
 
-/// Returns the first element. The macro uses this to prefer an optional value over its default.
+/// Returns the first element of the array. The macro above passes an optional argument followed by a default,
+/// so the result is the argument if it was given, and otherwise the default.
 const fn first<T: Copy, const N: usize>(stated_and_fallback: [T; N]) -> T {
     stated_and_fallback[0]
 }

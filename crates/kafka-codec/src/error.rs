@@ -37,7 +37,7 @@ pub enum DecodeError {
         at: usize,
         /// Elements stated.
         count: usize,
-        /// Bytes left; each element takes at least one.
+        /// The number of bytes left in the input. Each array element needs at least one byte.
         remaining: usize,
     },
     /// A field is null, but is not nullable in this version.
@@ -52,7 +52,7 @@ pub enum DecodeError {
         /// Where its characters start.
         at: usize,
     },
-    /// A known tagged field that is shorter than the size it states.
+    /// The value of a known tagged field ended before the size that the field declares.
     #[error("tagged field {tag} ends at byte {at} before its stated size")]
     TaggedFieldTooLong {
         /// Where the value ends.

@@ -11,7 +11,8 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Inserts each splice into `buffer` at its position. The positions must be ascending.
+    /// Builds a frame by inserting byte values into `buffer` without copying them. Each element of `splices` is
+    /// a position in `buffer` and the value to insert there. The positions must be ascending.
     pub(crate) fn splice(mut buffer: Bytes, splices: Vec<(usize, Bytes)>) -> Self {
         let mut slices = Vec::with_capacity(2 * splices.len() + 1);
         let mut from = 0;

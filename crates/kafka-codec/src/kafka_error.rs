@@ -21,7 +21,8 @@ macro_rules! codes {
             #[cfg(test)]
             const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// Kafka's name, if it is one of the codes above.
+            /// Returns Kafka's name for this error code, or `None` if this crate defines no constant for the
+            /// code.
             #[must_use]
             pub fn name(self) -> Option<&'static str> {
                 match self.0 {

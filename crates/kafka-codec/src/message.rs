@@ -12,8 +12,8 @@ pub trait Message: Wire {
     /// The API it belongs to.
     const API: ApiKey;
 
-    /// Raises the message's throttle time to at least `throttle_ms`. Does nothing if it has no such
-    /// field.
+    /// Raises the message's throttle time to at least `throttle_ms`. Does nothing if the message has no
+    /// throttle time field.
     fn throttle(&mut self, throttle_ms: i32) {
         if let Some(told) = self.throttle_ms() {
             *told = throttle_ms.max(*told);

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use crate::DecodeError;
 use crate::wire::Wire;
 
-/// The memory allowed per byte of input. For comparison, a one-character string takes two bytes on
-/// the wire and 25 bytes when decoded.
+/// How many bytes of memory the decoded values may use per byte of input. For comparison, a one-character
+/// string takes two bytes on the wire and 25 bytes when decoded.
 const MEMORY_FACTOR: usize = 16;
 /// Extra memory allowed for every input, so that a small message with many empty arrays is
 /// accepted.
@@ -177,7 +177,8 @@ impl<'a> Reader<'a> {
                 remaining,
             });
         }
-        // Reserve at least one element, because an empty vector would grow straight to four.
+        // For a non-empty array, reserve at least one element. A `Vec` without capacity would allocate room for
+        // four elements on the first push.
         let reserved = count.min((remaining / size_of::<T>()).max(1));
         self.charge(reserved * size_of::<T>())?;
         let mut elements = Vec::with_capacity(reserved);
@@ -190,8 +191,9 @@ impl<'a> Reader<'a> {
         Ok(Some(elements))
     }
 
-    /// Reads the tagged fields at the end of a structure in a flexible version. `known` reads the
-    /// value of a known tag and returns true. Other tags are skipped.
+    /// Reads the tagged fields at the end of a structure in a flexible version. The callback `known` is called
+    /// for each tag. If the callback recognizes the tag, it reads the value and returns true. Otherwise the
+    /// field is skipped.
     pub(crate) fn tagged_fields(
         &mut self,
         mut known: impl FnMut(u32, &mut Self) -> Result<bool, DecodeError>,

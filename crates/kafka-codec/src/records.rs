@@ -3,14 +3,15 @@
 use bytes::Bytes;
 use floe_record::StampedBatch;
 
-/// Consecutive record batches as a list of slices. Equality compares the bytes, not the slicing.
+/// Consecutive record batches as a list of slices. Two values are equal if they contain the same bytes,
+/// regardless of how the bytes are split into slices.
 #[derive(Clone, Debug, Default)]
 pub struct RecordSlices {
     slices: Vec<Bytes>,
 }
 
 impl RecordSlices {
-    /// Adds a batch: its 21-byte prefix by copy, its body by reference.
+    /// Appends a record batch. The batch's 21-byte prefix is copied, and the rest is shared without copying.
     pub fn push(&mut self, batch: &StampedBatch) {
         self.slices
             .extend([Bytes::copy_from_slice(batch.prefix()), batch.body().clone()]);

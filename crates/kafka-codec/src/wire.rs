@@ -24,7 +24,8 @@ pub trait Wire: Sized {
     fn throttle_ms(&mut self) -> Option<&mut i32> {
         None
     }
-    /// Generates a test value that the sampler's version can represent.
+    /// Generates a value for tests that is valid in the message version for which the sampler `s` is
+    /// configured.
     #[cfg(test)]
     fn sample(s: &mut crate::tests::sampler::Sampler) -> Self;
 }
@@ -52,12 +53,13 @@ impl<T: Nullable> Wire for Option<T> {
     }
 }
 
-/// Reads a value that is nullable only in other versions.
+/// Reads a field that cannot be null in this message version, although other versions allow null.
 pub(crate) fn read_present<T: Nullable>(r: &mut Reader<'_>) -> Result<Option<T>, DecodeError> {
     T::read(r).map(Some)
 }
 
-/// Writes a value that is nullable only in other versions. `None` is written as the empty value.
+/// Writes a field that cannot be null in this message version, although other versions allow null. `None` is
+/// written as the type's empty value.
 pub(crate) fn write_present<T: Nullable>(value: &Option<T>, w: &mut Writer) {
     match value {
         Some(value) => value.write(w),

@@ -11,8 +11,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::wire::Wire;
 use crate::{EncodeError, Frame};
 
-/// Byte values of at least this size are spliced. For smaller ones, a copy is cheaper than another
-/// slice.
+/// Byte values of at least this size are added to the frame by reference, as separate slices. For smaller
+/// values, copying into the buffer is cheaper than adding another slice.
 const SPLICE_BYTES_MIN: usize = 512;
 /// The length of the size prefix of a frame.
 pub(crate) const SIZE_PREFIX_BYTES: usize = 4;
@@ -20,7 +20,8 @@ pub(crate) const SIZE_PREFIX_BYTES: usize = 4;
 /// A frame under construction, of one version.
 pub struct Writer {
     buffer: BytesMut,
-    /// The spliced values with their positions in `buffer`, in ascending order.
+    /// The large byte values that are added to the frame by reference instead of being copied. Each has the
+    /// position in `buffer` at which it belongs, and the positions are ascending.
     splices: Vec<(usize, Bytes)>,
     spliced_bytes: usize,
     version: i16,
@@ -67,7 +68,7 @@ impl Writer {
         self.buffer.put_u8(value as u8);
     }
 
-    /// The length of bytes, or the count of an array.
+    /// Writes the length prefix of a byte value, or the element count of an array.
     fn length(&mut self, length: Option<usize>) {
         let Ok(short) = i32::try_from(length.unwrap_or(0)) else {
             return self.fail(EncodeError::TooLarge {
@@ -107,7 +108,7 @@ impl Writer {
         }
     }
 
-    /// One byte value that is the concatenation of `slices`.
+    /// Writes the concatenation of `slices` as a single bytes field, or null if `slices` is `None`.
     pub(crate) fn nullable_bytes(&mut self, slices: Option<&[Bytes]>) {
         self.length(slices.map(|slices| slices.iter().map(Bytes::len).sum()));
         for slice in slices.unwrap_or_default() {
@@ -151,7 +152,7 @@ impl Writer {
         self.put(&frame.to_bytes()[SIZE_PREFIX_BYTES..]);
     }
 
-    /// The frame and its size without the prefix.
+    /// Returns the finished frame, and the frame's size excluding the size prefix.
     fn into_frame(self) -> (Frame, usize) {
         let size = self.buffer.len() - SIZE_PREFIX_BYTES + self.spliced_bytes;
         (Frame::splice(self.buffer.freeze(), self.splices), size)

@@ -1,5 +1,5 @@
-//! One module per Kafka API. Each has a `handle` function that turns a request into a response. It
-//! cannot fail: errors are reported as error codes in the response.
+//! One module per Kafka API. Each module has a `handle` function that turns a request into a response. These
+//! functions never return `Err`: they report errors as error codes in the response.
 
 pub(crate) mod alter_client_quotas;
 pub(crate) mod alter_configs;

@@ -38,7 +38,8 @@ use crate::context::{GatewayCore, RequestContext};
 use crate::dispatch::{self, Answer};
 use crate::security::authentication::{Admission, Login};
 
-/// The longest time that a connection above `connection_creation_rate` is held before it is closed, as in Kafka.
+/// The longest delay before closing a new connection that exceeds the `connection_creation_rate` quota. Kafka
+/// uses the same delay.
 const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The gateway state that each connection uses.
@@ -60,7 +61,7 @@ struct PendingAnswer {
     _slot: OwnedSemaphorePermit,
 }
 
-/// Serves a connection until it ends or the gateway drains.
+/// Serves a Kafka connection until the connection ends or the node's Kafka listener shuts down.
 pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     let peer_addr = connection.peer_addr;
     let limits = setting.limits;
@@ -68,7 +69,8 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
     let Some(_guard) = ConnectionGuard::take(&shared, peer_addr) else {
         return;
     };
-    // Also cancelled when this unauthenticated connection is evicted in favour of a newer one.
+    // The `end` token is cancelled on shutdown. It is also cancelled if this connection is still
+    // unauthenticated and is evicted in favour of a newer connection.
     let end = setting.draining.child_token();
     let now = shared.env.clock.now();
     let is_closed = shared.broker.seems_closed();
@@ -78,7 +80,8 @@ pub(crate) async fn serve(connection: Connection, setting: ConnectionSetting) {
         return;
     };
     let mut cx = RequestContext::new(Arc::clone(&shared), peer_addr);
-    // Until it authenticates with SASL, the connection acts as the user of its client certificate.
+    // If the client presented a TLS certificate, the certificate's user is the connection's principal until the
+    // client authenticates with SASL.
     let user = secured.user.and_then(|name| UserName::new(name).ok());
     if let Some(user) = user {
         cx.open_session(user, None, None);
@@ -162,7 +165,8 @@ async fn secure(
     None
 }
 
-/// Counts one open connection in the node's metrics and towards the limit of its address.
+/// A guard that counts one open connection in the node's metrics, and towards the connection limit of the
+/// client's IP address.
 struct ConnectionGuard<'a> {
     shared: &'a GatewayCore,
     _address: Option<AddressPermit>,
@@ -253,8 +257,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
             tokio::time::sleep(pause).await;
         }
         let answer = match login.admit(&mut cx, &frame.bytes).await {
-            // A Produce request may wait here for memory. Later requests stay in the socket
-            // meanwhile.
+            // A Produce request may wait here until the node has memory for it. During that wait, the client's
+            // later requests stay unread in the socket.
             Admission::Request(received) => dispatch::begin(cx.clone(), received, &producer).await,
             Admission::Answered(answer) => Box::pin(std::future::ready(answer)),
         };

@@ -31,8 +31,8 @@ pub(crate) struct GatewayCore {
 }
 
 impl GatewayCore {
-    /// Rate-limits warnings about clients. If a warning may be logged now, returns how many were
-    /// suppressed before it.
+    /// Rate-limits log warnings about clients. Returns `None` if a warning must be suppressed now. Otherwise
+    /// returns the number of warnings that were suppressed since the last one was logged.
     pub(crate) fn may_warn(&self) -> Option<u64> {
         self.warnings.allow(self.env.clock.now())
     }
@@ -50,7 +50,8 @@ pub(crate) struct RequestContext {
     /// The principal that the request is authorized as.
     pub(crate) principal: Arc<Principal>,
     pub(crate) connection: Arc<ConnectionMemory>,
-    /// Keeps the session registered for as long as any of its requests is in progress.
+    /// Keeps the authenticated user's session registered with the broker for as long as any request of that
+    /// session is in progress.
     session: Option<Arc<OpenSession>>,
 }
 
@@ -99,7 +100,8 @@ impl RequestContext {
         AuditedChange::begin(&self.principal, action, resource)
     }
 
-    /// Logs that the gateway refused an authorized change before passing it to the broker.
+    /// Records in the audit log that the Kafka gateway itself refused a change that the client was authorized
+    /// to make, so the change never reached the broker.
     pub(crate) fn audit_refusal(
         &self,
         action: &'static str,

@@ -129,14 +129,14 @@ served! {
     DescribeTopicPartitions DescribeTopicPartitionsRequest describe_topic_partitions;
 }
 
-/// Counts a request that is answered without [`begin`].
+/// Updates the request metrics for a request that is answered without a call to [`begin`].
 pub(crate) fn count(cx: &RequestContext, api: ApiKey, received: &RawRequest) {
     let metrics = cx.broker().gateway_metrics();
     metrics.request(name_of(api), received.body.len());
 }
 
-/// Starts a request. Work that must happen in arrival order is done when this returns. The rest
-/// happens when the returned future is polled.
+/// Starts handling a request. Any work that must happen in the order of arrival is complete when this function
+/// returns. The remaining work happens when the returned future is polled.
 pub(crate) async fn begin(
     cx: RequestContext,
     received: RawRequest,
@@ -158,7 +158,8 @@ pub(crate) async fn begin(
         };
         return std::future::ready(answer).boxed();
     }
-    // These responses have no error code that redirects a client, but a closed connection does.
+    // If this node's metadata is no longer being updated, the client must send these lookups to another node.
+    // Their responses have no error code for that, so close the connection instead.
     let is_lookup = matches!(
         api,
         ApiKey::Metadata

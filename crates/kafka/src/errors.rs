@@ -14,8 +14,8 @@ use floe_broker::api::{BatchFault, Error, RecordFault};
 use floe_kafka_codec::KafkaError;
 use floe_model::ErrorCode;
 
-/// The family of the failed request. Clients handle a code correctly only in the APIs where they
-/// expect it.
+/// The category of Kafka API that a failed request belongs to. The category affects the choice of error code,
+/// because clients handle a code correctly only in the APIs where they expect that code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RequestFamily {
     /// Writing records.
@@ -54,7 +54,8 @@ pub(crate) fn kafka_error(error: &Error, asked: RequestFamily) -> KafkaError {
         Error::Metadata(refusal) => of_code(refusal.code(), asked),
         Error::FromPeer(failure) => of_code(failure.code, asked),
         Error::InvalidRequest(_) => invalid_request(asked),
-        // The gateway authorizes topics and groups itself. The broker denies only changes of access settings.
+        // The Kafka gateway checks topic and group ACLs itself. A denial from the broker therefore always
+        // concerns a change to the access control settings.
         Error::Denied(_) => KafkaError::CLUSTER_AUTHORIZATION_FAILED,
         Error::AboveQuota | Error::ProduceBudgetExhausted { .. } | Error::Busy => busy(asked),
         Error::DiskFull | Error::StorageFailed => storage(asked),
@@ -86,7 +87,8 @@ fn invalid_request(asked: RequestFamily) -> KafkaError {
     }
 }
 
-/// The Kafka error code for a refusal by a state machine or by another node, which carries an [`ErrorCode`].
+/// Returns the Kafka error code for one of Floe's own [`ErrorCode`] values, with which a replicated state
+/// machine or another node has refused a request.
 fn of_code(code: ErrorCode, asked: RequestFamily) -> KafkaError {
     match code {
         ErrorCode::NotLeader => KafkaError::NOT_LEADER_OR_FOLLOWER,
@@ -131,22 +133,24 @@ fn of_code(code: ErrorCode, asked: RequestFamily) -> KafkaError {
     }
 }
 
-/// The outcome is unknown; the client may try again.
+/// Returns the Kafka error code for a request that timed out. The outcome is unknown, and the client may retry.
 fn timed_out(asked: RequestFamily) -> KafkaError {
     match asked {
         RequestFamily::Produce | RequestFamily::Admin => KafkaError::REQUEST_TIMED_OUT,
-        // Consumers do not expect a timeout in a fetch. On this code they refresh their metadata
-        // and retry.
+        // Consumers do not expect a timeout error in a Fetch response. The code below makes them refresh their
+        // metadata and retry.
         RequestFamily::Read => KafkaError::NOT_LEADER_OR_FOLLOWER,
-        // The one code that all group clients retry.
+        // This is the only error code after which all clients retry a group request.
         RequestFamily::Group => KafkaError::COORDINATOR_NOT_AVAILABLE,
     }
 }
 
-/// The node is overloaded and wrote nothing. The client may retry.
+/// Returns the Kafka error code for a request that an overloaded node refused without writing anything. The
+/// client may retry.
 fn busy(asked: RequestFamily) -> KafkaError {
     match asked {
-        // This code means "not written, retry". A timeout would leave the outcome unknown.
+        // This code tells the producer that nothing was written and that it may retry. A timeout error would
+        // leave the outcome unknown.
         RequestFamily::Produce => KafkaError::NOT_ENOUGH_REPLICAS,
         RequestFamily::Read => KafkaError::NOT_LEADER_OR_FOLLOWER,
         RequestFamily::Group => KafkaError::COORDINATOR_LOAD_IN_PROGRESS,

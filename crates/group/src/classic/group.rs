@@ -18,8 +18,8 @@ use crate::{
     MemberRequest, Membership, Record, Replication, Ticket,
 };
 
-/// The maximum number of requests that wait for replication. Further requests are refused with
-/// `Loading`.
+/// The maximum number of requests that may wait while a change to the group is being replicated. Further
+/// requests are refused with `Loading`.
 const DEFERRED_MAX: usize = 10_000;
 
 /// The node's settings for classic groups.
@@ -62,9 +62,9 @@ pub(super) enum Phase {
 pub(super) struct GatheringWindow {
     /// The end of the current window.
     pub(super) until_ms: u64,
-    /// The latest time to which the window can be extended.
+    /// The latest time to which the initial rebalance delay can be extended as more members join.
     pub(super) end_ms: u64,
-    /// Whether a member joined during the current window.
+    /// Whether a member has joined since the initial rebalance delay was started or last extended.
     pub(super) is_grown: bool,
 }
 
@@ -80,8 +80,8 @@ pub struct ClassicGroup {
     /// The leader of the current generation, or `None` if it has left.
     pub(super) leader: Option<MemberId>,
     pub(super) members: Members<Member>,
-    /// Member ids that were issued to new members that have yet to rejoin with them, with their
-    /// expiry times.
+    /// The member ids that the coordinator has issued to new clients, each with its expiry time. An id stays
+    /// here until its client sends a second `JoinGroup` request with that id.
     pub(super) promised: BTreeMap<MemberId, u64>,
     pub(super) phase: Phase,
     /// The time at which members are removed if they have not joined (in `Preparing`) or synced (in
@@ -89,8 +89,8 @@ pub struct ClassicGroup {
     pub(super) deadline_ms: u64,
     pub(super) gathering: Option<GatheringWindow>,
     pub(super) deferred: VecDeque<(Ticket, MemberRequest)>,
-    /// The pending join of a static member that is replacing its old member id, and whether the
-    /// client supports skipping the assignment.
+    /// The unanswered `JoinGroup` request of a restarted static member whose old member id is being replaced.
+    /// The flag is true if the client can be told to skip computing the assignment.
     pub(super) returning: Option<(Ticket, bool)>,
 }
 
@@ -115,9 +115,10 @@ impl ClassicGroup {
         }
     }
 
-    /// Handles or defers a request. Joins, syncs and leaves are deferred while a change is being
-    /// replicated. While the group is loading, all requests are deferred except commits, which are
-    /// refused so that the client retries.
+    /// Handles a member's request now, or queues the request for later. `JoinGroup`, `SyncGroup` and
+    /// `LeaveGroup` are queued while a change to the group is being replicated. While the coordinator is
+    /// loading the group, offset commits are refused so that the client retries, and all other requests are
+    /// queued.
     fn arrive(
         &mut self,
         now_ms: u64,
@@ -163,7 +164,7 @@ impl ClassicGroup {
             | MemberRequest::NativeHeartbeat(_)
             | MemberRequest::NativeLeave(_) => Err(MemberRefusal::Invalid),
         };
-        // A request without an answer is answered later, when the generation or assignment is
+        // If `answer` is `None`, the request is answered later, when the new generation or the assignment is
         // ready.
         let answer = answer.transpose();
         actions.extend(answer.map(|answer| Action::Answer(ticket, answer)));
@@ -172,8 +173,8 @@ impl ClassicGroup {
 
 impl Membership for ClassicGroup {
     fn restore(&mut self, now_ms: u64, record: Record) -> Vec<Action> {
-        // The protocol type is stored only with each member, so an empty group defaults to
-        // `consumer`.
+        // The group's record stores the protocol type only with each member, so a group that is restored
+        // without members defaults to `consumer`.
         CONSUMER.clone_into(&mut self.protocol_type);
         for (member_id, recorded) in &record.members {
             let Some((mut member, protocol_type, is_leader)) = Member::restored(recorded, now_ms)
@@ -191,8 +192,8 @@ impl Membership for ClassicGroup {
         }
         self.phase = match () {
             () if self.members.is_empty() => Phase::Empty,
-            // A stored assignment has an entry for every member, so equal counts mean that the
-            // leader has synced.
+            // A stored assignment has an entry for every member, so equal counts mean that the group leader has
+            // already sent the assignment.
             () if record.assignments.len() == record.members.len() => Phase::Stable,
             () => Phase::Completing,
         };

@@ -90,10 +90,10 @@ impl ClassicGroup {
         let is_same = member.protocols == now.protocols;
         let stays = match self.phase {
             Phase::Preparing | Phase::Empty => false,
-            // An unchanged join is a retry after a lost response.
+            // In this phase, a JoinGroup request that changes nothing is a retry after a lost response.
             Phase::Completing => is_same,
-            // A join from the leader always starts a rebalance, because that is how it requests a
-            // new assignment.
+            // A JoinGroup request from the group leader always starts a rebalance, because rejoining is how the
+            // leader requests a new assignment.
             Phase::Stable => is_same && !is_leader,
         };
         if stays {
@@ -108,8 +108,8 @@ impl ClassicGroup {
         None
     }
 
-    /// Handles a restarted static member, which joins without a member id. Its request is stored in
-    /// `returning`.
+    /// Handles the `JoinGroup` request of a restarted static member, which has no member id. The request waits
+    /// for its response in the `returning` field.
     fn replace(
         &mut self,
         now_ms: u64,
@@ -147,7 +147,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the current assignment stays valid if a member with `protocols` replaces `former`.
+    /// Whether the current assignment stays valid if the member `former` is replaced by a member that lists
+    /// `protocols`.
     fn is_unchanged_by(&self, former: &MemberId, protocols: &[Protocol]) -> bool {
         let others = self.members.iter().filter(|(id, _)| *id != former);
         let mut all: Vec<_> = others.map(|(_, one)| one.protocols.as_slice()).collect();

@@ -43,8 +43,9 @@ impl Member {
         }
     }
 
-    /// Restores a member from its metadata record, along with its protocol type and whether it was
-    /// the leader. Returns `None` if the record cannot be decoded; the member must then rejoin.
+    /// Restores a member from its record in the cluster metadata. Returns the member, its protocol type, and
+    /// whether the member was the group leader. Returns `None` if the record cannot be decoded, in which case
+    /// the member must rejoin.
     pub(super) fn restored(record: &MemberRecord, now_ms: u64) -> Option<(Self, String, bool)> {
         let profile = Profile::decode(&record.subscription).ok()?;
         let client = Client::restored(record, profile.client_id, profile.client_host);
@@ -69,8 +70,8 @@ impl Member {
         self.last_seen_ms = now.last_seen_ms;
     }
 
-    /// The time at which the member's session expires, or `None` while it is waiting for a
-    /// response.
+    /// The time at which the member's session expires. Returns `None` while the member is waiting for a
+    /// `JoinGroup` or `SyncGroup` response, because the session cannot expire during that wait.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
         let is_waiting = self.joining.is_some() || self.syncing.is_some();
         let session_ms = u64::from(self.client.session_timeout_ms);

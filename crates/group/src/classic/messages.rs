@@ -47,7 +47,7 @@ pub struct JoinReply {
     pub leader: MemberId,
     /// The id of the member that receives this response.
     pub member_id: MemberId,
-    /// All members if the recipient is the leader, otherwise empty.
+    /// All members of the group if this response goes to the group leader. Empty for any other member.
     pub members: Vec<MemberMetadata>,
     /// Tells the leader to keep the current assignment instead of computing a new one.
     pub skips_assignment: bool,
@@ -84,6 +84,6 @@ pub struct SyncReply {
     pub protocol_type: String,
     /// The chosen protocol.
     pub protocol: String,
-    /// The member's assignment from the leader, or empty if the leader sent none for it.
+    /// The assignment that the group leader computed for this member. Empty if the leader omitted the member.
     pub assignment: Vec<u8>,
 }

@@ -1,5 +1,5 @@
-//! Applies a classic group's proposed change after it has been replicated, and answers the requests
-//! that were waiting for it.
+//! Applies a proposed change to a classic group after the change has been replicated, and answers the requests
+//! that were waiting for that change.
 //!
 //! Invariant: a new protocol, a new assignment, and the replacement of a static member within a
 //! generation take effect only here.
@@ -81,9 +81,10 @@ impl ClassicGroup {
         }
     }
 
-    /// Gives a restarted static member its new id without a rebalance. If it is the leader and
-    /// cannot skip the assignment, the response names its old id as the leader, so that it does not
-    /// compute a new assignment.
+    /// Replaces a restarted static member's old id (`former`) with its new id (`heir`), without a rebalance.
+    ///
+    /// A restarted group leader must not compute a new assignment. If its client is too old to be told so, the
+    /// `JoinGroup` response names the old id as the leader, so that the client acts as an ordinary member.
     fn replace_former(
         &mut self,
         now_ms: u64,
@@ -130,7 +131,8 @@ impl ClassicGroup {
     }
 }
 
-/// Refuses the pending requests of a member whose instance id was taken over.
+/// Refuses the pending `JoinGroup` and `SyncGroup` requests of a static member that has been replaced by a new
+/// member with the same instance id.
 pub(super) fn fence_former(member: &mut Member, actions: &mut Vec<Action>) {
     let waiting = [member.joining.take(), member.syncing.take()];
     for ticket in waiting.into_iter().flatten() {

@@ -1,7 +1,7 @@
 //! The details of a classic member that are stored in the `subscription` bytes of its metadata
 //! record, so that a new coordinator can restore the member.
 //!
-//! Invariant: the encoding is append-only.
+//! Invariant: these details are persisted, so their encoding may be extended only at the end.
 
 use floe_model::limits::ENTRY_BYTES_MAX;
 use serde::{Deserialize, Serialize};

@@ -61,8 +61,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes members whose session or sync deadline has expired, unless a change is being
-    /// replicated.
+    /// Removes the members whose session has expired or that missed the deadline for sending `SyncGroup`. Does
+    /// nothing while a change to the group is being replicated.
     pub(super) fn expire(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         if !self.replication.is_idle() {
             return;
@@ -127,8 +127,8 @@ impl ClassicGroup {
         let first = || self.members.keys().find(|id| has_joined(id));
         let leader = leads_on.or_else(first).cloned();
         if leader.is_none() && !self.members.is_empty() {
-            // Only static members remain and none has rejoined. Wait until one rejoins or their
-            // sessions expire.
+            // Only static members remain, and none of them has rejoined. Wait until one of them rejoins or
+            // their sessions expire.
             self.deadline_ms = now_ms.saturating_add(self.rebalance_timeout_ms());
             return;
         }

@@ -60,7 +60,8 @@ impl ClassicGroup {
         Ok(None)
     }
 
-    /// Builds an assignment for every member. Members that the leader omitted get an empty one.
+    /// Builds an assignment for every member from those that the group leader sent. A member that the leader
+    /// omitted gets an empty assignment.
     fn assignments(
         &self,
         given: Vec<(MemberId, Vec<u8>)>,

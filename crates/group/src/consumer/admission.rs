@@ -12,11 +12,11 @@ use super::{Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
 use crate::client::{self, Member as _};
 use crate::{Client, MemberRefusal};
 
-/// The membership status that results from an accepted heartbeat.
+/// Whether the sender of an accepted heartbeat is still a member of the group or has left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stay {
-    /// The sender is a member. `must_tell` forces the response to include the assignment, because
-    /// the member may not know it.
+    /// The sender is a member of the group. If `must_tell` is true, the response must include the member's
+    /// assignment, because the member may not have received that assignment yet.
     Member { must_tell: bool },
     /// The sender left the group with this epoch.
     Left(i32),
@@ -57,21 +57,21 @@ impl ConsumerGroup {
             .map_err(|_| MemberRefusal::InvalidPattern)?;
         self.check_limits(known, is_new, &member)?;
         member.last_seen_ms = now_ms;
-        // Detect a retried join: the member has its first epoch but did not receive the response.
+        // Detect a retried join: the coordinator has already given the member its first epoch, but the member
+        // did not receive that response.
         let is_retry = former.is_none() && member.previous_epoch == 0 && member.epoch > 0;
         if former.is_some() || !is_retry {
             member.since.clear();
         }
         if former.is_some() {
-            // A restarted static member inherits its predecessor's partitions under its new member
-            // id.
+            // A restarted static member has a new member id, and inherits the partitions of its old member id.
             (member.epoch, member.previous_epoch) = (0, 0);
             self.is_stale |= changed == ProfileChange::Subscription;
         } else if !is_retry {
             (member.epoch, member.previous_epoch) = (0, 0);
             member.revoking.clear();
-            // A static member that left temporarily keeps its partitions. Any other rejoining
-            // member loses them.
+            // A static member that left temporarily keeps its partitions when it rejoins. Any other member that
+            // rejoins loses its partitions.
             if !is_new && !self.members.get(known).is_some_and(Member::is_away) {
                 member.assigned.clear();
             }
@@ -93,8 +93,8 @@ impl ConsumerGroup {
         let known = known.ok_or(MemberRefusal::UnknownMember)?;
         let mut must_tell = beat.is_full();
         if beat.member_epoch != known.epoch {
-            // Accept the previous epoch if the member missed a response and owns only partitions
-            // that are still assigned to it.
+            // A member that missed a response still sends its previous epoch. Accept that epoch if all the
+            // partitions that the member reports as owned are still assigned to the member.
             let owned = beat.owned.as_ref();
             let is_late = beat.member_epoch == known.previous_epoch
                 && owned.is_some_and(|owned| owned.is_subset(&known.assigned));
@@ -141,7 +141,8 @@ impl ConsumerGroup {
         client::check_instance(&self.members, Some(&beat.member_id), instance_id)
     }
 
-    /// Returns `GroupFull` if the change would exceed the limit on members or on record size.
+    /// Returns `GroupFull` if adding or updating this member would exceed the limit on the number of members or
+    /// on the size of the group's metadata record.
     fn check_limits(
         &self,
         id: &MemberId,

@@ -25,8 +25,8 @@ use crate::{
     MemberRefusal, MemberRequest, Membership, Proposal, Record, Replication, Ticket, Topics,
 };
 
-/// The maximum number of requests that wait for replication. Further requests are refused with
-/// `Loading`.
+/// The maximum number of requests that may wait while a change to the group is being replicated. Further
+/// requests are refused with `Loading`.
 const DEFERRED_MAX: usize = 10_000;
 
 /// The node's settings for KIP-848 consumer groups.
@@ -48,7 +48,7 @@ impl Default for Limits {
     }
 }
 
-/// A request that waits until the current proposal has been replicated.
+/// A member's request that is queued until the group's current membership change has been replicated.
 #[derive(Clone, Debug)]
 pub(super) enum DeferredRequest {
     Heartbeat(Heartbeat),
@@ -58,7 +58,8 @@ pub(super) enum DeferredRequest {
 /// One group on its coordinator.
 #[derive(Clone, Debug)]
 pub struct ConsumerGroup {
-    /// The settings for KIP-848 members. Native members choose their own timeouts.
+    /// The settings for KIP-848 members. Members that use Floe's own (native) protocol choose their own
+    /// timeouts.
     pub(super) limits: Limits,
     pub(super) topics: Arc<Topics>,
     pub(super) replication: Replication,
@@ -66,12 +67,13 @@ pub struct ConsumerGroup {
     pub(super) epoch: i32,
     pub(super) members: Members<Member>,
     pub(super) deferred: VecDeque<(Ticket, DeferredRequest)>,
-    /// Responses that are held back until the current proposal has been replicated, with the member
-    /// that each is for.
+    /// Responses that are held back until the group's current membership change has been replicated. Each entry
+    /// also names the member that will receive the response.
     pub(super) held: Vec<(Ticket, Option<MemberId>, Result<Answer, MemberRefusal>)>,
-    /// Whether membership or subscriptions changed, so that the targets must be recomputed.
+    /// Whether the members or their subscriptions have changed, so that the target assignment must be
+    /// recomputed.
     pub(super) is_stale: bool,
-    /// Whether the topics changed, so that the targets may need to be recomputed.
+    /// Whether the topics have changed, so that the target assignment may need to be recomputed.
     pub(super) is_unsure: bool,
     /// Whether the members have changes that have not been proposed to the cluster metadata yet.
     pub(super) is_changed: bool,
@@ -80,8 +82,8 @@ pub struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// Creates an empty KIP-848 or native group. `generation` is 0 for a new group, or the last
-    /// generation of a deleted group with the same name.
+    /// Creates an empty group that uses either KIP-848 or Floe's own (native) protocol. `generation` is 0 for a
+    /// new group, or the last generation of a deleted group with the same name.
     #[must_use]
     pub fn new(
         group: GroupName,
@@ -150,8 +152,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Processes all deferred requests and combines their changes into one proposal. Does nothing
-    /// while another proposal is being replicated.
+    /// Processes all queued requests, and proposes their combined membership changes to the cluster metadata at
+    /// once. Does nothing while an earlier proposal is being replicated.
     pub(super) fn advance(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         if !self.replication.is_idle() {
             return;
@@ -168,7 +170,8 @@ impl ConsumerGroup {
             match deferred {
                 DeferredRequest::Heartbeat(beat) => match self.admit(now_ms, &beat) {
                     Ok(stay) => admitted.push((ticket, beat, stay)),
-                    // A refusal changes nothing, so it need not wait for replication.
+                    // A refused request does not change the group, so its response need not wait for
+                    // replication.
                     Err(refusal) => actions.push(Action::Answer(ticket, Err(refusal))),
                 },
                 DeferredRequest::Leave(departures) => {
@@ -241,8 +244,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Sends the held responses. Also refreshes the recipients' sessions, because a member cannot
-    /// send heartbeats while it waits for a response.
+    /// Sends the responses that were held back during replication. Also refreshes the session of each
+    /// recipient, because a member cannot send heartbeats while it waits for a response.
     fn answer_held(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
         for (ticket, member_id, answer) in std::mem::take(&mut self.held) {
             if let Some(member) = member_id.and_then(|id| self.members.get_mut(&id)) {
@@ -273,9 +276,10 @@ impl ConsumerGroup {
         Answer::Leave(outcomes.collect())
     }
 
-    /// Checks whether a member may commit and read offsets in `epoch`. While its next epoch is
-    /// being replicated, the previous epoch is still valid, because the fence in the offsets log
-    /// validates each commit again.
+    /// Checks whether a member may commit and read offsets with the member epoch `epoch`.
+    ///
+    /// While the member's next epoch is being replicated, its previous epoch is still accepted. This is safe
+    /// because the offsets log validates the member epoch again when it applies each commit.
     pub(super) fn check_epoch(
         &self,
         member_id: &MemberId,
@@ -298,8 +302,9 @@ impl ConsumerGroup {
         }
     }
 
-    /// Returns the member epoch with which to propose a commit. A commit with an older epoch is
-    /// accepted if the member has owned all of the partitions continuously since that epoch.
+    /// Returns the member epoch under which a member's offset commit is proposed to the offsets log. A request
+    /// with an outdated epoch is accepted if the member has owned all the committed partitions continuously
+    /// since that epoch.
     pub(super) fn commit_epoch(
         &self,
         member_id: &MemberId,
@@ -338,7 +343,8 @@ impl Membership for ConsumerGroup {
         for (member_id, recorded) in &record.members {
             let session_ms = self.limits.session_timeout_ms;
             let restored = match self.is_native() {
-                // A native member's target is not stored. It is set to the owned partitions below.
+                // With Floe's own (native) protocol, a member's target assignment is not stored. The code below
+                // sets the target assignment to the partitions that the member owns.
                 true => Member::restored_native(recorded, now_ms).map(|one| (one, self.epoch)),
                 false => Member::restored(recorded, session_ms, now_ms),
             };

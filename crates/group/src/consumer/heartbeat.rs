@@ -53,7 +53,8 @@ pub struct HeartbeatReply {
 }
 
 impl Heartbeat {
-    /// Whether the heartbeat has all fields set, as clients do after a lost response.
+    /// Whether the heartbeat repeats the member's full state (rebalance timeout, subscription and owned
+    /// partitions). Clients send such a heartbeat after a lost response.
     pub(super) fn is_full(&self) -> bool {
         let subscribes = self.topics.is_some() || self.pattern.is_some();
         self.rebalance_timeout_ms.is_some() && subscribes && self.owned.is_some()

@@ -19,13 +19,14 @@ pub(super) struct Member {
     pub(super) pattern: Option<TopicPattern>,
     pub(super) assignor: Option<Assignor>,
     pub(super) epoch: i32,
-    /// The previous epoch, which the member still uses if it missed a response.
+    /// The member's epoch before the current one. A member that missed a heartbeat response still sends this
+    /// epoch.
     pub(super) previous_epoch: i32,
-    /// The partitions assigned to the member. For a native member, this includes those being
-    /// revoked.
+    /// The partitions assigned to the member. If the member uses Floe's own (native) protocol, this set also
+    /// includes the partitions that are being revoked.
     pub(super) assigned: BTreeSet<TopicIdPartition>,
-    /// The epoch in which the member received each partition that it still holds. After a
-    /// coordinator change, this is the member's epoch at the time it was restored.
+    /// For each partition that the member holds, the epoch in which the member received that partition. After a
+    /// coordinator failover, each entry is instead the epoch with which the member was restored.
     pub(super) since: BTreeMap<TopicIdPartition, i32>,
     /// The partitions that the member was told to release and may still hold.
     pub(super) revoking: BTreeSet<TopicIdPartition>,
@@ -56,8 +57,9 @@ impl Member {
         }
     }
 
-    /// Restores a member and its target epoch from a metadata record. Returns `None` if the record
-    /// cannot be decoded; the member must then rejoin.
+    /// Restores a member from its record in the cluster metadata. Also returns the epoch in which the member's
+    /// target assignment was computed. Returns `None` if the record cannot be decoded, in which case the member
+    /// must rejoin.
     pub(super) fn restored(
         record: &MemberRecord,
         session_timeout_ms: u32,
@@ -85,8 +87,8 @@ impl Member {
         Some((member, profile.target_epoch))
     }
 
-    /// Records the current epoch for newly assigned partitions, and removes the entries of released
-    /// partitions.
+    /// Updates the `since` map: records the member's current epoch for each newly assigned partition, and
+    /// removes the entries of the partitions that the member has released.
     pub(super) fn date_partitions(&mut self) {
         let held: BTreeSet<_> = self.assigned.union(&self.revoking).copied().collect();
         self.since.retain(|id, _| held.contains(id));

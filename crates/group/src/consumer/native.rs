@@ -1,13 +1,15 @@
 //! The coordinator side of Floe's native group protocol.
 //!
-//! A member joins once. Each heartbeat then reports the partitions that the member holds and
-//! returns the partitions that it should hold. The owner of a partition has a fencing token for it,
-//! so each partition can move as soon as it is released, independently of the owner's other
-//! partitions. Heartbeats are answered immediately from the state that is already replicated.
+//! A member joins once. After that, each heartbeat reports the partitions that the member holds, and the
+//! response lists the partitions that the member should hold. Heartbeats are answered immediately from the
+//! membership that is already replicated.
+//!
+//! Each owned partition has its own fencing token, a number that increases with every change of owner. A
+//! partition can therefore move as soon as it is released, independently of the owner's other partitions.
 //!
 //! Invariants:
-//! - A response lists a partition only if both the cluster metadata and the fence assign it to the
-//!   member, and no pending rebalance takes it away.
+//! - A response lists a partition only if both the cluster metadata and the offsets log's fence (the entry that
+//!   determines who may commit offsets) assign the partition to the member, and no pending rebalance revokes it.
 //! - Targets do not change while a rebalance is being replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,9 +26,9 @@ use crate::{Action, Answer, Assignor, Client, MemberRefusal, client};
 
 /// How long a join delays the rebalance, so that members that start together share one rebalance.
 const GATHER_MS: u64 = 200;
-/// How long a rebalance waits for members to release revoked partitions before it proceeds with
-/// those released so far. A slower member keeps its partitions until it releases them or its
-/// rebalance timeout expires.
+/// How long a rebalance waits for members to release their revoked partitions. After this time, the rebalance
+/// reassigns only the partitions that have been released. A slower member keeps its partitions until it
+/// releases them or its rebalance timeout expires.
 const PREPARE_MS: u64 = 500;
 /// The number of heartbeats per session timeout, subject to the bounds of `HEARTBEAT_INTERVAL_MS`.
 const HEARTBEATS_PER_SESSION: u32 = 10;
@@ -35,10 +37,10 @@ const HEARTBEAT_INTERVAL_MS: std::ops::RangeInclusive<u32> = 50..=500;
 /// names.
 const SUBSCRIPTION_BYTES_MAX: usize = 1 << 20;
 
-/// A request to join a native group or to change the member's subscription.
+/// A request to join a group that uses Floe's own (native) protocol, or to change the member's subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NativeJoin {
-    /// A random id that the client chooses and reuses on retries.
+    /// The member's id, which the client chooses at random and reuses when it retries the join.
     pub member_id: MemberId,
     /// The client's identity and timeouts. Any other member with the same instance id is removed
     /// immediately.
@@ -49,7 +51,8 @@ pub struct NativeJoin {
     pub assignor: Assignor,
 }
 
-/// The response to a native join. Partitions are assigned in later heartbeat responses.
+/// The response to a join request of Floe's own (native) protocol. Partitions are assigned in later heartbeat
+/// responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NativeJoinReply {
     /// The generation now.
@@ -63,13 +66,14 @@ pub struct NativeJoinReply {
 pub struct NativeHeartbeat {
     /// The member.
     pub member_id: MemberId,
-    /// The generation of the last reply it received.
+    /// The group generation in the last response that the member received.
     pub generation: Generation,
     /// The partitions that the member is reading or has uncommitted work for.
     pub held: BTreeSet<TopicIdPartition>,
 }
 
-/// The member's assignment. The member must release all other partitions.
+/// The response to a heartbeat, which contains the member's full assignment. The member must release every
+/// partition that the response does not list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NativeHeartbeatReply {
     /// The generation.
@@ -80,7 +84,8 @@ pub struct NativeHeartbeatReply {
     pub rebalancing: bool,
 }
 
-/// A native member's subscription as stored in the cluster metadata. The encoding is append-only.
+/// The subscription of a member that uses Floe's own (native) protocol, as stored in the cluster metadata.
+/// Because the subscription is persisted, its encoding may be extended only at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Subscription {
     /// The subscribed topics. A topic that does not exist yet is assigned once it is created.
@@ -94,14 +99,17 @@ impl Subscription {
     }
 }
 
-/// The state that a native group needs to move partitions between members.
+/// The state that tracks the transfer of partitions between members, in a group that uses Floe's own (native)
+/// protocol.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Handover {
-    /// The replicated owner of each partition, even if that owner has since left the group.
+    /// The owner of each partition according to the last replicated generation. The owner may have left the
+    /// group since then.
     owners: BTreeMap<TopicIdPartition, MemberId>,
-    /// The next proposal waits until this time, so that more members can join.
+    /// The group does not propose its next generation before this time, so that more members can join.
     gather_until_ms: Option<u64>,
-    /// The next proposal waits until this time, so that members can release revoked partitions.
+    /// The group does not propose its next generation before this time, so that members can release revoked
+    /// partitions.
     prepare_until_ms: Option<u64>,
 }
 
@@ -118,8 +126,8 @@ impl Handover {
 }
 
 impl Member {
-    /// Restores a native member from its metadata record. Returns `None` if the subscription cannot
-    /// be decoded; the member must then rejoin.
+    /// Restores a member that uses Floe's own (native) protocol from its record in the cluster metadata.
+    /// Returns `None` if the subscription cannot be decoded, in which case the member must rejoin.
     pub(super) fn restored_native(record: &MemberRecord, now_ms: u64) -> Option<Self> {
         let Subscription { topics, assignor } = Subscription::decode(&record.subscription).ok()?;
         Some(Self {
@@ -170,8 +178,8 @@ impl ConsumerGroup {
         let is_below_member_limit = !is_new || self.members.len() < GROUP_MEMBERS_MAX;
         let mut member = known.cloned().unwrap_or_else(|| Member::new(now_ms));
         if is_new {
-            // A member that was removed may rejoin before it or the metadata has seen the removal.
-            // Assume that it still holds its partitions.
+            // A removed member may rejoin before it has noticed its removal, or before the cluster metadata has
+            // recorded the removal. Assume that such a member still holds the partitions that it owned.
             let owners = self.handover.owners.iter();
             let owned = owners.filter(|(_, owner)| **owner == member_id);
             member.assigned = owned.map(|(&id, _)| id).collect();
@@ -181,7 +189,8 @@ impl ConsumerGroup {
         }
         (member.client, member.topics, member.assignor) = (client, topics, Some(assignor));
         member.last_seen_ms = now_ms;
-        // Enforce the size limit for decoding, so that the next coordinator can restore the member.
+        // The stored subscription must fit the decoder's size limit, so that the next coordinator can restore
+        // the member.
         let fits = member.native_record().subscription.len() <= SUBSCRIPTION_BYTES_MAX;
         if member.client.session_timeout_ms == 0 || !(fits && agrees && is_below_member_limit) {
             return Err(MemberRefusal::Invalid);
@@ -191,7 +200,7 @@ impl ConsumerGroup {
         let former = instance_id.and_then(|one| client::instance(&self.members, one).cloned());
         let former = former.and_then(|id| self.members.remove(&id));
         if let Some(former) = former.filter(|_| is_new) {
-            // A restarted static member gets its previous partitions back, with new tokens.
+            // A restarted static member gets its previous partitions back, with new fencing tokens.
             member.target = former.target;
         }
         let heartbeat_interval_ms = member.heartbeat_interval_ms();
@@ -226,8 +235,9 @@ impl ConsumerGroup {
         if self.replication.is_loading() {
             return Err(MemberRefusal::Loading);
         }
-        // A partition that is absent from the heartbeat counts as released only if the member has
-        // seen the generation that assigned it. Otherwise the assignment may still be in transit.
+        // A partition that the heartbeat does not list counts as released only if the member has seen the
+        // generation that assigned the partition. Otherwise, the member may simply not have received the
+        // assignment yet.
         let has_heard = |since: &i32| beat.generation.0 >= *since;
         let (owed, since) = (member.revoking.len(), &member.since);
         member
@@ -284,7 +294,7 @@ impl ConsumerGroup {
         }))
     }
 
-    /// Whether a group of native members is between two assignments.
+    /// Whether a rebalance is pending or in progress, in a group that uses Floe's own (native) protocol.
     pub(super) fn is_rebalancing(&self) -> bool {
         !self.replication.is_idle() || self.is_stale || self.is_changed || self.owes()
     }
@@ -295,15 +305,15 @@ impl ConsumerGroup {
         members.any(|member| !member.revoking.is_empty())
     }
 
-    /// Delays the next proposal briefly, so that more members can release their revoked partitions.
+    /// Briefly delays proposing the next generation, so that more members can release their revoked partitions.
     fn prepare_more(&mut self, now_ms: u64) {
         let until_ms = now_ms.saturating_add(PREPARE_MS);
         self.handover.prepare_until_ms.get_or_insert(until_ms);
     }
 
-    /// Determines which partitions each member must release under the new targets. A member remains
-    /// the owner until it confirms the release. A partition that is in no member's target is
-    /// dropped without confirmation.
+    /// Determines which partitions each member must release under the new target assignment. A member remains
+    /// the owner of a revoked partition until the member confirms the release. A partition that the new target
+    /// assignment gives to nobody is taken from its owner without confirmation.
     pub(super) fn revoke(&mut self, now_ms: u64, targets: &Targets) {
         let wanted: BTreeSet<_> = targets.values().flatten().copied().collect();
         let was_owed = self.owes();
@@ -324,8 +334,9 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether to delay the next proposal for more joins or releases. An empty group never waits,
-    /// and a group does not wait for releases while a partition has no live owner.
+    /// Whether to delay proposing the next generation, so that more members can join or release revoked
+    /// partitions. An empty group never waits. A group waits for releases only while every partition has a live
+    /// owner.
     pub(super) fn is_pausing(&mut self, now_ms: u64) -> bool {
         let is_over = |until_ms: &mut u64| *until_ms <= now_ms;
         self.handover.gather_until_ms.take_if(is_over);
@@ -343,16 +354,16 @@ impl ConsumerGroup {
         targets.any(|id| !owned.contains(id))
     }
 
-    /// The owners for the next generation. Each partition goes to its target member, unless the
-    /// current owner has yet to release it.
+    /// Returns the owner of each partition in the next generation. Each partition goes to the member that the
+    /// target assignment names, unless the current owner has yet to release the partition.
     pub(super) fn next_owners(&self) -> BTreeMap<TopicIdPartition, MemberId> {
         let mut owners = self.owners_by(|member| &member.target);
         owners.extend(self.owners_by(|member| &member.revoking));
         owners
     }
 
-    /// The baseline for a sticky assignment: each partition's current owner or, if that owner has
-    /// left, the member that is due to take over.
+    /// Returns the partition owners from which the sticky assignor starts. For each partition this is the
+    /// current owner or, if that owner has left the group, the member that is due to take over the partition.
     pub(super) fn settled_owners(&self) -> BTreeMap<TopicIdPartition, MemberId> {
         let mut owners = self.owners_by(|member| &member.target);
         owners.retain(|id, _| self.handover.owners.contains_key(id));
@@ -360,8 +371,8 @@ impl ConsumerGroup {
         owners
     }
 
-    /// Applies the replicated partition owners to the members. Partitions without a token belong to
-    /// deleted topics and are dropped.
+    /// Updates the members' assignments from the partition owners that have just been replicated. A partition
+    /// without a fencing token belongs to a deleted topic, and is dropped.
     pub(super) fn own(&mut self, mut owners: BTreeMap<TopicIdPartition, MemberId>) {
         self.epoch = self.replication.generation().0;
         owners.retain(|id, _| self.replication.tokens().contains_key(id));

@@ -38,7 +38,8 @@ impl TopicPattern {
         if text.len() > PATTERN_BYTES_MAX {
             return Err(InvalidPattern);
         }
-        // Compile it alone first: unbalanced parentheses could become valid inside the group added below.
+        // First compile the pattern on its own. A pattern with unbalanced parentheses could become valid once
+        // the code below wraps it in another pair of parentheses.
         compile(text)?;
         Ok(Self {
             text: text.to_owned(),

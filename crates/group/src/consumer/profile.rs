@@ -1,10 +1,10 @@
 //! The details of a KIP-848 member that are stored in the `subscription` bytes of its metadata
 //! record.
 //!
-//! They include the member's current and target partitions, so that a new coordinator does not
-//! assign a partition that another member still holds.
+//! These details include the member's current and target partitions, so that a new coordinator does not assign
+//! a partition that another member still holds.
 //!
-//! Invariant: the encoding is append-only.
+//! Invariant: these details are persisted, so their encoding may be extended only at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,8 @@ pub(super) struct Profile {
     pub(super) pattern: Option<String>,
     pub(super) assignor: Option<Assignor>,
     pub(super) previous_epoch: i32,
-    /// The epoch in which the target was computed. It is the same for all members of a group.
+    /// The group epoch in which the target assignment was computed. All members of a group store the same
+    /// value.
     pub(super) target_epoch: i32,
     pub(super) assigned: ByTopic,
     pub(super) revoking: ByTopic,

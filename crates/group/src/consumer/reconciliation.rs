@@ -18,7 +18,8 @@ use super::{Heartbeat, HeartbeatReply};
 use crate::MemberRefusal;
 
 impl ConsumerGroup {
-    /// Reconciles the sender of an accepted heartbeat and builds the response.
+    /// Moves the sender of an accepted heartbeat one step toward its target assignment, and builds the
+    /// response.
     pub(super) fn answer(
         &mut self,
         now_ms: u64,
@@ -53,9 +54,11 @@ impl ConsumerGroup {
         Ok(reply)
     }
 
-    /// Performs one reconciliation step for `member`, which the caller has temporarily taken out of
-    /// `members`. The member first releases its surplus partitions. It then advances to the group's
-    /// epoch and receives the target partitions that no other member holds.
+    /// Moves `member` one step toward its target assignment. The member must first release the partitions that
+    /// are not in its target assignment. Once it has released them, the member advances to the group's epoch
+    /// and receives those target partitions that no other member holds.
+    ///
+    /// The caller has temporarily taken `member` out of `self.members`.
     fn reconcile(
         &self,
         now_ms: u64,

@@ -1,4 +1,4 @@
-//! Computes the target assignment of a KIP-848 or native group.
+//! Computes the target assignment of a group that uses KIP-848 or Floe's own (native) protocol.
 //!
 //! Invariant: the result depends only on the subscriptions, the topics and the previous assignment.
 
@@ -14,7 +14,8 @@ use crate::{Assignor, Subscriber, assign};
 pub(super) type Targets = BTreeMap<MemberId, BTreeSet<TopicIdPartition>>;
 
 impl ConsumerGroup {
-    /// The assignor that most members prefer; a tie goes to the uniform (sticky) one. Native members always agree.
+    /// Returns the assignor that most members prefer. A tie goes to the uniform (sticky) assignor. With Floe's
+    /// own (native) protocol, all members of a group always prefer the same assignor.
     pub(super) fn assignor(&self) -> Assignor {
         let votes = |wanted: Assignor| {
             let members = self.members.values();
@@ -36,8 +37,9 @@ impl ConsumerGroup {
         }
     }
 
-    /// Recomputes the target assignment in a new epoch if the members changed or a topic change
-    /// affects it. The new epoch is the generation that will be proposed next.
+    /// Recomputes the target assignment if the members have changed, or if a topic change affects the
+    /// assignment. The recomputed assignment gets a new epoch, which is the number of the generation that the
+    /// group proposes next.
     pub(super) fn retarget(&mut self, now_ms: u64) {
         if !self.is_stale && !std::mem::take(&mut self.is_unsure) {
             return;

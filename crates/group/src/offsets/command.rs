@@ -16,7 +16,8 @@ use crate::versioned::{self, DecodeError};
 /// One entry of an offsets group's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Stores offsets if the committer passes the fence.
+    /// Stores offsets, provided that the group's fence (the list of members that may commit) allows the
+    /// committer.
     Commit {
         /// The group.
         group: GroupName,
@@ -27,8 +28,9 @@ pub enum Command {
         /// What to store.
         offsets: Vec<OffsetCommit>,
     },
-    /// Restricts later commits to this generation. The coordinator writes it after the generation
-    /// is in the cluster metadata and before any member learns of it.
+    /// Records which members may commit offsets from now on: those of the given generation. The coordinator
+    /// writes this command after the generation is stored in the cluster metadata, and before any member learns
+    /// of the generation.
     Fence(Fence),
     /// Forgets offsets of a group without members.
     DeleteOffsets {
@@ -37,7 +39,8 @@ pub enum Command {
         /// The partitions.
         partitions: BTreeSet<TopicIdPartition>,
     },
-    /// Deletes an empty group's offsets and fence. Its generation number is retained.
+    /// Deletes the offsets of a group without members, and the group's fence (its record of who may commit).
+    /// The group's generation number is retained.
     DeleteGroup {
         /// The group.
         group: GroupName,
@@ -53,8 +56,8 @@ pub enum Command {
     DeleteUnread {
         /// The group.
         group: GroupName,
-        /// The generation whose subscriptions were checked. The command is refused in any other
-        /// generation.
+        /// The generation in which the coordinator checked the members' subscriptions. The command is refused
+        /// if the group is now in a different generation.
         generation: Generation,
         /// The partitions.
         partitions: BTreeSet<TopicIdPartition>,
@@ -67,8 +70,8 @@ pub enum Command {
         /// happened before this time.
         before_ms: i64,
     },
-    /// Deletes the fence of a group that has no members and no offsets. Its generation number is
-    /// retained.
+    /// Deletes the fence (the record of who may commit) of a group that has no members and no offsets. The
+    /// group's generation number is retained.
     DeleteUnused {
         /// The group.
         group: GroupName,
@@ -77,11 +80,12 @@ pub enum Command {
     },
 }
 
-/// The identity under which offsets are committed, which is validated against the group's fence.
+/// The identity of the client that commits offsets. This identity is validated against the group's fence, the
+/// log entry that lists which members may commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Committer {
-    /// A client that is not a member (in Kafka: generation -1 and no member id). It may commit only
-    /// while the group is fenced as empty.
+    /// A client that is not a member (in Kafka: generation -1 and no member id). Such a client may commit only
+    /// while the offsets log records that the group has no members.
     Standalone,
     /// A member of a classic group. It may commit offsets for any partition.
     Classic {
@@ -97,10 +101,11 @@ pub enum Committer {
         /// Must equal the listed one.
         member_epoch: i32,
     },
-    /// Like `Owner`, but without a commit number. It appears only in logs written by older
-    /// versions.
+    /// A member that uses Floe's own (native) protocol. This variant is like `Owner`, but has no commit
+    /// sequence number. It appears only in logs that older versions of Floe wrote.
     Native,
-    /// A native member, which must present the fencing token of each partition.
+    /// A member that uses Floe's own (native) protocol. For each partition in the commit, the member must
+    /// present the fencing token that proves its ownership.
     Owner {
         /// A sequence number that increases with each commit of a member. It keeps a delayed commit
         /// from overwriting newer offsets.
@@ -113,7 +118,7 @@ pub enum Committer {
 pub struct CommittedOffset {
     /// The next offset to read.
     pub offset: Offset,
-    /// Epoch of the last record read, if known.
+    /// The leader epoch of the last record that the consumer read, if known.
     pub leader_epoch: Option<LeaderEpoch>,
     /// Free text.
     pub metadata: String,
@@ -126,7 +131,8 @@ pub struct OffsetCommit {
     pub partition: TopicIdPartition,
     /// The offset to store.
     pub committed: CommittedOffset,
-    /// The partition's fencing token. Only native groups use it.
+    /// The fencing token that proves that the committer owns the partition. Only groups that use Floe's own
+    /// (native) protocol have fencing tokens.
     pub token: Option<FencingToken>,
 }
 

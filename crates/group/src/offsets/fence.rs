@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Committer, OffsetCommit, OffsetsRefusal};
 
-/// The members and partition tokens of one generation, copied from the cluster metadata.
+/// An entry in the offsets log that determines who may commit offsets for a group. It lists the members of one
+/// generation and the fencing tokens of their partitions, both copied from the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fence {
     /// The group.
@@ -23,8 +24,8 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// Checks whether the committer may commit for this group. Native commits are also checked per
-    /// partition by [`Fence::owned`].
+    /// Checks whether the committer may commit offsets for this group. For commits of Floe's own (native)
+    /// protocol, [`Fence::owned`] additionally checks each partition.
     pub(super) fn admits(&self, committer: &Committer) -> Result<(), OffsetsRefusal> {
         let listed = |member_id: &MemberId| {
             let unknown = || OffsetsRefusal::UnknownMember {
@@ -76,10 +77,12 @@ impl Fence {
         }
     }
 
-    /// Whether `other` may replace this fence within the same generation. That is allowed for a
-    /// classic group, where a restarted static member changes its id, and for an empty group, which
-    /// can switch protocols. It is safe because only the Raft leader proposes fences, so the log
-    /// has them in the order in which they were decided.
+    /// Whether the fence `other` may replace this fence although both have the same generation. Replacement is
+    /// allowed in a classic group, where a restarted static member changes its id, and in an empty group, which
+    /// can switch protocols.
+    ///
+    /// Replacement is safe because only the Raft leader proposes fences, so the log contains the fences in the
+    /// order in which they were decided.
     pub(super) fn may_become(&self, other: &Self) -> bool {
         let are_classic =
             self.kind == MembershipKind::Classic && other.kind == MembershipKind::Classic;
@@ -87,7 +90,8 @@ impl Fence {
         self == other || are_classic || are_empty
     }
 
-    /// Checks that a native commit carries the current fencing token of its partition.
+    /// Checks that an offset commit of Floe's own (native) protocol carries the partition's current fencing
+    /// token, which proves that the committer owns the partition.
     pub(super) fn owned(&self, commit: &OffsetCommit) -> Result<(), OffsetsRefusal> {
         let (partition, given) = (commit.partition, commit.token);
         let owner = self.tokens.get(&partition).copied();

@@ -21,10 +21,11 @@ pub enum OffsetsEffect {
 /// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum OffsetsRefusal {
-    /// The coordinator has not fenced the group yet.
+    /// The coordinator has not yet written a fence for the group (the log entry that lists who may commit
+    /// offsets).
     #[error("the coordinator is still loading the group")]
     NotFenced,
-    /// The command's generation does not match the current fence.
+    /// The command's generation differs from the group's current generation in the offsets log.
     #[error("the group's generation is {current}, not {given}")]
     StaleGeneration {
         /// The current generation.
@@ -32,14 +33,14 @@ pub enum OffsetsRefusal {
         /// The generation in the command.
         given: Generation,
     },
-    /// A different fence already exists for this generation, which indicates two coordinators or a
-    /// bug.
+    /// The offsets log already has a different fence (list of members that may commit) for this generation.
+    /// This indicates that the group has two coordinators, or a bug.
     #[error("generation {generation} is already fenced with different members")]
     FenceConflict {
         /// The generation.
         generation: Generation,
     },
-    /// The member epoch is not the listed one.
+    /// The commit's member epoch differs from the epoch that the offsets log records for the member.
     #[error("the member epoch is {current}, not {given}")]
     StaleMemberEpoch {
         /// The member's current epoch.
@@ -70,18 +71,18 @@ pub enum OffsetsRefusal {
         /// Bytes allowed.
         limit: u32,
     },
-    /// A native commit has an outdated or missing fencing token for a partition. None of its
-    /// offsets are stored.
+    /// A commit of Floe's own (native) protocol has an outdated or missing fencing token (proof of ownership)
+    /// for a partition. None of the commit's offsets are stored.
     #[error("the fencing token for partition {} is outdated", .partition.partition)]
     FencedToken {
         /// The first such partition.
         partition: TopicIdPartition,
         /// The token in the commit.
         given: Option<FencingToken>,
-        /// The current token, if the partition has an owner.
+        /// The partition's current fencing token, or `None` if no member owns the partition.
         owner: Option<FencingToken>,
     },
-    /// The group was to be deleted as unused, but offsets have been committed since.
+    /// The command would delete the group as unused, but the group has committed offsets in the meantime.
     #[error("the group has committed offsets")]
     HasOffsets,
 }

@@ -19,12 +19,13 @@ use crate::versioned::{self, DecodeError};
 /// Largest snapshot, bytes.
 const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
 
-/// The committed offsets and fences of all groups in one offsets partition.
+/// The replicated state of one offsets partition (like a partition of Kafka's `__consumer_offsets`). For each
+/// group, it holds the committed offsets and the fence, which lists the members that may commit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsetsState {
     groups: Groups,
-    /// For native groups, the highest commit number from each partition's current owner. Snapshots
-    /// written by older versions lack this field.
+    /// For each group that uses Floe's own (native) protocol, the highest commit sequence number received from
+    /// each partition's current owner. Snapshots that older versions of Floe wrote lack this field.
     newest: BTreeMap<GroupName, Arc<CommitNumbers>>,
 }
 
@@ -123,14 +124,16 @@ impl OffsetsState {
         stored.map(|(partition, stored)| (partition, &stored.committed))
     }
 
-    /// The latest start of a retention period among the group's offsets.
+    /// Returns the time at which the retention period most recently started for any of the group's committed
+    /// offsets.
     #[must_use]
     pub fn aging_since_ms(&self, group: &GroupName) -> Option<i64> {
         let stored = self.groups.get(group)?.committed.values();
         stored.map(|stored| stored.aging_since_ms).max()
     }
 
-    /// The group's current fence, or `None` if the group was never fenced or has been deleted.
+    /// Returns the group's current fence, which lists the members that may commit offsets. Returns `None` if no
+    /// fence has been written for the group, or if the group has been deleted.
     #[must_use]
     pub fn fenced(&self, group: &GroupName) -> Option<&Fence> {
         self.groups.get(group)?.fence.as_deref()
@@ -215,8 +218,8 @@ impl OffsetsState {
             let limit = OFFSET_METADATA_BYTES_MAX as u32;
             return Err(OffsetsRefusal::MetadataTooLong { length, limit });
         }
-        // Refuse the whole commit if any token is outdated, so that the member learns that its
-        // assignment is stale.
+        // Refuse the whole commit if the fencing token of any partition is outdated, so that the member learns
+        // that its assignment is stale.
         if matches!(committer, Committer::Native | Committer::Owner { .. }) {
             offsets.iter().try_for_each(|commit| fence.owned(commit))?;
         }
@@ -240,9 +243,9 @@ impl OffsetsState {
         Ok(OffsetsEffect::Done)
     }
 
-    /// Applies a fence. Repeating a fence has no effect, because a new coordinator may resend its
-    /// predecessor's. [`Fence::may_become`] decides whether a different fence of the same
-    /// generation is accepted.
+    /// Stores a fence, which lists the members that may commit offsets for a group. Applying the same fence
+    /// again has no effect, because a new coordinator may resend the previous coordinator's fence.
+    /// [`Fence::may_become`] decides whether a different fence of the same generation is accepted.
     fn fence(&mut self, at_ms: i64, fence: Fence) -> Outcome {
         let known = self.groups.get(&fence.group);
         let current = known.map_or(Generation(0), |group| group.generation);
@@ -255,8 +258,8 @@ impl OffsetsState {
             return Err(OffsetsRefusal::FenceConflict { generation: given });
         }
         if let Some(newest) = self.newest.get_mut(&fence.group) {
-            // A new owner numbers its commits independently, so discard the commit numbers of
-            // partitions whose token changed.
+            // A partition's new owner has its own commit sequence numbers. Discard the stored sequence number
+            // of each partition whose fencing token changed, because that partition has changed owner.
             let stays = |partition: &TopicIdPartition| {
                 let token = fence.tokens.get(partition);
                 token.is_some() && token == in_force.and_then(|old| old.tokens.get(partition))
@@ -295,8 +298,9 @@ impl OffsetsState {
         Ok(OffsetsEffect::Done)
     }
 
-    /// Deletes offsets if the group is still in generation `given`. Subscriptions change only with
-    /// the generation, so the caller's check of them is still valid.
+    /// Deletes offsets, provided that the group is still in generation `given`. The caller has checked that no
+    /// member of that generation subscribes to the partitions. That check is still valid, because subscriptions
+    /// change only when the generation changes.
     fn delete_unread(
         &mut self,
         group: &GroupName,
@@ -317,16 +321,17 @@ impl OffsetsState {
         Ok(OffsetsEffect::Done)
     }
 
-    /// Deletes a group. The cluster metadata assigns the deletion a new generation, so a delayed
-    /// fence from the previous generation is refused and cannot recreate the group.
+    /// Deletes a group. The cluster metadata gives the deletion a new generation number. A delayed `Fence`
+    /// command from the previous generation is therefore refused, and cannot recreate the group.
     fn delete_group(&mut self, group: &GroupName, given: Generation) -> Outcome {
         let known = self.groups.get(group);
         let current = known.map_or(Generation(0), |known| known.generation);
         if given < current {
             return Err(OffsetsRefusal::StaleGeneration { current, given });
         }
-        // Check for members only if the generations match. A higher generation means that the group
-        // became empty after the current fence was written.
+        // Check that the group is empty only if the command has the generation that is stored here. A higher
+        // generation in the command means that the group became empty after the stored member list (the fence)
+        // was written.
         let fence = known.and_then(|known| known.fence.as_deref());
         if let Some(fence) = fence.filter(|_| given == current) {
             fence.admits(&Committer::Standalone)?;

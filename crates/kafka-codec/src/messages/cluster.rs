@@ -7,7 +7,7 @@ use crate::KafkaError;
 use crate::describe::messages;
 
 messages! {
-    /// Asks for topics. Null, or an empty list in version 0, means all.
+    /// Requests the metadata of topics. A null topic list, or an empty list in version 0, means all topics.
     struct MetadataRequest {
         topics: Option<Vec<MetadataRequestTopic>> [..; null 1..],
         allow_auto_topic_creation: bool [4..] = true,
@@ -169,7 +169,7 @@ messages! {
         partition_index: i32,
     }
 
-    /// One page, and where the next one starts.
+    /// One page of topics and partitions, and the cursor at which the next page starts.
     struct DescribeTopicPartitionsResponse {
         throttle_time_ms: i32,
         topics: Vec<DescribeTopicPartitionsResponseTopic>,

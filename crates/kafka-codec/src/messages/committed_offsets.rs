@@ -46,7 +46,7 @@ messages! {
         error_code: KafkaError,
     }
 
-    /// Asks for committed offsets. Null topics mean all.
+    /// Requests a group's committed offsets. A null topic list means all topics.
     struct OffsetFetchRequest {
         group_id: String [..=7],
         topics: Option<Vec<OffsetFetchRequestTopic>> [..=7; null 2..=7],

@@ -4,7 +4,7 @@ use crate::KafkaError;
 use crate::describe::messages;
 
 messages! {
-    /// Asks for configurations of topics and nodes. Null keys mean all.
+    /// Requests the configuration of topics and nodes. A null list of configuration keys means all settings.
     struct DescribeConfigsRequest {
         resources: Vec<DescribeConfigsResource>,
         include_synonyms: bool [1..],
@@ -17,7 +17,7 @@ messages! {
         configuration_keys: Option<Vec<String>>,
     }
 
-    /// The values, with their sources and the defaults that they override.
+    /// The requested settings, each with its value, its source and the defaults that it overrides.
     struct DescribeConfigsResponse {
         throttle_time_ms: i32,
         results: Vec<DescribeConfigsResult>,
@@ -79,7 +79,8 @@ messages! {
         resource_name: String,
     }
 
-    /// Sets, deletes, appends to or subtracts from single configurations.
+    /// Changes individual settings: sets or deletes a value, or appends items to or subtracts items from a
+    /// list.
     struct IncrementalAlterConfigsRequest {
         resources: Vec<IncrementalAlterConfigsResource>,
         validate_only: bool,
@@ -115,7 +116,7 @@ messages! {
         resource_types: Vec<i8> [1..],
     }
 
-    /// The resources. Version 0 knows only client metrics.
+    /// The resources that have a configuration. Version 0 lists only client metrics resources.
     struct ListConfigResourcesResponse {
         throttle_time_ms: i32,
         error_code: KafkaError,

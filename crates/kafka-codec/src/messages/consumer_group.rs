@@ -8,7 +8,8 @@ use crate::KafkaError;
 use crate::describe::messages;
 
 messages! {
-    /// Joins (epoch 0), stays in, or leaves (-1, static members -2) a group.
+    /// A KIP-848 heartbeat, with which a member joins, stays in or leaves a group. The member epoch is 0 to
+    /// join, -1 to leave, and -2 for a static member that leaves temporarily.
     struct ConsumerGroupHeartbeatRequest {
         group_id: String,
         member_id: String,
@@ -27,7 +28,7 @@ messages! {
         partitions: Vec<i32>,
     }
 
-    /// The member's epoch and, when it changed, its assignment.
+    /// The member's epoch, and the member's assignment if the assignment has changed.
     struct ConsumerGroupHeartbeatResponse {
         throttle_time_ms: i32,
         error_code: KafkaError,

@@ -56,7 +56,7 @@ messages! {
         partitions: Vec<i32>,
     }
 
-    /// Whole batches, the first of which may start before the offset asked for.
+    /// The fetched records, as whole batches. A partition's first batch may start before the requested offset.
     struct FetchResponse {
         throttle_time_ms: i32,
         error_code: KafkaError [7..],

@@ -8,14 +8,14 @@ use crate::KafkaError;
 use crate::describe::messages;
 
 messages! {
-    /// Asks which node coordinates groups. Version 4 and later ask for several.
+    /// Asks which node is a group's coordinator. From version 4 on, one request can name several groups.
     struct FindCoordinatorRequest {
         key: String [..=3],
         key_type: i8 [1..],
         coordinator_keys: Vec<String> [4..],
     }
 
-    /// One coordinator up to version 3, several later.
+    /// The group's coordinator. From version 4 on, the response lists one coordinator per requested group.
     struct FindCoordinatorResponse {
         throttle_time_ms: i32 [1..],
         error_code: KafkaError [..=3],
@@ -124,7 +124,7 @@ messages! {
         reason: Option<String> [5..],
     }
 
-    /// The outcome, from version 3 on per member.
+    /// The result of leaving a group. From version 3 on, the response has a separate result for each member.
     struct LeaveGroupResponse {
         throttle_time_ms: i32 [1..],
         error_code: KafkaError,

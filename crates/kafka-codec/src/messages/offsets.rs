@@ -59,7 +59,8 @@ messages! {
         leader_epoch: i32,
     }
 
-    /// The largest epoch that does not exceed the requested one, and its end offset.
+    /// For each partition, the largest leader epoch that does not exceed the requested epoch, and the offset at
+    /// which that leader epoch ends.
     struct OffsetForLeaderEpochResponse {
         throttle_time_ms: i32,
         topics: Vec<OffsetForLeaderTopicResult>,
@@ -93,7 +94,7 @@ messages! {
         offset: i64,
     }
 
-    /// The log start offsets, called low watermarks here.
+    /// Each partition's log start offset after the deletion, which this API calls the low watermark.
     struct DeleteRecordsResponse {
         throttle_time_ms: i32,
         topics: Vec<DeleteRecordsTopicResult>,

@@ -4,7 +4,7 @@ use crate::KafkaError;
 use crate::describe::messages;
 
 messages! {
-    /// Asks for a producer id, or for the next epoch of one.
+    /// Requests a new producer id, or the next epoch for an existing producer id.
     struct InitProducerIdRequest {
         transactional_id: Option<String>,
         transaction_timeout_ms: i32,

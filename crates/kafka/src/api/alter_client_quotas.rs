@@ -12,8 +12,8 @@ use crate::errors::admin::{AdminError, code_and_text, repeated};
 use crate::security::permissions::denied;
 use crate::security::quota_entity;
 
-/// A Kafka quota that Floe does not support. Removing it succeeds, because tools such as Strimzi's
-/// user operator remove every quota that they do not set.
+/// The name of a Kafka quota that Floe does not support. A request to remove this quota still succeeds, because
+/// tools such as Strimzi's user operator remove every quota that they do not set.
 const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
 
 pub(crate) async fn handle(

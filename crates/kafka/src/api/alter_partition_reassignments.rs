@@ -96,8 +96,8 @@ async fn reassign(
     }
 }
 
-/// Rejects a change of the replication factor. During a reassignment, the target replicas are
-/// counted.
+/// Rejects a reassignment to `count` replicas if that would change the partition's replication factor. If the
+/// partition is already being reassigned, its replication factor is the number of its target replicas.
 fn check_count(
     cx: &RequestContext,
     topic: &TopicName,
@@ -119,12 +119,14 @@ fn check_count(
                 text,
             ))
         }
-        // An unknown partition passes here, because the controller has newer metadata and decides.
+        // Accept a partition that this node does not know. The controller has newer metadata, and decides
+        // whether the partition exists.
         Some(_) | None => Ok(()),
     }
 }
 
-/// Maps errors about the replicas to `INVALID_REPLICA_ASSIGNMENT`, the one code that this API has for them.
+/// Maps errors about the requested replicas to `INVALID_REPLICA_ASSIGNMENT`, which is this API's only code for
+/// such errors.
 fn refused(error: AdminError) -> AdminError {
     let code = match error.code {
         KafkaError::INVALID_REPLICATION_FACTOR | KafkaError::INVALID_CONFIG => {

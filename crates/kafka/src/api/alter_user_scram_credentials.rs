@@ -1,7 +1,7 @@
 //! AlterUserScramCredentials: sets and deletes the passwords of users.
 //!
-//! The client sends a salted password, which would be enough to authenticate as the user. This node
-//! derives the verification keys from it, and replicates only those keys.
+//! The client sends a salted password, which would be enough to authenticate as the user. This node therefore
+//! derives the SCRAM verification keys from the salted password, and replicates only those keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +58,7 @@ async fn alter(
     if !is_own_password(cx, &request) {
         cx.may_use(api).await.map_err(denied)?;
     }
-    // Only a deletion depends on the stored credentials.
+    // Only a deletion depends on the stored credentials, so only a deletion waits for their newest version.
     let access = match request.deletions.is_empty() {
         true => cx.broker().access(),
         false => cx.broker().newest_access().await?,
@@ -107,7 +107,8 @@ async fn alter(
     Ok(outcomes)
 }
 
-/// Whether the request only sets the password of its own principal. The broker decides whether that is allowed.
+/// Whether the request does nothing but set the password of the user who sent it. The broker decides whether
+/// users may change their own password.
 fn is_own_password(cx: &RequestContext, request: &AlterUserScramCredentialsRequest) -> bool {
     let mut names = request.upsertions.iter().map(|one| one.name.as_str());
     let own = cx.principal.user.as_ref();

@@ -54,7 +54,8 @@ fn advertised(api: ApiKey) -> ApiVersion {
     }
 }
 
-/// Applies Kafka's rule: letters and digits, with dashes and dots allowed in the middle.
+/// Whether `name` is a valid client software name by Kafka's rule: letters and digits, with dashes and dots
+/// allowed in the middle.
 fn is_software_name(name: &str) -> bool {
     let ends = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
     let inner = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';

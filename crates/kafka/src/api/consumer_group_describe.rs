@@ -49,7 +49,8 @@ pub(crate) async fn handle(
     }
 }
 
-/// Hides the members unless the client may describe all of their topics.
+/// Returns `group` unchanged if the client may describe every topic that the members subscribe to or are
+/// assigned. Otherwise returns only an authorization error, which hides the members.
 async fn hide_members(
     cx: &RequestContext,
     group: DescribedConsumerGroup,
@@ -74,7 +75,8 @@ async fn hide_members(
     }
 }
 
-/// Describes a group. An error includes a message, which Kafka's tools display.
+/// Describes a group. On failure, returns an error message along with the code, because Kafka's tools display
+/// it.
 async fn describe(
     cx: &RequestContext,
     group_id: &str,
@@ -104,8 +106,8 @@ fn group_of(cx: &RequestContext, group: Description) -> DescribedConsumerGroup {
     DescribedConsumerGroup {
         group_state: state_name(group.state).to_owned(),
         group_epoch: group.epoch,
-        // The target assignment is computed whenever the group epoch changes, so both epochs are
-        // equal.
+        // The target assignment is recomputed whenever the group epoch changes, so the assignment epoch always
+        // equals the group epoch.
         assignment_epoch: group.epoch,
         assignor_name: match group.protocol {
             // A group without members has no assignor, so report the default.
@@ -137,7 +139,8 @@ fn member_of(cx: &RequestContext, member: MemberDescription) -> DescribedConsume
     }
 }
 
-/// Converts an assignment. It omits deleted topics, which the group is about to revoke.
+/// Converts a member's partitions to the form in the response. Omits the partitions of deleted topics, which
+/// the group is about to revoke.
 fn assignment(cx: &RequestContext, partitions: &BTreeSet<TopicIdPartition>) -> DescribedAssignment {
     let mut topics: BTreeMap<_, Vec<i32>> = BTreeMap::new();
     for id in partitions {

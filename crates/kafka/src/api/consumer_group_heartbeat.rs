@@ -134,7 +134,7 @@ fn heartbeat(
         }
     };
     let owned = request.topic_partitions.map(identities).transpose()?;
-    // Drop invalid names: no topic can ever have one, so the group need not wait for it.
+    // Drop invalid topic names from the subscription, because a topic with such a name can never be created.
     let names = |names: Vec<String>| {
         names
             .into_iter()

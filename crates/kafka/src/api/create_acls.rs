@@ -1,4 +1,4 @@
-//! CreateAcls: adds ACLs. It fails while access control is disabled, because they would not be
+//! `CreateAcls`: adds ACLs. The request fails while access control is disabled, because the new ACLs would not be
 //! enforced.
 
 use floe_access::AclEdit;

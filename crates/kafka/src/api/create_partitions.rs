@@ -33,7 +33,7 @@ pub(crate) async fn handle(
         let outcome = match named.remove(topic.name.as_str()) {
             Some(_) if may.is_err() => may,
             Some(mentions) => add(cx, topic, mentions > 1, intent).await,
-            // The first entry with this name already has the result.
+            // The request repeats this topic name, and the result was already added for its first occurrence.
             None => continue,
         };
         let (error_code, error_message) = code_and_text(&outcome);

@@ -1,7 +1,7 @@
 //! CreateTopics: creates topics, or only validates the request.
 //!
-//! Any node serves it. A created topic is reported as a success even if a partition has no leader
-//! yet, because a client would otherwise try to create it again.
+//! Any node serves this request. A created topic is reported as a success even if one of its partitions has no
+//! leader yet, because a client would otherwise try to create the topic again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,7 +118,8 @@ fn plan(topic: &CreatableTopic) -> Result<TopicPlan, AdminError> {
     })
 }
 
-/// Validates a count. The value -1 selects the broker's default.
+/// Validates a requested partition count or replication factor. Returns `None` for the value -1, which selects
+/// the broker's default.
 fn count(given: i32, code: KafkaError, what: &str) -> Result<Option<u32>, AdminError> {
     match u32::try_from(given) {
         Ok(count) if count > 0 => Ok(Some(count)),

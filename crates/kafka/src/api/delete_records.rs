@@ -23,7 +23,7 @@ const LIMIT_MIN: Duration = Duration::from_secs(1);
 const LIMIT_MAX: Duration = Duration::from_secs(120);
 /// Stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
-/// Stands for a log start that is not known.
+/// The value in a response for a log start offset that is not known.
 const NO_OFFSET: i64 = -1;
 
 pub(crate) async fn handle(

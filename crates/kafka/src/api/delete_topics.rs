@@ -84,7 +84,7 @@ async fn refusals(
             Some(name) => named.push((key, name.clone())),
             None => match cx.broker().known_topic_name(&topic.topic_id).await {
                 Ok(name) => named.push((key, name.into())),
-                // An unknown topic id has no name to authorize.
+                // ACLs apply to topic names, so there is nothing to authorize for an id that matches no topic.
                 Err(failure) if is_unknown(&failure) => {}
                 Err(failure) => drop(refusals.insert(key, failure.into())),
             },
@@ -120,7 +120,8 @@ async fn delete(cx: &RequestContext, topic: DeleteTopicState) -> DeletableTopicR
     }
 }
 
-/// Refuses and audits a deletion that is invalid as requested.
+/// Returns the error result for an invalid entry of a `DeleteTopics` request, and records the refusal in the
+/// audit log.
 fn refuse(
     cx: &RequestContext,
     name: Option<String>,
@@ -131,7 +132,8 @@ fn refuse(
         Some(name) => Resource::Topic(name).to_string(),
         None => format!("topic id {topic_id}"),
     };
-    // An id that matches no topic is not subject to any ACL, so every client could flood the log with it.
+    // Skip the audit record for a topic id that matches no topic. No ACL applies to such an id, so any client
+    // could use it to flood the audit log.
     if name.is_some() || cx.broker().has_topic(&topic_id) {
         cx.audit_refusal("delete_topic", resource, &error);
     }

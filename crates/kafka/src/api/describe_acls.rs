@@ -1,6 +1,5 @@
-//! DescribeAcls: lists the ACLs that match a filter. While access control is disabled, it responds
-//! like a Kafka broker without an authorizer, so that tools such as MirrorMaker continue without
-//! ACLs.
+//! `DescribeAcls`: lists the ACLs that match a filter. While access control is disabled, Floe responds like a
+//! Kafka broker that has no authorizer, so that tools such as `MirrorMaker` skip ACLs and continue.
 
 use std::collections::BTreeMap;
 

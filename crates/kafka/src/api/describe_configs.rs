@@ -1,4 +1,4 @@
-//! DescribeConfigs: the settings of topics, of this node and of its groups.
+//! `DescribeConfigs`: returns the settings of topics, of this node and of consumer groups.
 
 use floe_broker::api::TopicConfig;
 use floe_kafka_codec::ApiKey;

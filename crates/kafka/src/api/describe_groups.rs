@@ -1,5 +1,5 @@
-//! DescribeGroups: describes classic groups. Native groups are presented as Kafka consumer groups,
-//! so that Kafka's tools can show their members and lag.
+//! `DescribeGroups`: describes classic groups. Groups that use Floe's own (native) protocol are presented as
+//! Kafka consumer groups, so that Kafka's tools can show their members and lag.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ use crate::errors::{RequestFamily, kafka_error};
 use crate::lookup::topic_lookup::TopicNames;
 use crate::security::authorized_operations;
 
-/// From this version on, a missing group is an error. Earlier versions report it in the state
-/// `Dead`.
+/// From this request version on, a missing group is an error. Earlier versions report a missing group as a
+/// group in the state `Dead`.
 const NOT_FOUND_FROM: i16 = 6;
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
@@ -71,7 +71,8 @@ async fn describe(cx: &RequestContext, group_id: &str) -> Result<DescribedGroup,
     let description = cx.broker().group_description(group_name(group_id)?).await;
     let description = description.map_err(|failure| kafka_error(&failure, RequestFamily::Group))?;
     if description.kind == MembershipKind::Consumer {
-        // Kafka gives this error for consumer protocol groups, which ConsumerGroupDescribe handles.
+        // Kafka also returns this error for a KIP-848 group, which clients must describe with
+        // ConsumerGroupDescribe.
         return Err(KafkaError::GROUP_ID_NOT_FOUND);
     }
     Ok(group_of(cx, description))
@@ -115,7 +116,7 @@ fn subscription(member: &MemberDescription) -> Bytes {
         topics: topics.collect(),
         ..ConsumerProtocolSubscription::default()
     };
-    // Encoding cannot fail for valid topic names. If it did, show the member without topics.
+    // Encoding cannot fail for valid topic names. If encoding fails anyway, show the member without topics.
     subscription.encode().unwrap_or_default()
 }
 

@@ -71,8 +71,8 @@ fn described(group: &MetadataGroup) -> DescribeQuorumPartitionResponse {
     }
 }
 
-/// Describes one replica. Floe does not track its last fetch and catch-up times, so they are
-/// reported as unknown.
+/// Describes one replica of the metadata quorum. Floe does not track when a replica last fetched or last caught
+/// up, so both times are reported as unknown.
 fn state(replica: &MetadataReplica) -> QuorumReplicaState {
     QuorumReplicaState {
         replica_id: kafka_id(replica.node_id),

@@ -86,13 +86,13 @@ struct Page {
     /// Partitions that still fit.
     remaining: usize,
     topics: Vec<DescribeTopicPartitionsResponseTopic>,
-    /// Where the next page begins, once this one is full.
+    /// The topic and partition at which the next page begins. Set once the current page is full.
     next: Option<DescribeTopicPartitionsCursor>,
 }
 
 impl Page {
-    /// Adds as many partitions of a topic as fit, skipping the first `skip`. Returns whether all
-    /// fit.
+    /// Adds as many partitions of a topic as fit on the page, skipping the topic's first `skip` partitions.
+    /// Returns whether all the remaining partitions fit.
     fn add(
         &mut self,
         name: &str,
@@ -153,9 +153,9 @@ fn partition(known: MetadataResponsePartition) -> DescribeTopicPartitionsRespons
         leader_epoch: known.leader_epoch,
         replica_nodes: known.replica_nodes,
         isr_nodes: known.isr_nodes,
-        // Raft has no eligible leader replicas: any replica with all committed records can be
-        // elected. Send empty lists, because the Java client does not expect null although the
-        // schema allows it.
+        // Floe does not track Kafka's eligible leader replicas (ELR), because in Raft any replica with all
+        // committed records can be elected. Send empty lists rather than null: the schema allows null, but the
+        // Java client does not expect it.
         eligible_leader_replicas: Some(Vec::new()),
         last_known_elr: Some(Vec::new()),
         offline_replicas: known.offline_replicas,

@@ -18,7 +18,7 @@ use crate::security::permissions::denied;
 
 /// Elections at once.
 const CONCURRENT: usize = 64;
-/// Election types; before version 1 all are preferred.
+/// Kafka's codes for the election types. Version 0 of the request always asks for a preferred leader election.
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 /// The bounds on the timeout of a whole request.
@@ -59,7 +59,7 @@ pub(crate) async fn handle(
         });
         let elections: Vec<_> = elections.collect();
         let outcomes = stream::iter(elections).buffered(CONCURRENT);
-        // A request for all partitions is answered only with those that needed an election.
+        // If the request is for all partitions, the response lists only the partitions that needed an election.
         let reported = outcomes.filter(|(_, outcome)| {
             let needless =
                 matches!(outcome, Err(error) if error.code == KafkaError::ELECTION_NOT_NEEDED);
@@ -79,8 +79,8 @@ pub(crate) async fn handle(
     }
 }
 
-/// Rejects the whole request. Version 0 has no top-level error, so each partition also gets the
-/// code.
+/// Rejects the whole request. Version 0 of the response has no top-level error field, so the error code is also
+/// set on each partition.
 fn refused(request: ElectLeadersRequest, error_code: KafkaError) -> ElectLeadersResponse {
     let topics = request.topic_partitions.into_iter().flatten();
     let results = topics.map(|topic| ElectLeadersTopicResult {

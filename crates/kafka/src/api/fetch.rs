@@ -1,8 +1,8 @@
 //! Fetch: returns record batches up to the high watermark, which is also the last stable offset.
 //!
-//! A long poll wakes as soon as new records are committed. The response is sent immediately if a
-//! partition fails, so that the client can find the leader. The same applies if the client's last
-//! fetched epoch shows that its log has diverged from the leader's (KIP-320).
+//! A long poll wakes as soon as new records are committed. If reading a partition fails, the response is sent
+//! immediately, so that the client can find the leader. The response is also sent immediately if the client's
+//! last fetched epoch shows that the client's log has diverged from the leader's log (KIP-320).
 
 pub(crate) mod sessions;
 
@@ -33,7 +33,8 @@ pub(crate) async fn handle(
     version: i16,
     request: FetchRequest,
 ) -> FetchResponse {
-    // A client above its quota is throttled, however little it asks for.
+    // Charge zero bytes to learn whether the client is already above its quota. Such a client is throttled
+    // regardless of how much data it requests.
     let throttle_ms = cx.charge(QuotaKey::ConsumerByteRate, 0.0);
     let is_session = request.session_epoch > 0;
     if throttle_ms > 0 && !is_session {
@@ -232,7 +233,8 @@ async fn check_position(
     }
 }
 
-/// Fails if the client's leader epoch differs from `serving`.
+/// Fails if the leader epoch in the client's request differs from `serving`, the partition's current leader
+/// epoch.
 fn check_epoch(one: &PartitionFetch, serving: Option<LeaderEpoch>) -> Result<(), KafkaError> {
     let asked = topic_lookup::stated_epoch(one.position.current_leader_epoch);
     match serving.zip(asked) {
@@ -305,7 +307,8 @@ fn answered(read: PartitionRead, hints: &mut LeaderHints<'_>) -> FetchPartitionR
             ..FetchPartitionResponse::default()
         },
         Err(failure) => FetchPartitionResponse {
-            // The client uses the log start offset to see on which side its offset is out of range.
+            // The client needs the log start offset to tell whether its fetch offset is before the start of the
+            // log or past the end.
             log_start_offset: read.log_start_offset.0,
             ..failed(&Fault::Node(failure), hints)
         },

@@ -1,7 +1,7 @@
 //! InitProducerId: allocates an id for an idempotent producer.
 //!
-//! Every request without a transactional id gets a new producer id, even if it names a previous
-//! one. Such producers increment their epoch themselves.
+//! Every request without a transactional id gets a new producer id, even if the request contains a previous
+//! producer id. Producers without a transactional id increment their producer epoch themselves.
 
 use floe_kafka_codec::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use floe_kafka_codec::{ApiKey, KafkaError};
@@ -40,7 +40,7 @@ pub(crate) async fn handle(
             ..InitProducerIdResponse::default()
         },
         Err(failure) if failure.is_retriable() => {
-            // Producers retry on this code, whichever node they asked.
+            // Producers retry after this error code, regardless of which node returned it.
             failed(KafkaError::COORDINATOR_LOAD_IN_PROGRESS)
         }
         Err(failure) => failed(kafka_error(&failure, RequestFamily::Produce)),

@@ -14,9 +14,10 @@ use floe_model::MemberId;
 use crate::context::RequestContext;
 use crate::errors::group::{group_error, joined_group, member_id};
 
-/// From this version on, a new member first receives its id and then joins again with it.
+/// From this request version on, a new member first receives its member id, and must join again with that id.
 const ID_FIRST_FROM: i16 = 4;
-/// From this version on, a static leader can be told to skip computing the assignment.
+/// From this request version on, a static member that is the group leader can be told to skip computing the
+/// assignment.
 const SKIPS_FROM: i16 = 9;
 /// The maximum length of the client id or instance id that prefixes a new member id.
 const PREFIX_BYTES_MAX: usize = 128;
@@ -82,8 +83,8 @@ fn join(cx: &RequestContext, version: i16, request: JoinGroupRequest) -> Result<
         metadata: one.metadata.to_vec(),
     };
     let session_timeout_ms = u32::try_from(request.session_timeout_ms).unwrap_or_default();
-    // Version 0 has no rebalance timeout. A value of 0 also counts as absent, because no member
-    // could meet it.
+    // Version 0 of the request has no rebalance timeout. A timeout of 0 is also treated as absent, because no
+    // member could rejoin within 0 ms.
     let rebalance_timeout_ms = u32::try_from(request.rebalance_timeout_ms).unwrap_or_default();
     let client_id = cx.client_id.as_deref().unwrap_or_default();
     let prefix = request.group_instance_id.as_deref().unwrap_or(client_id);

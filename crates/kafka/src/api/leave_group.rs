@@ -66,8 +66,8 @@ async fn leave(
         instance_id: member.group_instance_id.clone(),
     };
     let departures = members.iter().map(departure).collect();
-    // A member leaves with its own member id. An admin client names only the instance id, or gives
-    // this reason.
+    // Find the members that an administrator is removing. A member that leaves by itself sends its own member
+    // id, whereas an admin client sends only the instance id or gives `ADMIN_REASON` as the reason.
     let removed = members.iter().filter(|member| {
         member.member_id.is_empty() || member.reason.as_deref() == Some(ADMIN_REASON)
     });

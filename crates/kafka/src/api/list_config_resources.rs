@@ -9,7 +9,8 @@ use crate::configs::resource::ConfigResourceKind;
 use crate::context::RequestContext;
 use crate::lookup::endpoints::kafka_id;
 
-/// Earlier versions list only client metrics resources, and Floe has none.
+/// The first request version that can name resource types. Earlier versions list only client metrics resources,
+/// and Floe has no such resources.
 const TYPES_FROM: i16 = 1;
 
 pub(crate) async fn handle(

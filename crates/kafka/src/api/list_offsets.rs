@@ -42,7 +42,7 @@ pub(crate) async fn handle(
     }
 }
 
-/// Partitions that the request names more than once, which makes it ambiguous.
+/// Returns the partitions that the request names more than once. The request is ambiguous for these partitions.
 fn named_twice(topics: &[ListOffsetsTopic]) -> BTreeSet<(String, i32)> {
     let mut seen = BTreeSet::new();
     let names = topics.iter().flat_map(|topic| {

@@ -199,8 +199,9 @@ async fn by_name(
         if let Err(error) = cx.may_create_topic(name).await {
             return failed(error);
         }
-        // As in Kafka, this response still reports the topic as missing, and the client retries.
-        // Tools that delete a topic rely on that when they check whether it is gone.
+        // As in Kafka, the response that triggers the creation still reports the topic as missing, and the
+        // client retries. Tools that delete a topic rely on this behaviour when they check whether the topic is
+        // gone.
         let change = cx
             .audit("create_topic", Resource::Topic(name))
             .with("automatic", true);
@@ -213,7 +214,8 @@ async fn by_name(
             Some(info) => found(info, endpoints),
             None => failed(KafkaError::UNKNOWN_TOPIC_OR_PARTITION),
         },
-        // The metadata could not be confirmed, so make the client retry.
+        // This node could not confirm that its metadata is up to date, so return an error that makes the client
+        // retry.
         Err(failure) if failure.is_retriable() => failed(KafkaError::LEADER_NOT_AVAILABLE),
         Err(failure) => failed(kafka_error(&failure, RequestFamily::Admin)),
     }

@@ -27,8 +27,8 @@ use crate::security::permissions::AllowedTopics;
 /// From this version on, the generation field can hold the member epoch of the consumer protocol.
 const EPOCHS_FROM: i16 = 9;
 
-/// Some clients commit -1 (latest) or -2 (earliest) to reset their position, and expect to read it
-/// back.
+/// The lowest offset that a client may commit. Some clients commit -1 (latest) or -2 (earliest) to reset their
+/// position, and expect to read the same value back.
 const ANEW_FROM: i64 = -2;
 
 pub(crate) async fn handle(
@@ -98,7 +98,8 @@ pub(crate) async fn handle(
     }
 }
 
-/// Starts the audit record of the offsets that were not refused.
+/// Starts the audit record of an offset reset. The record lists each offset in the request that was not
+/// refused.
 fn audit_reset(
     cx: &RequestContext,
     request: &OffsetCommitRequest,
@@ -137,7 +138,8 @@ fn refused(request: OffsetCommitRequest, error_code: KafkaError) -> OffsetCommit
     }
 }
 
-/// Replaces `STALE_MEMBER_EPOCH` in request versions that predate member epochs.
+/// Replaces the error `STALE_MEMBER_EPOCH` with `UNSUPPORTED_VERSION` in request versions that predate member
+/// epochs.
 fn error_for_version(version: i16, error: KafkaError) -> KafkaError {
     match error == KafkaError::STALE_MEMBER_EPOCH && version < EPOCHS_FROM {
         true => KafkaError::UNSUPPORTED_VERSION,

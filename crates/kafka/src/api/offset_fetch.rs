@@ -1,8 +1,8 @@
 //! OffsetFetch: returns the committed offsets of a group, or of several groups from version 8 on.
 //!
-//! A request that names a member of a consumer protocol group must have its current epoch. A
-//! partition without a committed offset gets offset -1 and no error. Version 1 has no top-level
-//! error, so the error is set on each partition.
+//! A request that names a member of a KIP-848 group must carry that member's current epoch. A partition without
+//! a committed offset gets offset -1 and no error. Version 1 of the response has no top-level error field, so
+//! an error is set on each partition instead.
 
 use std::collections::BTreeMap;
 
@@ -127,8 +127,8 @@ fn all(cx: &RequestContext, stored: Offsets) -> Vec<OffsetFetchResponseTopic> {
     topics.into_iter().map(topic).collect()
 }
 
-/// Returns the offsets for specific topics. A client that gets no offset resets its position, so a
-/// topic counts as missing only after the controller confirms it.
+/// Returns the committed offsets for specific topics. A topic is treated as missing only after the controller
+/// confirms that the topic does not exist, because a client that receives no offset resets its position.
 async fn some(
     cx: &RequestContext,
     topics: Vec<OffsetFetchRequestTopic>,

@@ -70,7 +70,8 @@ async fn look_up(
     let asked = LeaderEpoch(wanted.leader_epoch);
     let found = cx.broker().epoch_end(key, current, asked).await;
     let found = found.map_err(|failure| partition_error(&failure))?;
-    // A negative epoch means that the client has none, not that its epoch precedes the log.
+    // A negative epoch in the request means that the client knows no leader epoch. Do not treat it as an epoch
+    // that is older than the start of the log.
     Ok(found.filter(|_| asked.0 >= 0))
 }
 
@@ -85,7 +86,8 @@ fn answer(partition: i32, end: Result<Option<EpochEnd>, AdminError>) -> EpochEnd
             end_offset: end.end_offset.0,
             ..unknown
         },
-        // The epoch is unknown. Clients then keep their position.
+        // The requested leader epoch is unknown. A client that receives this response keeps its current
+        // position.
         Ok(None) => unknown,
         Err(error) => EpochEndOffset {
             error_code: error.code,

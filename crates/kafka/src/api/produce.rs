@@ -41,12 +41,13 @@ pub(crate) enum Outcome {
     Close,
 }
 
-/// The state of one partition after the request has started.
+/// What happened to one partition's batch when the Produce request was started.
 enum BegunPartition {
-    /// The batch was passed to the broker. Its result is the next one in order.
+    /// The batch was passed to the broker, which returns the results in the order in which it received the
+    /// batches.
     Offered(PartitionKey),
     Refused(BatchRefusal),
-    /// This node's ACLs deny the write, but they may be stale.
+    /// This node's copy of the ACLs denies the write, but that copy may be stale.
     Denied,
     /// The topic is not in this node's metadata, which may be stale.
     Unknown(TopicName),
@@ -162,8 +163,9 @@ pub(crate) fn begin(
     }
 }
 
-/// Copies the accepted batches out of the frame if other batches were rejected. The broker accounts
-/// only for the batches that it receives, so they must not keep the whole frame alive.
+/// If some batches of the request were rejected, copies the accepted batches out of the request's buffer. The
+/// broker's memory accounting covers only the batches that the broker receives, so those batches must not keep
+/// the whole buffer alive.
 fn release_frame(parts: &mut [ProducePart], all_bytes: usize) {
     let offered = parts.iter().flat_map(|part| &part.batches);
     if offered.map(|batch| batch.len()).sum::<usize>() < all_bytes {
@@ -227,8 +229,8 @@ async fn settle(
                     let denied = denied
                         .as_ref()
                         .and_then(|denied| denied.check(&topic.name).err());
-                    // The write turned out to be allowed, but the batch was already dropped, so
-                    // make the client retry.
+                    // If the second ACL check allowed the write after all, return a retriable error, because
+                    // the batch was already dropped after the first check.
                     let error = denied.unwrap_or(KafkaError::NOT_LEADER_OR_FOLLOWER);
                     refused(&BatchRefusal::of(error))
                 }
@@ -331,8 +333,8 @@ fn refused(refusal: &BatchRefusal) -> ProducePartitionResponse {
     }
 }
 
-/// Returns the error for a topic that was unknown when the request arrived, after asking the
-/// controller.
+/// Returns the error for a topic that was missing from this node's metadata when the request arrived. Asks the
+/// controller whether the topic exists in order to choose the error.
 async fn unknown(cx: &RequestContext, name: TopicName) -> BatchRefusal {
     let request = floe_broker::api::TopicsRequest {
         names: Some(vec![name]),

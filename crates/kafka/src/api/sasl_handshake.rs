@@ -1,6 +1,6 @@
-//! Rejects a SaslHandshake request from an authenticated client that may not re-authenticate yet,
-//! or at all. Valid requests are handled by [`authentication`](crate::security::authentication)
-//! before dispatch.
+//! Rejects a `SaslHandshake` request from a client that is already authenticated, if re-authentication is not
+//! allowed or comes too early. Valid requests are handled by
+//! [`authentication`](crate::security::authentication) before dispatch.
 
 use floe_kafka_codec::KafkaError;
 use floe_kafka_codec::messages::{SaslHandshakeRequest, SaslHandshakeResponse};

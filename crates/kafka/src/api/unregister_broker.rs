@@ -1,5 +1,5 @@
-//! UnregisterBroker: removes an unreachable node that has no replicas. For any other node, the
-//! error names the command that drains it first.
+//! `UnregisterBroker`: removes an unreachable node that has no replicas. For any other node, the error message
+//! names the command that first moves all replicas off the node.
 
 use floe_kafka_codec::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use floe_kafka_codec::{ApiKey, KafkaError};

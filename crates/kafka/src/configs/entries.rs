@@ -35,7 +35,7 @@ impl ConfigSource {
     }
 }
 
-/// The type of a value, by Kafka's numbers.
+/// The data type of a setting's value, as Kafka's configuration APIs report it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConfigType {
     Boolean,
@@ -97,8 +97,8 @@ pub(crate) fn topic_entries(cx: &RequestContext, config: &TopicConfig) -> Vec<Co
     let level = cx.broker().metadata_state().level();
     let shown = SETTINGS
         .iter()
-        // Hide settings above the feature level, because tools write back the settings that they
-        // read.
+        // Hide the settings that the cluster's feature level (the version that all nodes support) does not
+        // allow yet, because tools write back the settings that they read.
         .filter(|setting| setting.since <= level)
         .filter(|setting| setting.effect != Effect::Retired || is_set(setting));
     let mut entries: Vec<_> = shown

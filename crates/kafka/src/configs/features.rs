@@ -1,14 +1,15 @@
 //! The Kafka release that Floe reports to tools.
 //!
-//! Web consoles use the release to choose an API for changing settings. If they find none, they use
-//! AlterConfigs, which resets all other settings. Floe supports the requests of the reported
-//! release, with the exceptions listed in `docs/kafka-compatibility.md`.
+//! Web consoles use the reported release to choose an API for changing settings. A console that finds no
+//! release uses `AlterConfigs`, which resets every setting that the request omits. Floe supports the requests of
+//! the reported release, with the exceptions listed in `docs/kafka-compatibility.md`.
 
 use floe_kafka_codec::messages::{ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey};
 
-/// The release as a name, which is how brokers before Kafka 4 report it.
+/// The name of the Kafka release that Floe reports. Brokers before Kafka 4 report their release in this form.
 pub(crate) const RELEASE: &str = "4.0-IV3";
-/// The release as a `metadata.version` level, which is how Kafka 4 reports it.
+/// The Kafka release that Floe reports, as a `metadata.version` level. Kafka 4 reports its release in this
+/// form.
 const METADATA_VERSION: i16 = 25;
 /// The oldest `metadata.version` that Kafka 4 supports.
 const METADATA_VERSION_MIN: i16 = 7;

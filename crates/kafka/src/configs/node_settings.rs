@@ -114,7 +114,8 @@ fn topic_default(row: &Setting, config: &NodeConfig) -> Option<NodeSetting> {
     })
 }
 
-/// Returns a value with its source, which depends on whether it differs from the default.
+/// Returns a node setting's value as text, together with the configuration source to report. The source depends
+/// on whether the value differs from `default`.
 fn from_node(value: &impl ToString, default: &str) -> (String, ConfigSource) {
     let value = value.to_string();
     let source = if value == default {

@@ -1,7 +1,7 @@
 //! The replication throttles, which are the only node settings that can change at run time.
 //!
-//! `kafka-reassign-partitions --throttle` sets them on individual nodes, and `--verify` removes
-//! them.
+//! `kafka-reassign-partitions --throttle` sets the throttles on individual nodes, and `--verify` removes the
+//! throttles again.
 
 use floe_broker::AuditedChange;
 use floe_broker::api::MoveRate;
@@ -45,7 +45,8 @@ pub(crate) fn is_throttle(name: &str) -> bool {
     throttle(name).is_some()
 }
 
-/// Whether the edits set only throttles. Deleting any other setting is harmless, because it was never set.
+/// Whether every edit either changes a replication throttle or is a deletion. Deleting any other node setting
+/// is harmless, because no other setting can have been set at run time.
 pub(crate) fn are_all(configs: &[IncrementalAlterableConfig]) -> bool {
     let is_one = |config: &IncrementalAlterableConfig| {
         config.config_operation == DELETE || is_throttle(&config.name)
@@ -132,8 +133,8 @@ fn bytes(config: &IncrementalAlterableConfig) -> Result<Option<u64>, AdminError>
     }
 }
 
-/// Returns the effective throttles of a node. With `None`, returns only the defaults set for all
-/// nodes.
+/// Returns the replication throttles that are in effect on `node`. If `node` is `None`, returns only the
+/// defaults that are set for all nodes.
 pub(crate) fn settings(cx: &RequestContext, node: Option<NodeId>) -> Vec<NodeSetting> {
     let for_all = cx.broker().copy_rate(None);
     let own = node.map(|node| cx.broker().copy_rate(Some(node)));

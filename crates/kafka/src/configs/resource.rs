@@ -43,8 +43,8 @@ impl ConfigResourceKind {
     }
 }
 
-/// Returns true if `name` is this node's id, and false if it is empty, which means the default for
-/// all nodes. Any other name is an error.
+/// Returns true if the resource name `name` is this node's id. Returns false if `name` is empty, which denotes
+/// the default for all nodes. Any other name is an error.
 pub(crate) fn is_this_node(cx: &RequestContext, name: &str) -> Result<bool, AdminError> {
     let here: NodeId = cx.broker().node_id();
     if name.is_empty() {
@@ -59,8 +59,8 @@ pub(crate) fn is_this_node(cx: &RequestContext, name: &str) -> Result<bool, Admi
     }
 }
 
-/// Rejects changes to any resource other than a topic, because such settings are read only at
-/// startup.
+/// Rejects configuration changes to any resource other than a topic, because the settings of the other
+/// resources are read only when a node starts.
 pub(crate) fn refuse_change(
     cx: &RequestContext,
     kind: ConfigResourceKind,

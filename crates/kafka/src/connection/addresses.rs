@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 /// The number of open connections per client address. Clones share the counts.
 #[derive(Clone, Default)]
 pub(crate) struct Addresses {
-    /// Locked only to read or update one count.
+    /// The connection count of each address. The lock is held only to read or update one count.
     counts: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
 }
 
-/// Counts one connection towards its address until it is dropped.
+/// Counts one connection towards the limit of the client's IP address, until this permit is dropped.
 pub(crate) struct AddressPermit {
     addresses: Addresses,
     address: IpAddr,

@@ -17,8 +17,8 @@ use tokio::time::timeout;
 use crate::GatewayLimits;
 use crate::connection::request_budget::{RequestBudget, SMALL_BYTES_MAX};
 
-/// How many bytes of a frame are read before it acquires memory from the budget. A small frame fits
-/// entirely.
+/// How many bytes of a request frame are read before memory for the frame is acquired from the shared request
+/// budget. A small frame fits entirely within this size.
 const TRUSTED_BYTES: usize = SMALL_BYTES_MAX;
 
 /// Why reading from a connection has ended.
@@ -41,7 +41,7 @@ pub(crate) enum ReadEnd {
     /// The connection was idle for too long.
     #[error("no request within {0:?}")]
     Idle(Duration),
-    /// A frame began and did not arrive in time.
+    /// The client started to send a frame, but the rest of the frame did not arrive in time.
     #[error("a frame of {size} bytes did not arrive in time")]
     Stalled {
         /// The announced size.
@@ -49,7 +49,7 @@ pub(crate) enum ReadEnd {
     },
 }
 
-/// The body of a frame, and its share of the request budget.
+/// The body of a request frame, and the permit that reserves the frame's memory in the request budget.
 pub(crate) struct RequestFrame {
     pub(crate) bytes: Bytes,
     pub(crate) budget: OwnedSemaphorePermit,
@@ -59,7 +59,8 @@ pub(crate) struct RequestFrame {
 pub(crate) struct FrameReader<R> {
     stream: R,
     budget: RequestBudget,
-    /// A private budget that replaces the shared one until the client has authenticated.
+    /// A memory budget for this connection alone. Until the client has authenticated, it is used instead of the
+    /// budget that all connections share.
     own_budget: Option<RequestBudget>,
     limits: GatewayLimits,
 }
@@ -74,8 +75,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
-    /// Gives an unauthenticated client a private budget. Otherwise it could exhaust the shared
-    /// budget by starting frames and never finishing them.
+    /// Gives the connection a private memory budget while the client is unauthenticated. Without a private
+    /// budget, such a client could exhaust the budget that all connections share by starting frames and never
+    /// finishing them.
     pub(crate) fn use_own_budget(&mut self, is_unauthenticated: bool) {
         if is_unauthenticated != self.own_budget.is_some() {
             self.own_budget =
@@ -119,8 +121,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.fill(&mut frame, size.min(TRUSTED_BYTES), size).await?;
         let budget = self.own_budget.as_ref().unwrap_or(&self.budget);
         let budget = budget.acquire(size, &frame).await;
-        // The budget covers this memory, so reserve it now. Growing by doubling would cost extra
-        // copies.
+        // The memory budget has already been charged for this frame, so allocate the buffer now. Growing the
+        // buffer by doubling would cost extra copies.
         let ordinary = size.min(self.limits.first_frame_bytes_max);
         frame.reserve(ordinary.saturating_sub(frame.len()));
         self.fill(&mut frame, size, size).await?;
@@ -130,8 +132,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         })
     }
 
-    /// Reads until `frame` holds `upto` of its `size` bytes, and enforces the minimum transfer
-    /// rate.
+    /// Reads until the buffer `frame` holds `upto` bytes, and enforces the minimum transfer rate. `size` is the
+    /// size of the whole frame.
     async fn fill(
         &mut self,
         frame: &mut BytesMut,

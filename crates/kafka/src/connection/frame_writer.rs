@@ -47,7 +47,8 @@ pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(
             slice.advance(taken);
             wrote -= taken;
             if slice.is_empty() {
-                // Even an empty slice would keep the buffer of its records alive.
+                // Replace the slice that has been written, because even an empty slice would keep its
+                // underlying buffer of records alive.
                 *slice = Bytes::new();
                 done += 1;
             }

@@ -9,28 +9,29 @@ pub struct GatewayLimits {
     pub connections_max: usize,
     /// How long a client may take to authenticate when the cluster requires authentication.
     pub login_limit: Duration,
-    /// The maximum frame size until such a client has authenticated, in bytes.
+    /// The maximum frame size, in bytes, for a client that is required to authenticate and has not done so yet.
     pub login_frame_bytes_max: usize,
     /// The maximum size of a request frame, in bytes. The default is the same as Kafka's.
     pub frame_bytes_max: usize,
-    /// The maximum size of a connection's first frame, in bytes. A batch of the default size must
-    /// fit, because some producers send one without an ApiVersions request first.
+    /// The maximum size of a connection's first frame, in bytes. A record batch of the default size must fit,
+    /// because some producers send a Produce request without sending `ApiVersions` first.
     pub first_frame_bytes_max: usize,
     /// The maximum number of unanswered requests per connection.
     pub pipeline_max: usize,
-    /// The memory budget for requests of up to `first_frame_bytes_max`, across all connections.
-    /// Small requests without records have a second budget of this size. Larger requests share a
-    /// third budget of `frame_bytes_max`.
+    /// The memory budget, in bytes, for requests in progress that are no larger than `first_frame_bytes_max`.
+    /// All connections share this budget. Small requests other than Produce have a separate budget of the same
+    /// size. Requests larger than `first_frame_bytes_max` share a separate budget of `frame_bytes_max` bytes.
     pub in_progress_bytes_max: usize,
     /// How long a new connection may take for its first request.
     pub first_request_limit: Duration,
     /// How long a connection without pending requests may stay idle. The default is the same as
     /// Kafka's.
     pub idle_limit: Duration,
-    /// The interval over which `bytes_per_second_min` is enforced. It is also how long a client may
-    /// go without reading any of a response.
+    /// The interval over which the minimum sending rate `bytes_per_second_min` is enforced. A client is also
+    /// disconnected if it reads no byte of a pending response for this long.
     pub stall_limit: Duration,
-    /// How long a client may take to read a response while other fetches wait for its memory.
+    /// How long a client may take to read a response while the node's memory budget for fetches is exhausted.
+    /// An unread response holds memory that other Fetch requests are waiting for.
     pub taking_limit: Duration,
     /// The minimum rate at which a client must send a frame.
     pub bytes_per_second_min: usize,

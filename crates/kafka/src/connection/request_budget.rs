@@ -11,8 +11,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::GatewayLimits;
 
-/// The maximum size of a small request. A Produce request never counts as small, because it may
-/// wait for a long time.
+/// The maximum size of a request that uses the memory budget for small requests. A Produce request never uses
+/// that budget, because a Produce request may wait for a long time.
 pub(crate) const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// The three budgets. Clones share them.
@@ -20,7 +20,7 @@ pub(crate) const SMALL_BYTES_MAX: usize = 16 << 10;
 pub(crate) struct RequestBudget {
     small: Arc<Semaphore>,
     ordinary: Arc<Semaphore>,
-    /// Large enough for one frame of the largest size.
+    /// The memory budget for large requests, which has room for one frame of the maximum size.
     large: Arc<Semaphore>,
     ordinary_bytes_max: usize,
 }
@@ -46,12 +46,14 @@ impl RequestBudget {
         }
     }
 
-    /// Returns the unused budget for Produce requests of ordinary size.
+    /// Returns the unused bytes of the memory budget for ordinary requests, which includes all but the largest
+    /// Produce requests.
     pub(crate) fn free_bytes(&self) -> usize {
         self.ordinary.available_permits()
     }
 
-    /// Waits until the budget has `size` bytes for a frame whose first bytes are `begun`.
+    /// Waits until `size` bytes of the memory budget are free, and reserves them for a request frame. `begun`
+    /// holds the first bytes of the frame, which identify the request's API.
     pub(crate) async fn acquire(&self, size: usize, begun: &[u8]) -> OwnedSemaphorePermit {
         let has_records = begun.starts_with(&ApiKey::Produce.number().to_be_bytes());
         let budget = match size {

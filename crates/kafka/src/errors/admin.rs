@@ -41,8 +41,8 @@ impl From<Error> for AdminError {
     }
 }
 
-/// Returns the names that occur more than once in a request. All their occurrences are rejected,
-/// because a client that looks up results by name would see only the last.
+/// Returns the names that occur more than once in a request. Callers reject every occurrence of such a name,
+/// because a client that looks up results by name would see only the last result.
 pub(crate) fn repeated<T: Ord + Clone>(names: impl Iterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     names.filter(|name| !seen.insert(name.clone())).collect()

@@ -6,7 +6,7 @@ use floe_model::{GroupName, MemberId};
 
 use crate::errors::{RequestFamily, kafka_error};
 
-/// Kafka's code for a failure of a group.
+/// Returns the Kafka error code for a failed consumer group request.
 pub(crate) fn group_error(failure: &Error) -> KafkaError {
     kafka_error(failure, RequestFamily::Group)
 }
@@ -64,7 +64,7 @@ pub(crate) fn joined_group(name: &str) -> Result<GroupName, KafkaError> {
     group_name(name)
 }
 
-/// The member that a request names. An invalid id is answered as an unknown member.
+/// Parses the member id in a request. An invalid id gets the error `UNKNOWN_MEMBER_ID`.
 pub(crate) fn member_id(id: &str) -> Result<MemberId, KafkaError> {
     MemberId::new(id).map_err(|_| KafkaError::UNKNOWN_MEMBER_ID)
 }

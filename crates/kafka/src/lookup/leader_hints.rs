@@ -9,8 +9,8 @@ use floe_kafka_codec::messages::{LeaderIdAndEpoch, NodeEndpoint};
 use crate::context::RequestContext;
 use crate::lookup::endpoints::{Endpoints, kafka_id};
 
-/// Collects the leader hints of one response and their endpoints. Endpoints are looked up lazily,
-/// because most responses have no errors.
+/// Collects the current partition leaders that one response reports with its errors (KIP-951), and the
+/// endpoints of those leaders. Endpoints are looked up lazily, because most responses have no errors.
 pub(crate) struct LeaderHints<'a> {
     cx: &'a RequestContext,
     endpoints: OnceCell<Endpoints>,
@@ -26,8 +26,8 @@ impl<'a> LeaderHints<'a> {
         }
     }
 
-    /// Returns the leader that `failure` names, if clients can reach it. This node is never
-    /// returned, because it has just rejected the request.
+    /// Returns the partition leader that `failure` names, if clients can reach that leader. Never returns this
+    /// node, because this node has just rejected the request.
     pub(crate) fn of(&mut self, failure: &Error) -> LeaderIdAndEpoch {
         let me = self.cx.broker().node_id();
         let hint = failure.leader().filter(|hint| hint.node != me);
@@ -45,7 +45,7 @@ impl<'a> LeaderHints<'a> {
         }
     }
 
-    /// Returns the endpoints of all leaders that were hinted at.
+    /// Returns the endpoints of all the leaders that the response names in its errors.
     pub(crate) fn into_endpoints(self) -> Vec<NodeEndpoint> {
         self.named
     }

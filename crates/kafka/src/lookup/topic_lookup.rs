@@ -61,8 +61,9 @@ impl<'a> TopicNames<'a> {
     }
 }
 
-/// Returns the leader epoch in a request, if it has one. Some clients send 0 for a new topic, which
-/// is Kafka's first epoch. Floe's epochs start at 1, so 0 is treated as absent.
+/// Converts the leader epoch field of a request, and returns `None` if the client stated no epoch. The value 0
+/// also counts as no epoch: some clients send 0 for a new topic because Kafka's epochs start at 0, but Floe's
+/// epochs start at 1.
 pub(crate) fn stated_epoch(epoch: i32) -> Option<LeaderEpoch> {
     (epoch > 0).then_some(LeaderEpoch(epoch))
 }

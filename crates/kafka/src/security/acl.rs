@@ -170,7 +170,8 @@ fn user(principal: &str) -> Result<Option<UserName>, AdminError> {
     ))
 }
 
-/// Spells a host as ACLs are listed, so that a filter matches however an IPv6 address was written.
+/// Converts a host to the canonical form in which ACLs list it, so that a filter matches an IPv6 address
+/// regardless of how the address was written.
 fn canonical_host(host: String) -> String {
     host.parse::<AclHost>()
         .map_or(host, |parsed| parsed.to_string())

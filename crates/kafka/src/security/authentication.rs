@@ -83,7 +83,8 @@ enum Step {
         user: Option<String>,
         reason: String,
     },
-    /// This node's metadata may be stale, so the connection is closed and the client retries.
+    /// This node cannot decide whether the credentials are valid, because its metadata may be stale. The
+    /// connection is closed so that the client retries.
     Unsure { user: String },
 }
 
@@ -110,7 +111,8 @@ pub(crate) struct Login {
     /// The last successful authentication. A re-authentication must use the same user.
     session: Option<Session>,
     is_encrypted: bool,
-    /// Held while the connection is unauthenticated and the cluster requires authentication.
+    /// This connection's place among the limited number of unauthenticated connections. The slot is held only
+    /// while the connection is unauthenticated and the cluster requires authentication.
     slot: Option<UnauthenticatedSlot>,
     /// The time by which an unauthenticated client must authenticate.
     deadline: Duration,
@@ -134,9 +136,11 @@ impl Login {
         }
     }
 
-    /// Starts the authentication deadline of an anonymous connection once the cluster requires
-    /// authentication, even if the connection is older. The client has `limit` to authenticate, and
-    /// `end` is cancelled if the connection is evicted in favour of a newer one.
+    /// Starts the authentication deadline of an anonymous connection if the cluster requires authentication.
+    /// This also applies to a connection that was opened before authentication became required.
+    ///
+    /// The client has the duration `limit` to authenticate. The token `end` is cancelled if the connection is
+    /// evicted in favour of a newer connection.
     pub(crate) fn update_login_deadline(
         &mut self,
         cx: &RequestContext,
@@ -157,8 +161,8 @@ impl Login {
         self.slot.as_ref().map(|_| left())
     }
 
-    /// Handles a frame that belongs to the SASL exchange, or decides whether its request may be
-    /// served.
+    /// Processes one incoming frame. A frame that belongs to the SASL exchange is answered here. For any other
+    /// frame, decides whether the request may be served.
     pub(crate) async fn admit(&mut self, cx: &mut RequestContext, frame: &Bytes) -> Admission {
         if let Some(slot) = &mut self.slot {
             slot.mark_active();
@@ -186,8 +190,8 @@ impl Login {
             // ApiVersions is always allowed: every client starts with it, and it reveals only the
             // supported versions.
             (Stage::Unauthenticated, Some(ApiKey::ApiVersions)) => Admission::Request(received),
-            // A connection that has a user without SASL was authenticated by its client
-            // certificate.
+            // If the connection has a user although no SASL exchange took place, its TLS client certificate
+            // authenticated that user.
             (Stage::Unauthenticated, _) if cx.is_open() || cx.principal.user.is_some() => {
                 Admission::Request(received)
             }
@@ -249,8 +253,8 @@ impl Login {
         Admission::Answered(Answer::Close)
     }
 
-    /// Whether this user may authenticate here. A re-authentication must keep the user and the
-    /// mechanism.
+    /// Whether this connection may authenticate as `user` with `mechanism`. A re-authentication must use the
+    /// same user and mechanism as the previous authentication.
     fn may_become(&self, cx: &RequestContext, user: &UserName, mechanism: SaslMechanism) -> bool {
         let is_same = |session: &Session| {
             session.mechanism == mechanism && cx.principal.user.as_ref() == Some(user)
@@ -334,7 +338,7 @@ impl Login {
             }
             LoginReply::Nothing => return Answer::Close,
             LoginReply::Refusal => {
-                // Use Kafka's message, which is the same for every reason.
+                // Use Kafka's error message, which is the same regardless of why authentication failed.
                 let text = format!(
                     "Authentication failed during authentication due to invalid credentials with \
                      SASL mechanism {}",
@@ -499,8 +503,8 @@ async fn plain(cx: &RequestContext, message: &[u8]) -> Step {
     }
 }
 
-/// Rejects a request that arrives during the SASL exchange. Only SaslHandshake gets an error code.
-/// The connection is closed in any case.
+/// Rejects an unexpected request that arrives during the SASL exchange, and closes the connection. Only a
+/// `SaslHandshake` request gets an error response before the connection is closed.
 fn illegal_state(cx: &RequestContext, received: &RawRequest) -> Answer {
     if received.header.api() != Some(ApiKey::SaslHandshake) {
         return Answer::Close;

@@ -1,4 +1,5 @@
-//! The permissions that each Kafka API requires, and the ACL checks for them. They match Kafka's.
+//! The permissions that each Kafka API requires, and the ACL checks that enforce them. The required permissions
+//! are the same as in Kafka.
 //!
 //! Invariants:
 //! - The table is exhaustive, so a new API does not compile until its permissions are defined.
@@ -23,13 +24,15 @@ use crate::errors::{RequestFamily, kafka_error};
 /// The permissions that an API requires.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ApiPermissions {
-    /// The operation required on the cluster. Without it, the whole request is denied.
+    /// The operation that the client must be allowed to perform on the cluster resource. If the client lacks
+    /// this permission, the whole request is denied.
     cluster: Option<Operation>,
     /// The operation required on each group in the request.
     group: Option<Operation>,
     /// The permission required on each topic in the request.
     topic: Option<TopicPermission>,
-    /// The family of the API, which determines the retriable error code.
+    /// The category of the API, which determines the retriable error code to return when a denial cannot be
+    /// confirmed.
     asked: RequestFamily,
     /// Additional conditions, as text for the documentation.
     notes: &'static str,
@@ -38,7 +41,7 @@ pub(crate) struct ApiPermissions {
 #[derive(Clone, Copy, Debug)]
 enum TopicPermission {
     OnTopic(Operation),
-    /// The operation on the topic, or the same operation on the cluster.
+    /// The client must be allowed to perform this operation either on the topic or on the cluster resource.
     OnTopicOrCluster(Operation),
     ToDelete,
 }
@@ -82,7 +85,7 @@ fn of(api: ApiKey) -> ApiPermissions {
         ApiKey::ApiVersions
         | ApiKey::SaslHandshake
         | ApiKey::SaslAuthenticate
-        // Floe has no transactions, so this reveals nothing.
+        // ListTransactions needs no permission: Floe has no transactions, so the response reveals nothing.
         | ApiKey::ListTransactions => NOTHING,
         ApiKey::DescribeCluster => ApiPermissions {
             notes: "Describe on the cluster, to see the authorized operations",
@@ -333,7 +336,8 @@ impl RequestContext {
         required: ApiPermissions,
         names: BTreeSet<&str>,
     ) -> AllowedTopics {
-        // If the table has no topic permission for this API, the handler has a bug. Fail closed.
+        // A handler has a bug if it checks topics for an API that defines no topic permission. Fail closed in
+        // that case, by requiring `ClusterAction` on the topic.
         let permission = required.topic;
         let permission = permission.unwrap_or(TopicPermission::OnTopic(Operation::ClusterAction));
         let asked = names.iter().map(|&name| match permission {
@@ -375,8 +379,8 @@ impl RequestContext {
     }
 }
 
-/// Returns Kafka's error code for a denial. A denial that the controller has not confirmed is
-/// retriable.
+/// Returns Kafka's error code for a denied request. If the controller has not confirmed that this node's ACLs
+/// are up to date, the code is a retriable error instead of an authorization error.
 fn refusal(denial: &Denial, kind: ResourceKind, asked: RequestFamily) -> KafkaError {
     match kind {
         _ if !denial.is_certain => kafka_error(&Error::NotController(None), asked),

@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! - The number of sessions, and the total number of partitions in them, are bounded.
-//! - A session contains every partition that its client added. If they do not fit, idle sessions
-//!   are evicted. If that is not enough, the session ends and its client falls back to full
+//! - A session contains every partition that its client added. If the added partitions exceed the bound, idle
+//!   sessions are evicted. If eviction frees too little, the session ends and its client falls back to full
 //!   fetches.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use floe_kafka_codec::messages::{FetchPartition, FetchRequest};
 use floe_model::TopicId;
 use parking_lot::Mutex;
 
-/// The maximum number of sessions per gateway, the same as Kafka's default.
+/// The maximum number of fetch sessions per node, the same as Kafka's default.
 const SESSIONS_MAX: usize = 1000;
 /// The maximum number of partitions in all sessions together.
 const PARTITIONS_MAX: usize = 200_000;
@@ -54,8 +54,8 @@ pub(crate) struct KnownBounds {
     pub(crate) log_start_offset: i64,
 }
 
-/// One partition to read, with the offsets that the client already knows. If they are `None`, the
-/// response always includes the partition.
+/// One partition to read, with the high watermark and log start offset that were last reported to the client.
+/// If no offsets were reported, the response always includes the partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionFetch {
     pub(crate) partition: FetchedPartition,
@@ -75,7 +75,8 @@ pub(crate) struct SessionFetch {
 /// The fetch result for one partition of a session.
 pub(crate) struct Outcome {
     pub(crate) partition: FetchedPartition,
-    /// `None` after an error, so that the next response includes the partition again.
+    /// The high watermark and log start offset that the response reports. `None` if reading the partition
+    /// failed, so that the next response includes the partition again.
     pub(crate) reported: Option<KnownBounds>,
     pub(crate) had_records: bool,
 }
@@ -84,13 +85,13 @@ pub(crate) struct Outcome {
 struct Entry {
     position: Position,
     reported: Option<KnownBounds>,
-    /// Increases whenever the partition returns records, so that other partitions are read first
-    /// next time.
+    /// The partition's position in the session's read order. The value increases whenever the partition returns
+    /// records, so that the next fetch reads the other partitions first.
     turn: u64,
 }
 
 struct Session {
-    /// The epoch that the next request must have.
+    /// The session epoch that the client's next Fetch request must carry.
     epoch: i32,
     has_ids: bool,
     used_at: Duration,
@@ -136,7 +137,8 @@ impl FetchSessions {
         cache.next(request, has_ids, now)
     }
 
-    /// Records what a response reports to the client of a session.
+    /// Stores in the fetch session what a response reports for each partition, so that later responses can omit
+    /// unchanged partitions.
     pub(crate) fn record_response(&self, session_id: i32, outcomes: Vec<Outcome>) {
         let mut cache = self.cache.lock();
         let Some(session) = cache.sessions.get_mut(&session_id) else {
@@ -171,8 +173,8 @@ impl Cache {
         self.sessions.insert(session_id, session);
     }
 
-    /// Evicts idle sessions until a new session with this many partitions fits. Returns `None` if
-    /// it cannot fit.
+    /// Evicts idle sessions until the cache has room for a new session with this many partitions. Returns
+    /// `None` if evicting idle sessions cannot make enough room.
     fn evict_for(&mut self, partitions: usize, now: Duration) -> Option<()> {
         while self.sessions.len() >= SESSIONS_MAX || self.partitions + partitions > PARTITIONS_MAX {
             let sessions = self.sessions.iter();
@@ -240,7 +242,8 @@ impl Cache {
             let (session_id, wanted) = (0, Vec::new());
             return Ok(SessionFetch { session_id, wanted });
         }
-        // If the session no longer fits, it ends and the client falls back to full fetches.
+        // If the cache has no room for the session's partitions, the session ends and the client falls back to
+        // full fetches.
         let evicted = self.evict_for(session.partitions.len(), now);
         evicted.ok_or(KafkaError::FETCH_SESSION_ID_NOT_FOUND)?;
         session.epoch = session.epoch.checked_add(1).unwrap_or(1);

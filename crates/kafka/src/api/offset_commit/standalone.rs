@@ -1,8 +1,9 @@
 //! Distinguishes offset resets from the periodic commits of a standalone consumer, for the audit log.
 //!
 //! Admin clients and consumers that assign their own partitions send the same request: a commit without a
-//! generation. Logging all of them would flood the log, so a commit is exempt if it continues a steady series
-//! on its connection: the same group, soon after the previous commit, and no offset moves backwards.
+//! generation. Auditing every such commit would flood the audit log, so a commit is not audited if it continues
+//! a steady series of commits on its connection. A commit continues the series if it is for the same group,
+//! arrives soon after the previous commit, and moves no offset backwards.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,12 +11,15 @@ use std::time::Duration;
 use floe_model::{GroupName, Offset, TopicIdPartition};
 use parking_lot::Mutex;
 
-/// A commit after a longer pause starts a new series.
+/// The longest pause between two offset commits of the same series. A commit after a longer pause starts a new
+/// series.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// A series that names more partitions starts again, which bounds its memory.
+/// The maximum number of partitions that are tracked for one series of offset commits. Beyond this number a new
+/// series starts, which bounds the memory used per connection.
 const PARTITIONS_MAX: usize = 10_000;
 
-/// The current series of commits without a generation on one connection.
+/// Tracks the consecutive offset commits that a client sends on one connection without being a group member, to
+/// tell a standalone consumer's periodic commits from offset resets.
 #[derive(Debug, Default)]
 pub(crate) struct StandaloneCommits {
     series: Mutex<Option<Series>>,

@@ -13,7 +13,7 @@ use crate::errors::{NO_TRANSACTIONS, NO_TRANSACTIONS_TEXT};
 
 /// The first Produce version that allows zstd compression.
 const ZSTD_FROM: i16 = 7;
-/// The offset of the first byte that the batch's length field counts.
+/// The position in a record batch at which the length field ends. That field counts the bytes from here on.
 const LENGTH_END: usize = 12;
 
 /// Why the records for a partition were rejected.
